@@ -86,6 +86,7 @@ type Result struct {
 	TimedOut   bool            `json:"timed_out,omitempty"`   // the status is unhealthy, but no node got any answer
 	PassingFor time.Duration   `json:"passing_for,omitempty"` // see [Run.PassingFor]
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
+	Refresh    bool            `json:"refresh,omitempty"`     // the node reports the result for its new output
 }
 
 // NewChecker returns a checker. Call [Checker.Run] to start it.
@@ -109,7 +110,7 @@ func (c *Checker) Run(ctx context.Context) {
 	c.Scheduler.Run(ctx)
 }
 
-// evaluate reports the result of a run, if the status of the check has to change.
+// evaluate reports the result of a run, if the status or the output of the check has to change.
 func (c *Checker) evaluate(ctx context.Context, r Run) {
 	c.outcomes[r.Result.Outcome].Add(1)
 	result := Result{
@@ -124,6 +125,8 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 			r.Check.Status == registry.Unhealthy && r.Result.Outcome == probe.Forbidden {
 			result.Status = registry.Unknown
 			c.report(result)
+		} else if r.Check.Status == registry.Unknown {
+			c.refresh(&r, result)
 		}
 		return
 	case probe.Refused, probe.Timeout:
@@ -132,6 +135,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 		}
 		// If this node is isolated, only other nodes can notice that an unhealthy instance has recovered.
 		if r.Check.Status == registry.Unhealthy && !c.Isolated() {
+			c.refresh(&r, result)
 			return
 		}
 		if !c.confirm(ctx, &r, &result) {
@@ -144,7 +148,21 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	default:
 		c.setUnreachable(r.Instance.Address, 0)
 	}
-	if result.Status != r.Check.Status || r.Check.Preserved {
+	switch outcome := r.Result.Outcome; {
+	case result.Status != r.Check.Status || r.Check.Preserved:
+		result.Refresh = r.RefreshDue && r.Check.Preserved && result.TimedOut
+		c.report(result)
+	case outcome == probe.Passed && r.Status != registry.Healthy, outcome == probe.Warning && r.Status != registry.Warning:
+		// The threshold is not reached yet, so this output would contradict the status.
+	default:
+		c.refresh(&r, result)
+	}
+}
+
+// refresh reports a new output of a check whose status stays the same.
+func (c *Checker) refresh(r *Run, result Result) {
+	if r.RefreshDue && result.Output != r.Check.Output {
+		result.Refresh = true
 		c.report(result)
 	}
 }
@@ -210,6 +228,7 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answer
 		})
 	}
 	calls.Wait()
+	slices.SortFunc(answers, func(a, b confirmation) int { return strings.Compare(a.Node, b.Node) }) // for a stable output
 	return answers
 }
 

@@ -652,3 +652,47 @@ func TestInstancesAreAssignedEvenly(t *testing.T) {
 		}
 	}
 }
+
+func TestOutputFollowsTheCurrentReason(t *testing.T) {
+	notFound := probe.Result{Outcome: probe.Failed, Output: "404 Not Found"}
+	for name, results := range map[string][2]probe.Result{
+		"failed":    {refused, notFound},
+		"refused":   {notFound, refused},
+		"preserved": {timedOut, {Outcome: probe.Timeout, Output: "no route to host"}},
+		"passed":    {passed, {Outcome: probe.Passed, Output: "204 No Content"}},
+		"unknown":   {{Outcome: probe.Error, Output: "too many open files"}, {Outcome: probe.Forbidden, Output: "forbidden"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 3, func(c *testCluster) {
+				if results[0].Outcome.Ran() {
+					c.register(5, tcpCheck())
+				}
+				for _, result := range results {
+					c.setFirst(5, result)
+					c.add(instanceID(0), tcpCheck())
+					time.Sleep(45 * time.Second)
+					for i := range c.current().Service("payments").Instances() {
+						if got := i.Checks[0].Output; !strings.HasPrefix(got, result.Output) {
+							c.Errorf("the output of %s is %q, want %q", i.ID, got, result.Output)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestChangingOutputMakesFewLogEntries(t *testing.T) {
+	runCluster(t, 1, func(c *testCluster) {
+		c.setAnswer(func(string, string) probe.Result {
+			return probe.Result{Outcome: probe.Failed, Output: time.Now().String()}
+		})
+		c.add("a", registry.Check{Type: registry.CheckTCP, Interval: registry.Duration(time.Second)})
+		time.Sleep(5 * time.Second)
+		entries, index := c.logEntries(), c.instance("a").ModifyIndex
+		time.Sleep(time.Minute)
+		if n := c.logEntries() - entries; n != 3 || c.instance("a").ModifyIndex != index {
+			c.Errorf("%d entries in a minute, modify_index %d after %d", n, c.instance("a").ModifyIndex, index)
+		}
+	})
+}

@@ -121,8 +121,11 @@ func (e *Evaluator) evaluate(
 			continue
 		}
 		c := &i.Checks[n]
+		if stillPreserved := c.Preserved && r.TimedOut; r.Refresh && r.Status != c.Status && !stillPreserved {
+			continue // The status has changed since the check ran, and no other node may have confirmed this result.
+		}
 		update := e.update(state, now, i, c, &r)
-		if c.Preserved && update.Preserved {
+		if c.Preserved && update.Preserved && !r.Refresh {
 			continue // At most the output has changed, which is not worth a log entry for each run.
 		}
 		if (registry.Report{Status: c.Status, Output: c.Output}) != update.Report || c.Preserved != update.Preserved {

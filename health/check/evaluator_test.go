@@ -427,3 +427,14 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 		}
 	})
 }
+
+func TestLateRefreshChangesNoStatus(t *testing.T) {
+	e := newEvaluatorTest(t)
+	e.register("", "a")
+	late := e.result("a", registry.Unhealthy, false)
+	late.Refresh = true
+	e.report(late)
+	if e.instance("a").Status == registry.Unhealthy {
+		t.Error("a result without a confirmation took the instance out")
+	}
+}

@@ -29,6 +29,9 @@ const (
 
 	// runsPerConnection is after how many runs an HTTP check opens a new connection.
 	runsPerConnection = 15
+
+	// refreshInterval limits how often a check writes a new output to the log while its status stays the same.
+	refreshInterval = 20 * time.Second
 )
 
 // Prober checks an instance once. [probe.Prober] implements it.
@@ -62,6 +65,9 @@ type Run struct {
 
 	// PassingFor is the time since the last failure. It is 0 if this run failed or is the first one that passed.
 	PassingFor time.Duration
+
+	// RefreshDue is true for one run in 20 s at most. Such a run may replace the output without a change of the status.
+	RefreshDue bool
 }
 
 // Scheduler runs the checks of all instances that are assigned to this node.
@@ -98,6 +104,8 @@ type task struct {
 	results thresholdCounter
 	slow    bool // the last run was slow
 	runs    uint64
+
+	refreshed time.Time // of the last run with [Run.RefreshDue]
 }
 
 // NewScheduler returns a scheduler without checks.
@@ -365,6 +373,10 @@ func (s *Scheduler) record(t *task, start time.Time, result probe.Result) (Run, 
 	t.results.add(result.Outcome, now)
 	r := Run{Instance: t.of.instance, Check: t.shown(), Result: result}
 	r.Status = t.results.status(&r.Check)
+	steady := now.Sub(t.results.goodSince) >= refreshInterval // A flapping check keeps the output that explains its damping.
+	if steady && result.Output != r.Check.Output && now.Sub(t.refreshed) >= refreshInterval {
+		r.RefreshDue, t.refreshed = true, now
+	}
 	if t.results.good > 0 {
 		r.PassingFor = now.Sub(t.results.goodSince)
 	}
