@@ -86,8 +86,8 @@ func (c *Client) Register(ctx context.Context, instance registry.Instance, opts 
 	for _, set := range opts {
 		set(&options)
 	}
+	instance.Lease = &options.lease
 	document := instance.Normalize()
-	document.Lease = &options.lease
 	if err := document.Validate(); err != nil {
 		return nil, fmt.Errorf("register: %w", err)
 	}

@@ -64,7 +64,8 @@ func (t *txn) repeat(entry *raft.Log, record *codec.IdempotencyRecord, w Write) 
 }
 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
-// instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about it.
+// instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about it,
+// without times.
 func (t *txn) resultInstance(op registry.Operation, index uint64) *registry.Instance {
 	service, id := op.Target()
 	current := t.registry.Instance(service, id)

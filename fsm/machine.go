@@ -212,6 +212,7 @@ func (t *txn) hash() codec.Hash {
 // apply applies the commands of an entry and returns their results.
 func (t *txn) apply(entry *raft.Log, c *command) []any {
 	t.registry.SetIndex(entry.Index)
+	t.registry.SetTime(c.proposedAt)
 	t.state.Index, t.state.Term, t.state.Commands = entry.Index, entry.Term, max(t.state.Commands, c.version)
 	if c.events != nil {
 		return []any{t.recordEvents(entry, c)}

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
@@ -437,4 +438,58 @@ func TestRestoredStateHasNoChangeHistory(t *testing.T) {
 
 	apply(t, m, 40, stepsOf("r", backupOf(t, populated(t, 1, 25)), 900)...)
 	wantFloor(t, m, "service-00000")
+}
+
+func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
+	document := func(zone string) registry.Register {
+		i := registry.Instance{
+			Service: "s", ID: "i", Address: "127.0.0.1", Port: 80, Zone: zone, StatusSince: 1,
+			Lease:  &registry.Lease{TTL: registry.Duration(registry.MinLeaseTTL), ExpiredAt: 1},
+			Checks: []registry.Check{{Type: registry.CheckTCP, ChangedAt: 1}},
+		}
+		return registry.Register{Instance: i.Normalize()}
+	}
+	report := func(status registry.Status, output string) registry.Operation {
+		return registry.ReportHealth{Service: "s", ID: "i", Check: "tcp", Report: registry.Report{Status: status, Output: output}}
+	}
+	maintenance := func(reason string) registry.Operation {
+		return registry.SetMaintenance{Service: "s", ID: "i", Maintenance: registry.Maintenance{Enabled: true, Reason: reason}}
+	}
+	lease := func(index uint64) registry.LeaseName { return registry.LeaseName{Service: "s", ID: "i", Index: index} }
+
+	type seconds struct{ status, lease, check registry.Time } // Entry n is proposed in second n.
+	steps := []struct {
+		op   registry.Operation
+		want seconds
+	}{
+		{document("a"), seconds{1, 0, 1}},
+		{report(registry.Healthy, ""), seconds{2, 0, 2}},
+		{report(registry.Healthy, "another output"), seconds{2, 0, 2}},
+		{report(registry.Warning, ""), seconds{2, 0, 4}},
+		{document("a"), seconds{2, 0, 4}},
+		{document("b"), seconds{2, 0, 4}},
+		{registry.ExpireLease{LeaseName: lease(6)}, seconds{7, 7, 4}},
+		{maintenance("one"), seconds{8, 7, 4}},
+		{maintenance("two"), seconds{8, 7, 4}},
+		{registry.ReviveLease{LeaseName: lease(6)}, seconds{10, 0, 4}},
+		{registry.ExpireLease{LeaseName: lease(10)}, seconds{11, 11, 4}},
+		{document("b"), seconds{12, 0, 12}},
+	}
+	m := newMachine()
+	var versions []*registry.Instance
+	for n, step := range steps {
+		versions = append(versions, mustApply(t, m, entryOf(uint64(n+1), writeOf(step.op)))[0].outcome.Results[0].Instance)
+	}
+	for n, version := range versions { // Later entries must not have changed a version.
+		i, err := codec.DecodeInstance(codec.AppendInstance(nil, version))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := (seconds{i.StatusSince / 1000, i.Lease.ExpiredAt / 1000, i.Checks[0].ChangedAt / 1000}); got != steps[n].want {
+			t.Errorf("after entry %d: got %d, want %d", n+1, got, steps[n].want)
+		}
+		if registered := document(i.Zone); codec.Digest(i) != codec.Digest(&registered.Instance) {
+			t.Errorf("after entry %d: the digest has changed", n+1)
+		}
+	}
 }

@@ -64,6 +64,9 @@ type Check struct {
 	// Preserved means that no checking node gets an answer, but self-preservation keeps the check at [Warning]: too many
 	// instances of the service stopped answering at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
+
+	// ChangedAt is when Status or Preserved last changed, or when the check began.
+	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 }
 
 // SameDefinition reports whether two checks are equal except for their results.
@@ -78,12 +81,15 @@ type checkResult struct {
 	status    Status
 	output    string
 	preserved bool
+	changedAt Time // 0 for a new status, until [Instance.updateTimes]
 }
 
-func (c *Check) result() checkResult { return checkResult{c.Status, c.Output, c.Preserved} }
+func (c *Check) result() checkResult {
+	return checkResult{c.Status, c.Output, c.Preserved, c.ChangedAt}
+}
 
 func (c *Check) setResult(r checkResult) {
-	c.Status, c.Output, c.Preserved = r.status, r.output, r.preserved
+	c.Status, c.Output, c.Preserved, c.ChangedAt = r.status, r.output, r.preserved, r.changedAt
 }
 
 func (c *Check) normalize() {
@@ -111,13 +117,17 @@ func (i *Instance) checkIndex(name string) int {
 // alone.
 func (i *Instance) withCheckResult(n int, result checkResult, index uint64) *Instance {
 	old := i.Checks[n].result()
+	visible := old.status != result.status || old.preserved != result.preserved
+	if !visible {
+		result.changedAt = old.changedAt
+	}
 	if old == result {
 		return i
 	}
 	next := *i
 	next.Checks = slices.Clone(i.Checks)
 	next.Checks[n].setResult(result)
-	if old.status != result.status || old.preserved != result.preserved {
+	if visible {
 		next.ModifyIndex = index
 		next.updateStatus()
 	}

@@ -42,6 +42,9 @@ type Instance struct {
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
 
+	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was created.
+	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
+
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"` // of the first registration
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"` // of the last change that watchers see
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`   // of the last registration that changed the document
@@ -105,6 +108,10 @@ func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
 	n.CreateIndex, n.ModifyIndex, n.Incarnation, n.LeaseIndex = 0, 0, 0, 0
+	n.StatusSince = 0
+	if n.Lease != nil {
+		n.Lease.ExpiredAt = 0
+	}
 
 	n.Address = canonicalAddress(n.Address)
 	if n.ID == "" && n.Address != "" { // Without an address, Validate must complain about the address and not about the ID.
@@ -169,7 +176,7 @@ func (i *Instance) sameDocument(other *Instance) bool {
 		sameTags(i.Tags, other.Tags) &&
 		maps.Equal(i.Metadata, other.Metadata) &&
 		(i.Lease == nil) == (other.Lease == nil) &&
-		(i.Lease == nil || *i.Lease == *other.Lease) &&
+		(i.Lease == nil || i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter) &&
 		sameSet(i.Checks, other.Checks, Check.SameDefinition)
 }
 
@@ -198,6 +205,29 @@ func (i *Instance) updateStatus() {
 			if i.Status != Unhealthy {
 				i.Status = Unknown
 			}
+		}
+	}
+}
+
+// updateTimes sets the times of a new version of an instance. The old version is nil if the instance was created.
+func (i *Instance) updateTimes(old *Instance, now Time) {
+	i.StatusSince = now
+	if old != nil && old.Status == i.Status && old.Maintenance.Enabled == i.Maintenance.Enabled {
+		i.StatusSince = old.StatusSince
+	}
+	if i.Lease != nil && i.Expired != (i.Lease.ExpiredAt != 0) {
+		lease := *i.Lease // The versions share it.
+		lease.ExpiredAt = 0
+		if i.Expired {
+			lease.ExpiredAt = now
+		}
+		i.Lease = &lease
+	}
+	// Operations leave checks with a new status without a time.
+	if slices.ContainsFunc(i.Checks, func(c Check) bool { return c.ChangedAt == 0 }) {
+		i.Checks = slices.Clone(i.Checks)
+		for n := range i.Checks {
+			i.Checks[n].ChangedAt = cmp.Or(i.Checks[n].ChangedAt, now)
 		}
 	}
 }
@@ -264,5 +294,43 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 		return fmt.Errorf(`a duration must look like "15s" or "1m30s", not %q`, s)
 	}
 	*d = Duration(parsed)
+	return nil
+}
+
+// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a [time.Time]. Zero means that
+// it is not set. In JSON it is a string in the format of RFC 3339. In a cluster, all times are by the clock of the leader.
+type Time int64
+
+// TimeOf converts a [time.Time]. The zero time becomes 0.
+func TimeOf(t time.Time) Time {
+	if t.IsZero() {
+		return 0
+	}
+	return Time(t.UnixMilli())
+}
+
+// Time returns the time in UTC, or the zero time if t is 0.
+func (t Time) Time() time.Time {
+	if t == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(t)).UTC()
+}
+
+// String returns the time in the format of RFC 3339.
+func (t Time) String() string { return t.Time().Format(time.RFC3339Nano) }
+
+// MarshalText returns the same as String.
+func (t Time) MarshalText() ([]byte, error) {
+	return t.Time().AppendFormat(make([]byte, 0, 32), time.RFC3339Nano), nil
+}
+
+// UnmarshalJSON accepts a string in the format of RFC 3339, and null.
+func (t *Time) UnmarshalJSON(b []byte) error {
+	parsed := t.Time()
+	if err := parsed.UnmarshalJSON(b); err != nil {
+		return fmt.Errorf(`a time must look like "2026-09-21T02:50:00Z", not %s`, b)
+	}
+	*t = TimeOf(parsed)
 	return nil
 }

@@ -214,3 +214,18 @@ func FuzzDuration(f *testing.F) {
 		}
 	})
 }
+
+func TestTimeInJSON(t *testing.T) {
+	var at registry.Time
+	if err := json.Unmarshal([]byte(`"2026-12-21T03:50:00.412345+01:00"`), &at); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := json.Marshal(at); err != nil || string(got) != `"2026-12-21T02:50:00.412Z"` {
+		t.Errorf("got %s, %v", got, err)
+	}
+	for _, bad := range []string{`5`, `"yesterday"`} {
+		if err := json.Unmarshal([]byte(bad), &at); err == nil {
+			t.Errorf("%s was accepted", bad)
+		}
+	}
+}

@@ -9,6 +9,9 @@ package registry
 type Lease struct {
 	TTL             Duration `json:"ttl" bexpr:"ttl"`
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"` // after the expiry; 0 means never
+
+	// ExpiredAt is when the registry recorded the expiry, or 0 unless [Instance.Expired]. The registry sets it.
+	ExpiredAt Time `json:"expired_at,omitempty" bexpr:"-"`
 }
 
 func (l *Lease) validate() error {

@@ -243,5 +243,6 @@ func (u UpdateCheck) next(old *Instance, index uint64) (*Instance, error) {
 	if n < 0 {
 		return old, nil
 	}
-	return old.withCheckResult(n, checkResult{u.Report.Status, u.Report.Output, u.Preserved}, index), nil
+	result := checkResult{status: u.Report.Status, output: u.Report.Output, preserved: u.Preserved}
+	return old.withCheckResult(n, result, index), nil
 }

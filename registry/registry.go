@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"time"
 )
 
 // Registry is a service registry for one process. All methods are safe for concurrent use. Those that only read take no
@@ -105,6 +106,7 @@ func (r *Registry) apply(op Operation) (Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	txn := r.State().Txn()
+	txn.SetTime(time.Now())
 	results, err := txn.Apply(r.State().Index()+1, op)
 	if err != nil {
 		return Result{}, err

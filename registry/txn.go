@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
@@ -17,6 +18,7 @@ type Txn struct {
 	next     State // without the changed services
 	services map[string]*serviceTxn
 	changes  []Change
+	now      Time
 }
 
 // Txn returns a transaction on the state, which itself does not change.
@@ -56,6 +58,9 @@ func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
 			return nil, operationError(n, ops, err)
 		}
 		changes[n] = Change{Old: old, New: next, Op: op}
+		if next != nil && changes[n].Visible() {
+			next.updateTimes(old, t.now)
+		}
 	}
 
 	t.SetIndex(index)
@@ -102,6 +107,9 @@ func operationError(n int, ops []Operation, err error) error {
 
 // SetIndex sets the index of the state, unless the index is lower. Call it for log entries that change no instance.
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
+
+// SetTime sets the time of the following operations, for [Instance.StatusSince] and the other times of an instance.
+func (t *Txn) SetTime(now time.Time) { t.now = TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
 func (t *Txn) Instance(service, id string) *Instance {

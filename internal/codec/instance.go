@@ -9,7 +9,8 @@ import (
 // The field numbers of an instance and its parts. Numbers must not be reused. A new field changes the hash of the state, so
 // it may only be set when all nodes support it; see fsm.CommandVersion.
 //
-// Zero values are left out, except in lists, and for a lease, which can be empty. Durations are in nanoseconds.
+// Zero values are left out, except in lists, and for a lease, which can be empty. Durations are in nanoseconds, times in
+// milliseconds since 1970.
 const (
 	instanceService     protowire.Number = 1
 	instanceID          protowire.Number = 2
@@ -29,9 +30,11 @@ const (
 	instanceIncarnation protowire.Number = 16
 	instanceExpired     protowire.Number = 17
 	instanceLeaseIndex  protowire.Number = 18
+	instanceStatusSince protowire.Number = 19
 
 	leaseTTL             protowire.Number = 1
 	leaseDeregisterAfter protowire.Number = 2
+	leaseExpiredAt       protowire.Number = 3
 
 	checkName          protowire.Number = 1
 	checkType          protowire.Number = 2
@@ -51,6 +54,7 @@ const (
 	checkStatus        protowire.Number = 16
 	checkOutput        protowire.Number = 17
 	checkPreserved     protowire.Number = 18
+	checkChangedAt     protowire.Number = 19
 
 	reportStatus protowire.Number = 1
 	reportOutput protowire.Number = 2
@@ -77,11 +81,12 @@ func AppendInstance(b []byte, i *registry.Instance) []byte {
 	b = appendNumber(b, instanceModifyIndex, i.ModifyIndex)
 	b = appendNumber(b, instanceIncarnation, i.Incarnation)
 	b = appendBool(b, instanceExpired, i.Expired)
-	return appendNumber(b, instanceLeaseIndex, i.LeaseIndex)
+	b = appendNumber(b, instanceLeaseIndex, i.LeaseIndex)
+	return appendNumber(b, instanceStatusSince, i.StatusSince)
 }
 
-// appendDocument appends what the client has registered. The results of the checks are not a part of it, but stand among the
-// other fields of a check.
+// appendDocument appends what the client has registered. The results of the checks and the time of the expiry are not a part
+// of it, but stand among the other fields of a check or a lease.
 func appendDocument(b []byte, i *registry.Instance, withResults bool) []byte {
 	b = appendText(b, instanceService, i.Service)
 	b = appendText(b, instanceID, i.ID)
@@ -94,7 +99,11 @@ func appendDocument(b []byte, i *registry.Instance, withResults bool) []byte {
 	if i.Lease != nil {
 		start := len(b)
 		b = appendNumber(b, leaseTTL, i.Lease.TTL)
-		b = endMessage(appendNumber(b, leaseDeregisterAfter, i.Lease.DeregisterAfter), start, instanceLease)
+		b = appendNumber(b, leaseDeregisterAfter, i.Lease.DeregisterAfter)
+		if withResults {
+			b = appendNumber(b, leaseExpiredAt, i.Lease.ExpiredAt)
+		}
+		b = endMessage(b, start, instanceLease)
 	}
 	for n := range i.Checks {
 		start := len(b)
@@ -123,6 +132,7 @@ func appendCheck(b []byte, c *registry.Check, withResults bool) []byte {
 		b = appendText(b, checkStatus, c.Status)
 		b = appendText(b, checkOutput, c.Output)
 		b = appendBool(b, checkPreserved, c.Preserved)
+		b = appendNumber(b, checkChangedAt, c.ChangedAt)
 	}
 	return b
 }
@@ -212,6 +222,8 @@ func instanceDecoder(i *registry.Instance) func(Field) error {
 			return f.bool("expired", &i.Expired)
 		case instanceLeaseIndex:
 			return decodeNumber(f, "lease_index", &i.LeaseIndex)
+		case instanceStatusSince:
+			return decodeNumber(f, "status_since", &i.StatusSince)
 		}
 		return nil
 	}
@@ -224,6 +236,8 @@ func decodeLease(f Field, l *registry.Lease) error {
 			return decodeNumber(f, "ttl", &l.TTL)
 		case leaseDeregisterAfter:
 			return decodeNumber(f, "deregister_after", &l.DeregisterAfter)
+		case leaseExpiredAt:
+			return decodeNumber(f, "expired_at", &l.ExpiredAt)
 		}
 		return nil
 	})
@@ -268,6 +282,8 @@ func decodeCheck(f Field, c *registry.Check) error {
 			return decodeText(f, "output", &c.Output)
 		case checkPreserved:
 			return f.bool("preserved", &c.Preserved)
+		case checkChangedAt:
+			return decodeNumber(f, "changed_at", &c.ChangedAt)
 		}
 		return nil
 	})

@@ -343,6 +343,8 @@ func TestDigestCoversOnlyTheDocument(t *testing.T) {
 		"Checks[].Status",
 		"Checks[].Output",
 		"Checks[].Preserved",
+		"Checks[].ChangedAt",
+		"Lease.ExpiredAt",
 	}
 	for path, i := range oneFieldEach(t) {
 		base := &registry.Instance{}

@@ -192,9 +192,10 @@ func TestReadme(t *testing.T) {
 	}
 }
 
-// normalize removes what is different in each run: the indexes and the widths of columns.
+// normalize removes what is different in each run: the indexes, the times and the widths of columns.
 func normalize(output string) string {
 	output = regexp.MustCompile(`("\w*index"|"incarnation"):\d+`).ReplaceAllString(output, "$1:N")
+	output = regexp.MustCompile(`"status_since":"[^"]+"`).ReplaceAllString(output, `"status_since":T`)
 	return strings.Join(strings.Fields(output), " ")
 }
 
