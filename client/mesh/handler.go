@@ -184,6 +184,11 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
+func (w *responseWriter) WriteString(s string) (int, error) {
+	w.reportLoad(http.StatusOK)
+	return io.WriteString(w.ResponseWriter, s)
+}
+
 // ReadFrom allows the server to use sendfile.
 func (w *responseWriter) ReadFrom(r io.Reader) (int64, error) {
 	w.reportLoad(http.StatusOK)
@@ -204,6 +209,21 @@ func (w *responseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		w.endLoad(false)
 	}
 	return c, rw, err
+}
+
+// CloseNotify is deprecated in net/http, but some frameworks panic without it.
+func (w *responseWriter) CloseNotify() <-chan bool {
+	if n, ok := w.ResponseWriter.(interface{ CloseNotify() <-chan bool }); ok {
+		return n.CloseNotify()
+	}
+	return nil
+}
+
+func (w *responseWriter) Push(target string, opts *http.PushOptions) error {
+	if p, ok := w.ResponseWriter.(http.Pusher); ok {
+		return p.Push(target, opts)
+	}
+	return http.ErrNotSupported
 }
 
 // reportLoad sets the header with the load, unless the headers were written. It replaces a report that the wrapped

@@ -3,6 +3,7 @@ package mesh
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -309,4 +310,25 @@ func TestFailuresDoNotReduceReportedLatency(t *testing.T) {
 		}
 		checkReportedLatency(t, l.serve(40*time.Millisecond, false), 40*time.Millisecond)
 	})
+}
+
+func TestHandlerKeepsOptionalMethods(t *testing.T) {
+	s := newTestService(t)
+	notified := make(chan struct{})
+	s.serve(Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if err := w.(http.Pusher).Push("/other", nil); !errors.Is(err, http.ErrNotSupported) {
+			t.Errorf("Push over HTTP/1: %v", err)
+		}
+		closed := w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+		_, _ = w.(io.StringWriter).WriteString("event")
+		w.(http.Flusher).Flush()
+		<-closed
+		close(notified)
+	})).ServeHTTP)
+	r, err := s.client().Get("http://payments/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Body.Close()
+	<-notified
 }

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/testutil"
@@ -193,6 +195,31 @@ func (s *testService) start(h http.Handler, p *protocol) *testServer {
 	}()
 	w.id = s.register(l.Addr().String())
 	return w
+}
+
+// serveInMemory adds an instance for each handler, for tests in virtual time without TLS. It returns the base transport
+// that reaches them. A dial to an instance with a nil handler blocks.
+func (s *testService) serveInMemory(p *protocol, handlers ...http.HandlerFunc) *http.Transport {
+	listeners := map[string]*bufconn.Listener{}
+	for n, h := range handlers {
+		address, l := "127.0.0.1:"+strconv.Itoa(n+1), bufconn.Listen(64<<10)
+		listeners[address] = l
+		s.register(address)
+		server := &http.Server{Handler: h, Protocols: p.protocols}
+		if h != nil {
+			go func() { _ = server.Serve(l) }()
+		}
+		s.t.Cleanup(func() {
+			_ = server.Close()
+			_ = l.Close()
+			time.Sleep(time.Hour) // Virtual time stops when the test ends, so let the handlers finish.
+		})
+	}
+	base := p.base()
+	base.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+		return listeners[address].DialContext(ctx)
+	}
+	return base
 }
 
 func (s *testServer) kill() {

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"crypto/tls"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -27,6 +28,7 @@ type options struct {
 	budget     Budget
 	hedging    *Hedging
 	base       *http.Transport
+	tls        *tls.Config // nil for that of base
 	tracers    trace.TracerProvider
 	meters     metric.MeterProvider
 	propagator propagation.TextMapPropagator
@@ -55,7 +57,12 @@ func newOptions(opts []Option) options {
 // validate checks the options of this package. Package lb checks its own.
 func (o *options) validate() error {
 	h := o.hedging
+	_, dialTLS := dialFuncs(o.base)
 	switch {
+	case o.tls != nil && dialTLS != nil:
+		return fmt.Errorf("%w: WithTLSConfig has no effect if the base transport dials TLS itself: remove one", ErrInvalid)
+	case o.tryTimeout < 0:
+		return fmt.Errorf("%w: WithTryTimeout: %v is negative: use 0 for no limit", ErrInvalid, o.tryTimeout)
 	case h == nil:
 		return nil
 	case h.After < 0 || h.Percentile < 0 || h.Percentile >= 1 || h.Max < 0:
@@ -102,7 +109,14 @@ func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } 
 
 // WithBase sets the transport whose dial functions, TLS configuration, limits and timeouts are used. Each instance gets
 // a copy, so the connection limits apply to each instance. The proxy is used only for hosts that are not services.
+//
+// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be copied. Unless
+// base.HTTP2.SendPingTimeout is set, pings close a dead connection after the timeout of a try, within 1.5 s to 30 s.
 func WithBase(base *http.Transport) Option { return func(o *options) { o.base = base } }
+
+// WithTLSConfig sets the TLS configuration for all https URLs, in place of that of the base transport. The certificate of
+// an instance must be valid for the name of its service, unless ServerName is set.
+func WithTLSConfig(c *tls.Config) Option { return func(o *options) { o.tls = c } }
 
 // WithTracerProvider sets the provider for spans. The default is the global provider of OpenTelemetry.
 func WithTracerProvider(p trace.TracerProvider) Option { return func(o *options) { o.tracers = p } }

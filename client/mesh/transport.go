@@ -92,7 +92,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	t := &Transport{options: o, names: names{source: source}, pools: newPools(o.base), direct: o.base.Clone()}
+	t := &Transport{options: o, names: names{source: source}, pools: newPools(o.newBase(o.tryTimeout)), direct: o.newBase(0)}
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.endpoints); err != nil {
 		return nil, err
@@ -126,6 +126,9 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		closeBody(req)
 		return nil, fmt.Errorf("mesh: %w", err)
+	}
+	if !ok && req.URL.Scheme != "http" && req.URL.Scheme != "https" {
+		return t.options.base.RoundTrip(req) // A copy does not have the schemes of RegisterProtocol.
 	}
 	if !ok {
 		return t.direct.RoundTrip(req)

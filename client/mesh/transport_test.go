@@ -82,6 +82,7 @@ func TestUnknownServiceClosesTheBody(t *testing.T) {
 func TestInvalidOptions(t *testing.T) {
 	for name, opt := range map[string]Option{
 		"strategy":   WithStrategy("best"),
+		"timeout":    WithTryTimeout(-1),
 		"no delay":   WithHedging(Hedging{}),
 		"percentile": WithHedging(Hedging{Percentile: 1}),
 		"max":        WithHedging(Hedging{After: 1, Max: -1}),

@@ -230,6 +230,9 @@ type upgradedBody struct {
 	try *try
 }
 
+// CloseWrite closes the sending side. A reverse proxy that does not find this method closes both sides.
+func (b *upgradedBody) CloseWrite() error { return closeWrite(b.ReadWriteCloser) }
+
 func (b *upgradedBody) Close() error {
 	err := b.ReadWriteCloser.Close()
 	b.try.end(nil, lb.Neutral)
