@@ -126,33 +126,26 @@ func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 // closes the connection. By itself, net/http waits for a Read over HTTP/1 even if the connection is closed or the context
 // has ended.
 func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
-	const short, long = time.Second, time.Hour
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
-		for name, c := range map[string]struct {
-			tryTimeout, callTimeout time.Duration
-			serverCloses            bool
-		}{
-			"try timeout": {short, long, false}, "try timeout, server closes": {short, long, true},
-			"call timeout": {long, short, false}, "call timeout, server closes": {long, short, true},
-		} {
+		for name, serverCloses := range map[string]bool{"server waits": false, "server closes": true} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				s := newTestService(t)
 				server := s.start(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 					_, _ = io.ReadFull(r.Body, make([]byte, len("ten")))
-					if c.serverCloses && r.ContentLength != 0 {
+					if serverCloses && r.ContentLength != 0 {
 						panic(http.ErrAbortHandler)
 					}
 					_, _ = io.Copy(io.Discard, r.Body)
 				}), p)
 				defer server.kill()
-				tr := s.transport(WithBase(p.base()), WithTryTimeout(c.tryTimeout), sensitiveBreaker)
+				tr := s.transport(WithBase(p.base()), sensitiveBreaker)
 				checkCall := func() {
 					r, err := (&http.Client{Transport: tr}).Do(newRequest(t, "POST", p.url(), http.NoBody))
 					checkResponse(t, r, err, 200, "")
 				}
 				checkCall() // This leaves an idle connection, so that the timeouts concern only the body.
-				ctx, cancel := context.WithTimeout(t.Context(), c.callTimeout)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				body, feed := io.Pipe()
 				returned, written := make(chan struct{}), make(chan error)
@@ -169,14 +162,14 @@ func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 					r.Body.Close()
 					t.Fatal(r.Status)
 				}
-				if !c.serverCloses && !errors.Is(err, context.DeadlineExceeded) {
+				if !serverCloses && !errors.Is(err, context.DeadlineExceeded) {
 					t.Error(err)
 				}
 				checkNothingInFlight(t, tr)
 				if err := <-written; !errors.Is(err, io.ErrClosedPipe) {
 					t.Errorf("the writer of the body got %v", err)
 				}
-				if !c.serverCloses {
+				if !serverCloses {
 					checkCall() // The breaker of the instance must be closed.
 				}
 			})

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,9 @@ const (
 	// caller gets its response.
 	maxRetryAfter = 2 * time.Second
 
+	// minShare is the shortest share of a deadline. A shorter delay is no sign that an instance hangs.
+	minShare = 50 * time.Millisecond
+
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = 500 * time.Millisecond
 )
@@ -36,11 +40,14 @@ type call struct {
 	body       *requestBody
 	options    callOptions
 	idempotent bool // whether the request may be sent more than once
+	tryTimeout time.Duration
+	maxRetries int
+	hedging    *Hedging // can be nil
 
 	tried   lb.Tried      // instances that were tried in this round
 	round   int           // from 0
 	tries   int           // started tries
-	retries int           // tries after a failure
+	retries int           // tries after a failure, or after a try has used its share of the deadline
 	readyAt time.Time     // when an instance of this round accepts calls again, according to Retry-After
 	pause   time.Duration // before the next try
 
@@ -59,6 +66,10 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: newRequestBody(req)}
 	c.options = callOptionsOf(c.ctx)
 	c.idempotent = c.options.idempotent || isIdempotent(req)
+	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)
+	if !c.options.noRetry {
+		c.maxRetries, c.hedging = t.options.retries, t.options.hedging
+	}
 	return c
 }
 
@@ -92,7 +103,7 @@ func (c *call) run() (*http.Response, error) {
 	}
 	switch {
 	case last.response != nil:
-		last.response.Request = c.req
+		last.response.Request = c.req.WithContext(context.WithValue(c.ctx, instanceKey{}, last.try.picked.Instance()))
 		return last.response, nil
 	case c.ctx.Err() != nil && !errors.Is(last.err, c.ctx.Err()):
 		last.err = fmt.Errorf("%w, after a try failed: %w", context.Cause(c.ctx), last.err)
@@ -122,14 +133,36 @@ func (c *call) try() result {
 	}
 	c.pause = 0
 	// The caller sets the values of a trailer while the body is read. Only one try at a time can read them.
-	if h := c.transport.options.hedging; h != nil && c.idempotent && c.body.repeatable() && c.req.Trailer == nil {
-		return c.hedge(h)
+	if c.idempotent && c.body.repeatable() && c.req.Trailer == nil && (c.hedging != nil || c.share() > 0) {
+		return c.hedge()
 	}
 	t, err := c.startTry(c.pick)
 	if err != nil {
 		return result{err: err}
 	}
+	if share := c.share(); share > 0 && t.sending != nil {
+		timer := time.AfterFunc(share, func() {
+			if !t.sending.sent() { // After that, no other instance may get the request.
+				t.cancel(errNotConnected)
+			}
+		})
+		defer timer.Stop()
+	}
 	return t.send()
+}
+
+// share returns how long the call waits for a try before it turns to another instance: half of the time until its deadline.
+// It returns 0 if the try can have all the time.
+func (c *call) share() time.Duration {
+	end, ok := c.ctx.Deadline()
+	if !ok || c.retries >= c.maxRetries || c.options.stream {
+		return 0
+	}
+	share := time.Until(end) / 2
+	if share < minShare || c.tryTimeout > 0 && c.tryTimeout <= share {
+		return 0
+	}
+	return share
 }
 
 // prepareRetry decides whether to retry after a result, and prepares the retry.
@@ -143,7 +176,7 @@ func (c *call) prepareRetry(r *result) bool {
 		return false
 	case r.err != nil && r.sent && !c.idempotent:
 		return false
-	case c.retries >= c.transport.options.retries || !c.body.available():
+	case c.retries >= c.maxRetries || !c.body.available():
 		return false
 	}
 	if r.response != nil {
@@ -220,7 +253,10 @@ func (c *call) pick() (lb.Call, error) {
 }
 
 func (c *call) pickUntried() (lb.Call, error) {
-	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{Key: c.options.key, Tried: &c.tried, Stream: c.options.stream || isStream(c.req)})
+	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
+		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter,
+		Tried: &c.tried, Stream: c.options.stream || isStream(c.req),
+	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err
 }

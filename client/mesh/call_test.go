@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
 )
 
 func TestRetryOnAnotherInstance(t *testing.T) {
@@ -245,5 +250,161 @@ func TestFailuresDoNotThrottle(t *testing.T) {
 	c := s.client(noBreaker)
 	for range 100 {
 		get(t, c, 500, "500 ")
+	}
+}
+
+// inVirtualTime runs a subtest for HTTP/1 and for HTTP/2.
+func inVirtualTime(t *testing.T, name string, f func(*testing.T, *testService, *protocol)) {
+	for version, p := range protocols() {
+		if p.tls == nil {
+			t.Run(name+"/"+version, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { f(t, newTestService(t), p) })
+			})
+		}
+	}
+}
+
+// respondAfter returns a handler that responds after d, without reading the body.
+func (n *counter) respondAfter(d time.Duration) http.HandlerFunc {
+	return func(http.ResponseWriter, *http.Request) {
+		n.Add(1)
+		time.Sleep(d)
+	}
+}
+
+func TestUploads(t *testing.T) {
+	large := make([]byte, 8<<20)
+	inVirtualTime(t, "slow caller", func(t *testing.T, s *testService, p *protocol) {
+		body, feed := io.Pipe()
+		go func() {
+			for range 3 {
+				_, _ = io.WriteString(feed, "a")
+				time.Sleep(time.Minute)
+			}
+			_ = feed.Close()
+		}()
+		r, err := post(t, s.client(WithBase(s.serveInMemory(p, new(counter).respond(200)))), body)
+		checkResponse(t, r, err, 200, "200 aaa")
+	})
+	inVirtualTime(t, "slow instance", func(t *testing.T, s *testService, p *protocol) {
+		var tries atomic.Int64
+		read := func(_ http.ResponseWriter, r *http.Request) {
+			tries.Add(1)
+			for range 20 {
+				time.Sleep(time.Second)
+				_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/20)
+			}
+		}
+		c := s.client(WithBase(s.serveInMemory(p, read, read)))
+		c.Timeout = 25 * time.Second
+		r, err := post(t, c, bytes.NewReader(large), "Idempotency-Key", "1")
+		checkResponse(t, r, err, 200, "")
+		if tries.Load() != 1 {
+			t.Errorf("%d tries, want 1", tries.Load())
+		}
+	})
+	inVirtualTime(t, "instance does not read", func(t *testing.T, s *testService, p *protocol) {
+		c := s.client(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Minute))))
+		if _, err := post(t, c, bytes.NewReader(large)); !errors.Is(err, errTryTimeout) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestTriesShareTheDeadline(t *testing.T) {
+	client := func(s *testService, base *http.Transport) *http.Client {
+		return &http.Client{Transport: s.transport(WithBase(base), sensitiveBreaker), Timeout: time.Second}
+	}
+	inVirtualTime(t, "hung instances", func(t *testing.T, s *testService, p *protocol) {
+		var hung counter
+		hang := hung.respondAfter(time.Minute)
+		c := client(s, s.serveInMemory(p, hang, hang, new(counter).respond(200)))
+		for range 10 {
+			get(t, c, 200, "200 ")
+			synctest.Wait()
+		}
+		if hung.Load() != 2 {
+			t.Errorf("the hung instances got %d tries, want one each", hung.Load())
+		}
+	})
+	inVirtualTime(t, "all instances are slow", func(t *testing.T, s *testService, p *protocol) {
+		var n counter
+		slow := n.respondAfter(900 * time.Millisecond)
+		c := client(s, s.serveInMemory(p, slow, slow))
+		r, err := post(t, c, nil)
+		checkResponse(t, r, err, 200, "")
+		for range 3 {
+			get(t, c, 200, "")
+		}
+		if n.Load() != 7 {
+			t.Errorf("%d tries, want one for the POST and two for each GET", n.Load())
+		}
+	})
+	inVirtualTime(t, "POST without a connection", func(t *testing.T, s *testService, p *protocol) {
+		c := client(s, s.serveInMemory(p, nil, new(counter).respond(200)))
+		for range 2 {
+			r, err := post(t, c, newStreamBody("ten"))
+			checkResponse(t, r, err, 200, "200 ten")
+		}
+	})
+}
+
+func TestOptionsOfOneCall(t *testing.T) {
+	inVirtualTime(t, "TryTimeout and NoRetry", func(t *testing.T, s *testService, p *protocol) {
+		var n counter
+		slow := n.respondAfter(time.Minute)
+		c := s.client(WithBase(s.serveInMemory(p, slow, slow)), sensitiveBreaker, WithHedging(Hedging{After: 1}))
+		request, ctx := newRequest(t, "GET", p.url(), nil), NoRetry(t.Context())
+		for range 3 { // These calls open no breaker.
+			if _, err := c.Do(request.WithContext(TryTimeout(ctx, time.Millisecond))); !errors.Is(err, errTryTimeout) {
+				t.Errorf("got %v", err)
+			}
+		}
+		r, err := c.Do(request.WithContext(TryTimeout(ctx, 0)))
+		checkResponse(t, r, err, 200, "")
+		if n.Load() != 4 {
+			t.Errorf("4 calls made %d tries", n.Load())
+		}
+	})
+}
+
+func TestFilterAndZone(t *testing.T) {
+	s := newTestService(t)
+	for range 3 {
+		s.serve(new(counter).respond(200))
+	}
+	instances, _ := s.registry.Discover("payments")
+	for _, i := range instances {
+		i.Zone = i.ID
+		if _, err := s.registry.Register(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := s.client(WithBalancer(lb.WithFilter(`zone != "p1"`)))
+	d, err := NewDialer(lb.Local(s.registry))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	request := newRequest(t, "GET", "http://payments/", nil)
+	contexts := map[string]context.Context{"p2": WithZone(t.Context(), "p2"), "p3": WithFilter(t.Context(), `zone == "p3"`)}
+	for want, ctx := range contexts {
+		for range 4 {
+			r, err := c.Do(request.WithContext(ctx))
+			checkResponse(t, r, err, 200, "200 ")
+			conn, err := d.DialContext(ctx, "tcp", "payments")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, port := splitHostPort(conn.RemoteAddr().String())
+			_ = conn.Close()
+			if i, _ := InstanceOf(r); i.ID != want || i.Port != port {
+				t.Errorf("called %s at port %d and dialed port %d, want %s", i.ID, i.Port, port, want)
+			}
+		}
+	}
+	_, err = c.Do(request.WithContext(WithFilter(t.Context(), `zone == "p1"`)))
+	if !errors.Is(err, registry.ErrNoHealthyInstances) {
+		t.Errorf("no instance matches both filters: %v", err)
 	}
 }

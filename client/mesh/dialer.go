@@ -65,10 +65,11 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 
 func (d *Dialer) dialService(ctx context.Context, network, service string) (net.Conn, error) {
 	s := d.balancer.Service(service)
+	o := callOptionsOf(ctx)
 	var tried lb.Tried
 	var failed *TryError
 	for tries := 1; ; tries++ {
-		call, err := s.Acquire(ctx, lb.Query{Tried: &tried, Stream: true, Dial: true})
+		call, err := s.Acquire(ctx, lb.Query{Tried: &tried, Zone: o.zone, Filter: o.filter, Stream: true, Dial: true})
 		switch {
 		case err != nil && failed != nil:
 			return nil, failed

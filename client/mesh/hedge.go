@@ -34,11 +34,11 @@ func (h *Hedging) delay(l *latencies) (time.Duration, bool) {
 	return max(d, h.After), d > 0
 }
 
-// hedge starts tries until one of them has a response that needs no retry. The other tries are canceled. They say
-// nothing about their instances.
-func (c *call) hedge(h *Hedging) result {
-	maxTries := 1 + cmp.Or(h.Max, 1)
-	results := make(chan result, maxTries)
+// hedge starts tries until one of them has a response that needs no retry, and cancels the others. It starts another try
+// after the delay of [Hedging], and when a try has used its share of the deadline. That try continues, because the request
+// may take as long on every instance.
+func (c *call) hedge() result {
+	results := make(chan result)
 	var tries []*try
 	start := func(pick func() (lb.Call, error)) error {
 		t, err := c.startTry(pick)
@@ -51,14 +51,28 @@ func (c *call) hedge(h *Hedging) result {
 	if err := start(c.pick); err != nil {
 		return result{err: err}
 	}
-	var next <-chan time.Time
-	if d, ok := h.delay(c.service.latencies); ok {
-		ticker := time.NewTicker(d)
-		defer ticker.Stop()
-		next = ticker.C
+	running := 1
+	startAnother := func() bool {
+		if c.ctx.Err() != nil || !c.spendBudget() {
+			return false
+		}
+		if start(c.pickUntried) != nil {
+			c.service.budget.refund()
+			return false
+		}
+		running++
+		return true
 	}
+	var next <-chan time.Time
+	if c.hedging != nil {
+		if d, ok := c.hedging.delay(c.service.latencies); ok {
+			next = time.Tick(d)
+		}
+	}
+	share := c.share()
+	shareUsed := after(share)
 	var last result
-	for running := 1; running > 0; {
+	for running > 0 {
 		select {
 		case r := <-results:
 			running--
@@ -73,23 +87,41 @@ func (c *call) hedge(h *Hedging) result {
 			}
 			next = nil // The service fails rather than being slow. Retries handle that.
 		case <-next:
-			switch {
-			case len(tries) == maxTries || !c.spendBudget():
+			if len(tries) > cmp.Or(c.hedging.Max, 1) || !startAnother() {
 				next = nil
-			case start(c.pickUntried) != nil:
-				c.service.budget.refund()
-				next = nil
-			default:
-				running++
+			}
+		case <-shareUsed:
+			latest := tries[len(tries)-1]
+			if left := share - latest.timer.waited(); left > 0 { // An upload that makes progress does not hang.
+				shareUsed = after(left)
+			} else if startAnother() {
+				latest.overdue = true
+				c.retries++
+				share = c.share()
+				shareUsed = after(share)
 			}
 		}
 	}
 	return last
 }
 
+// after is like [time.After], but 0 means never.
+func after(d time.Duration) <-chan time.Time {
+	if d == 0 {
+		return nil
+	}
+	return time.After(d)
+}
+
+// cancelOthers cancels the tries that have lost. A try counts against its instance only if it has used its share of the
+// deadline and the winner has not.
 func cancelOthers(tries []*try, winner *try, running int, results <-chan result) {
 	for _, t := range tries {
-		if t != winner {
+		switch {
+		case t == winner:
+		case t.overdue && !winner.overdue:
+			t.cancel(errTryTimeout)
+		default:
 			t.lost.Store(true)
 			t.cancel(errHedgeLost)
 		}

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
 )
 
 // The errors of this package. Calls also return the errors of packages lb and registry.
@@ -185,39 +185,15 @@ func (t *Transport) endpoints(f func(service string, e *lb.Endpoint)) {
 	}
 }
 
-// callOptions are the options that a context carries for its calls.
-type callOptions struct {
-	key        string
-	idempotent bool
-	stream     bool
-}
+type instanceKey struct{}
 
-type callOptionsKey struct{}
-
-func callOptionsOf(ctx context.Context) callOptions {
-	o, _ := ctx.Value(callOptionsKey{}).(callOptions)
-	return o
-}
-
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance.
-func WithKey(ctx context.Context, key string) context.Context {
-	o := callOptionsOf(ctx)
-	o.key = key
-	return context.WithValue(ctx, callOptionsKey{}, o)
-}
-
-// WithStream returns a context whose calls wait for events, such as long polls. They are not measured, and they are no
-// load for other calls. Server-sent events and upgraded connections need no option.
-func WithStream(ctx context.Context) context.Context {
-	o := callOptionsOf(ctx)
-	o.stream = true
-	return context.WithValue(ctx, callOptionsKey{}, o)
-}
-
-// Retryable returns a context whose calls may be sent more than once, whatever their method.
-func Retryable(ctx context.Context) context.Context {
-	o := callOptionsOf(ctx)
-	o.idempotent = true
-	return context.WithValue(ctx, callOptionsKey{}, o)
+// InstanceOf returns the instance that sent a response. It returns false if the call did not go to a service. The tags and
+// metadata of the instance are shared, so do not change them.
+func InstanceOf(r *http.Response) (registry.Instance, bool) {
+	if r != nil && r.Request != nil {
+		if i, ok := r.Request.Context().Value(instanceKey{}).(*registry.Instance); ok {
+			return *i, true
+		}
+	}
+	return registry.Instance{}, false
 }

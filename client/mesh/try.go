@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptrace"
@@ -16,9 +17,10 @@ import (
 
 // The reasons why this package ends a try.
 var (
-	errTryTimeout error = timeoutError{}
-	errRefused          = errors.New("the instance accepts no more requests on this connection")
-	errHedgeLost        = errors.New("another try responded first")
+	errTryTimeout   error = timeoutError{}
+	errRefused            = errors.New("the instance accepts no more requests on this connection")
+	errNotConnected       = fmt.Errorf("no connection within half of the remaining time: %w", context.DeadlineExceeded)
+	errHedgeLost          = errors.New("another try responded first")
 )
 
 // timeoutError matches [context.DeadlineExceeded].
@@ -45,6 +47,8 @@ type try struct {
 	span    span
 	cancel  context.CancelCauseFunc
 	lost    atomic.Bool // another try of a hedged call responded first
+	overdue bool        // it has used its share of the deadline; only the goroutine of the call uses this
+	timer   tryTimer
 
 	once     sync.Once
 	status   int // of the response; 0 without one
@@ -82,10 +86,22 @@ func (c *call) newTry(pick func() (lb.Call, error)) (*try, error) {
 	t.request.Body = body
 	if body != http.NoBody {
 		t.body = newTryBody(ctx, body)
-		t.request.Body = t.body
+		t.request.Body = timedBody{t.body, &t.timer}
+		if c.body.getBody != nil {
+			t.request.GetBody = t.getBody
+		}
 	}
 	c.transport.telemetry.inject(ctx, t.request)
 	return t, nil
+}
+
+// getBody returns the body for net/http to send the request again on another connection.
+func (t *try) getBody() (io.ReadCloser, error) {
+	body, err := t.call.body.getBody()
+	if err != nil {
+		return nil, err
+	}
+	return timedBody{body, &t.timer}, nil
 }
 
 // send sends the request and waits for the response headers.
@@ -124,13 +140,9 @@ func (t *try) send() result {
 
 // roundTrip limits the time until the response headers arrive. Only the context of the caller limits the body.
 func (t *try) roundTrip() (*http.Response, error) {
-	timedOut := func() bool { return false }
-	if d := t.call.transport.options.tryTimeout; d > 0 {
-		timer := time.AfterFunc(d, func() { t.cancel(errTryTimeout) })
-		timedOut = func() bool { return !timer.Stop() }
-	}
+	t.timer.start(t.call.tryTimeout, func() { t.cancel(errTryTimeout) })
 	response, err := t.pool.transport.RoundTrip(t.request)
-	if timedOut() && err == nil {
+	if timedOut := t.timer.stop(); timedOut && err == nil {
 		response.Body.Close() // The timeout has canceled the context, so the body can't be read.
 		return nil, errTryTimeout
 	}
@@ -143,20 +155,97 @@ func (t *try) roundTrip() (*http.Response, error) {
 	return response, err
 }
 
+// tryTimer measures how long a try has waited for its instance without progress. It is safe for concurrent use.
+type tryTimer struct {
+	mu      sync.Mutex
+	limit   time.Duration
+	timer   *time.Timer // nil without a limit, and after the end
+	since   time.Time   // zero while the try does not wait for the instance
+	expired bool
+}
+
+// start starts the timer. It calls expire when the limit is reached; 0 means no limit.
+func (t *tryTimer) start(limit time.Duration, expire func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.limit, t.since = limit, time.Now()
+	if limit > 0 {
+		t.timer = time.AfterFunc(limit, func() {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			if t.timer != nil {
+				t.expired = true
+				expire()
+			}
+		})
+	}
+}
+
+func (t *tryTimer) pause() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.since = time.Time{}
+	if t.timer != nil {
+		t.timer.Stop()
+	}
+}
+
+func (t *tryTimer) restart() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.since = time.Now()
+	if t.timer != nil {
+		t.timer.Reset(t.limit)
+	}
+}
+
+func (t *tryTimer) waited() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.since.IsZero() {
+		return 0
+	}
+	return time.Since(t.since)
+}
+
+// stop ends the limit and reports whether it was reached.
+func (t *tryTimer) stop() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer = nil
+	}
+	return t.expired
+}
+
+// timedBody is a request body that restarts a timer: net/http reads more only when it has sent the last part.
+type timedBody struct {
+	io.ReadCloser
+	timer *tryTimer
+}
+
+func (b timedBody) Read(p []byte) (int, error) {
+	b.timer.pause()
+	defer b.timer.restart()
+	return b.ReadCloser.Read(p)
+}
+
 // resultOf returns what an error instead of a response says about the instance.
 func (t *try) resultOf(err error) lb.Result {
-	waited, limit := time.Since(t.span.start), t.call.transport.options.tryTimeout
 	switch {
 	case errors.Is(err, errRefused):
 		return lb.Rejected
+	case errors.Is(err, errTryTimeout) && t.call.options.tryTimeout != nil:
+		return lb.Expired // Like a deadline, the short timeout of one call must not open the breaker for all calls.
+	case errors.Is(err, errTryTimeout):
+		return lb.TimedOut
 	case t.lost.Load() || errors.Is(t.call.ctx.Err(), context.Canceled) || t.call.body.failed():
 		return lb.Neutral
 	case t.request.Context().Err() == nil:
 		return lb.ByError
 	case t.body.blocked():
 		return lb.Neutral // The instance could not respond yet, because the caller had not provided the whole body.
-	case limit > 0 && waited >= limit:
-		return lb.TimedOut
 	default:
 		return lb.Expired
 	}
