@@ -92,6 +92,7 @@ type clientBalancer struct {
 	balancer     *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	source       *connSource
+	picker       *picker  // the last one; can be nil
 	members      []member // as last passed to source
 	emptyErr     error    // why there are no instances
 	resolving    bool     // during UpdateClientConnState
@@ -199,6 +200,9 @@ func (b *clientBalancer) UpdateState(s balancer.State) {
 
 // publish passes the state of the connections to gRPC. The caller must hold b.mu.
 func (b *clientBalancer) publish() {
+	if b.picker != nil {
+		b.picker.final.Store(false)
+	}
 	if b.balancer != nil {
 		b.updateMembers()
 	}
@@ -207,7 +211,8 @@ func (b *clientBalancer) publish() {
 	case b.emptyErr != nil:
 		s = balancer.State{ConnectivityState: connectivity.TransientFailure, Picker: base.NewErrPicker(b.emptyErr)}
 	case s.ConnectivityState == connectivity.Ready:
-		s.Picker = newPicker(b, b.state.children)
+		b.picker = newPicker(b, b.state.children)
+		s.Picker = b.picker
 	}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt, b.publishedLen = time.Now(), b.state.ready

@@ -36,17 +36,14 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	resolver, err := grpcresolver.New(lb.Local(reg))
+	options, err := grpcresolver.DialOptions(lb.Local(reg))
 	if err != nil {
 		log.Fatal(err)
 	}
-	conn, err := grpc.NewClient("muster:///payments",
-		grpc.WithResolvers(resolver),
-		grpc.WithNoProxy(),
+	options = append(options,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithStatsHandler(otelgrpc.NewClientHandler()),
-		grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor),
-		grpc.WithChainStreamInterceptor(grpcresolver.StreamInterceptor))
+		grpc.WithStatsHandler(otelgrpc.NewClientHandler()))
+	conn, err := grpc.NewClient("muster:///payments", options...)
 	if err != nil {
 		log.Fatal(err)
 	}

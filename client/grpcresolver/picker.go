@@ -12,8 +12,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
@@ -23,9 +25,12 @@ import (
 
 // callOptions are the options that a context carries for its calls.
 type callOptions struct {
-	key    string
-	tried  *lb.Tried // can be nil
-	stream bool
+	key      string
+	zone     string
+	filter   string
+	tried    *lb.Tried          // can be nil
+	instance *registry.Instance // receives the chosen instance; can be nil
+	stream   bool
 }
 
 type callOptionsKey struct{}
@@ -46,9 +51,43 @@ func WithKey(ctx context.Context, key string) context.Context {
 	return context.WithValue(ctx, callOptionsKey{}, &o)
 }
 
-func withTried(ctx context.Context, stream bool) context.Context {
+// WithZone returns a context whose calls prefer a zone, in place of that of [lb.WithZone]. To exclude the other zones, use
+// [WithFilter].
+func WithZone(ctx context.Context, zone string) context.Context {
+	o := callOptionsOf(ctx)
+	o.zone = zone
+	return context.WithValue(ctx, callOptionsKey{}, &o)
+}
+
+// WithFilter returns a context whose calls go only to instances that match an expression, such as `"canary" in tags`. It
+// replaces the filter of ctx, and applies in addition to [lb.WithFilter]. Calls fail with the code Unavailable if no healthy
+// instance matches, and with Internal if the expression is invalid. The balancer keeps state for each expression, so use
+// only a few.
+func WithFilter(ctx context.Context, expression string) context.Context {
+	o := callOptionsOf(ctx)
+	o.filter = expression
+	return context.WithValue(ctx, callOptionsKey{}, &o)
+}
+
+// Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as with
+// [grpc.Peer], and do not change its tags and metadata. The option needs the interceptors of this package.
+func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
+
+type instanceOption struct {
+	grpc.EmptyCallOption
+	instance *registry.Instance
+}
+
+// forCall returns a context with the state that the tries of one call share.
+func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.Context {
 	o := callOptionsOf(ctx)
 	o.tried, o.stream = &lb.Tried{}, o.stream || stream
+	o.instance = nil
+	for _, opt := range opts {
+		if opt, ok := opt.(instanceOption); ok {
+			o.instance = opt.instance
+		}
+	}
 	return context.WithValue(ctx, callOptionsKey{}, &o)
 }
 
@@ -66,7 +105,7 @@ func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
 ) error {
-	err := invoker(withTried(ctx, false), method, req, reply, cc, opts...)
+	err := invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
 	for _, o := range opts {
 		if o, ok := o.(grpc.TrailerCallOption); ok {
 			o.TrailerAddr.Delete(loadTrailer)
@@ -80,7 +119,7 @@ func StreamInterceptor(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	s, err := streamer(withTried(ctx, desc.ClientStreams || desc.ServerStreams), desc, cc, method, opts...)
+	s, err := streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -106,14 +145,19 @@ type picker struct {
 	balancer *clientBalancer
 	service  *lb.Service
 	conns    map[string]balancer.Picker // by instance ID
+	final    atomic.Bool                // false if another picker will follow, for example for a new connection
 }
 
 // newPicker returns a picker for the ready connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
 	p := &picker{balancer: b, service: b.service, conns: make(map[string]balancer.Picker, len(children))}
+	p.final.Store(true)
 	for _, c := range children {
-		if c.State.ConnectivityState == connectivity.Ready {
+		switch c.State.ConnectivityState {
+		case connectivity.Ready:
 			p.conns[instanceOf(c.Endpoint).ID] = c.State.Picker
+		case connectivity.Idle, connectivity.Connecting:
+			p.final.Store(false)
 		}
 	}
 	return p
@@ -122,7 +166,10 @@ func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picke
 // Pick implements [balancer.Picker].
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
-	query := lb.Query{Key: o.key, Tried: o.tried, Stream: o.stream || p.balancer.streams.has(info.FullMethodName)}
+	query := lb.Query{
+		Key: o.key, Zone: o.zone, Filter: o.filter,
+		Tried: o.tried, Stream: o.stream || p.balancer.streams.has(info.FullMethodName),
+	}
 	call, err := p.service.Acquire(info.Ctx, query)
 	if o.tried.Len() > 0 && errors.Is(err, lb.ErrAllTried) {
 		o.tried.Reset()
@@ -130,6 +177,10 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	}
 	switch {
 	case err == nil:
+	case errors.Is(err, registry.ErrInvalid): // gRPC does not allow the code InvalidArgument here.
+		return balancer.PickResult{}, status.Error(codes.Internal, err.Error())
+	case errors.Is(err, registry.ErrNoHealthyInstances) && p.final.Load(): // No instance matches the filters.
+		return balancer.PickResult{}, err
 	case errors.Is(err, registry.ErrNoHealthyInstances), errors.Is(err, registry.ErrServiceNotFound),
 		errors.Is(err, lb.ErrClosed):
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable // The call waits for the next picker.
@@ -149,6 +200,9 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	}
 	if o.tried != nil {
 		o.tried.Add(call.Instance().ID)
+	}
+	if o.instance != nil {
+		*o.instance = *call.Instance()
 	}
 	deadline, _ := info.Ctx.Deadline()
 	if query.Stream {

@@ -11,7 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
@@ -41,16 +43,39 @@ func WithStrategy(name string) Option { return func(o *options) { o.strategy = n
 // contain loadBalancingConfig. gRPC ignores [google.golang.org/grpc.WithDefaultServiceConfig] with this resolver.
 func WithServiceConfig(json string) Option { return func(o *options) { o.serviceConfig = json } }
 
-// WithBalancing adds options of [lb.New], for example for zones, ejection or circuit breakers. [lb.WithIdleTimeout] has
+// WithBalancing adds options of [lb.New], for example for filters, zones or circuit breakers. [lb.WithIdleTimeout] has
 // no effect. [lb.WithSubset] limits which connections are used, but not how many are opened.
 func WithBalancing(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
+}
+
+// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both interceptors,
+// no proxy, and keepalive. They also work with [grpc.WithDisableServiceConfig]. Its errors are those of New.
+//
+// On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are sent only every 5 min,
+// because gRPC servers by default disconnect clients that send more. Append [grpc.WithKeepaliveParams] to change that.
+func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
+	r, err := New(source, opts...)
+	if err != nil {
+		return nil, err
+	}
+	b := r.(*builder)
+	b.configIsDefault = true
+	return []grpc.DialOption{
+		grpc.WithResolvers(b),
+		grpc.WithDefaultServiceConfig(b.serviceConfig),
+		grpc.WithNoProxy(),
+		grpc.WithChainUnaryInterceptor(UnaryInterceptor),
+		grpc.WithChainStreamInterceptor(StreamInterceptor),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
+	}, nil
 }
 
 // New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an error that matches
 // [lb.ErrInvalid]. Do not close the source before the connections.
 //
 // If HTTPS_PROXY is set, use [google.golang.org/grpc.WithNoProxy], too. This package does not support proxies.
+// With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: defaultStrategy}
 	for _, opt := range opts {
@@ -67,8 +92,13 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 			return nil, fmt.Errorf("%w: WithServiceConfig: %w", lb.ErrInvalid, err)
 		}
 	}
-	if config["loadBalancingConfig"] != nil {
-		return nil, fmt.Errorf("%w: WithServiceConfig: loadBalancingConfig is set: use WithStrategy", lb.ErrInvalid)
+	if config == nil {
+		return nil, fmt.Errorf("%w: WithServiceConfig: use a JSON object, not null", lb.ErrInvalid)
+	}
+	for field := range config {
+		if strings.EqualFold(field, "loadBalancingConfig") || strings.EqualFold(field, "loadBalancingPolicy") {
+			return nil, fmt.Errorf("%w: WithServiceConfig: %s is set: use WithStrategy", lb.ErrInvalid, field)
+		}
 	}
 	config["loadBalancingConfig"] = []any{map[string]any{Name: balancerConfig{Strategy: o.strategy}}}
 	text, err := json.Marshal(config)
@@ -90,16 +120,21 @@ func Register(source lb.Source, opts ...Option) error {
 }
 
 type builder struct {
-	source        lb.Source
-	options       *options
-	serviceConfig string
+	source          lb.Source
+	options         *options
+	serviceConfig   string
+	configIsDefault bool // whether gRPC also has serviceConfig as its default
 }
 
 // Scheme implements [resolver.Builder].
 func (b *builder) Scheme() string { return Scheme }
 
 // Build implements [resolver.Builder]. It starts to watch the service.
-func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
+func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+	if o.DisableServiceConfig && !b.configIsDefault { // A resolver has no other way to select the balancer.
+		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
+			"remove the option, or use grpcresolver.DialOptions")
+	}
 	service := withoutPort(target.Endpoint())
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
 		return nil, fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query", target.URL.String(), Scheme)

@@ -281,3 +281,74 @@ func TestInstanceWithoutConnectionIsNotChosen(t *testing.T) {
 		t.Errorf("50 calls took %v, so some have waited for a connection", d)
 	}
 }
+
+// newFullClient returns a client with DialOptions that does not accept service configs from resolvers.
+func newFullClient(t *testing.T, reg *registry.Registry, opts ...grpcresolver.Option) healthpb.HealthClient {
+	t.Helper()
+	dialing, err := grpcresolver.DialOptions(lb.Local(reg), opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dialing = append(dialing, grpc.WithDisableServiceConfig(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("muster:///payments", dialing...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	return healthpb.NewHealthClient(conn)
+}
+
+func TestDisabledServiceConfig(t *testing.T) {
+	reg := registry.New()
+	servers := startServers(t, reg, "a", "b", "c")
+	waitForServers(t, newFullClient(t, reg, grpcresolver.WithStrategy("round-robin")), servers...)
+
+	conn := connect(t, lb.Local(reg), []grpc.DialOption{grpc.WithDisableServiceConfig()})
+	_, err := call(t.Context(), healthpb.NewHealthClient(conn))
+	if err == nil || !strings.Contains(err.Error(), "use grpcresolver.DialOptions") {
+		t.Errorf("with only the resolver: %v", err)
+	}
+}
+
+func TestServiceConfigWithoutEffectIsRefused(t *testing.T) {
+	for _, config := range []string{`null`, `{"loadBalancingPolicy": "round_robin"}`, `{"LoadBalancingConfig": []}`} {
+		_, err := grpcresolver.DialOptions(lb.Local(registry.New()), grpcresolver.WithServiceConfig(config))
+		if !errors.Is(err, lb.ErrInvalid) {
+			t.Errorf("%s: %v", config, err)
+		}
+	}
+}
+
+func TestFilterAndZone(t *testing.T) {
+	reg := registry.New()
+	for _, id := range []string{"a", "b", "c"} {
+		i := startServer(t, id).instance()
+		i.Zone = id
+		if _, err := reg.Register(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	client := newFullClient(t, reg,
+		grpcresolver.WithStrategy("round-robin"), grpcresolver.WithBalancing(lb.WithFilter(`zone != "a"`)))
+	check := func(ctx context.Context, want string) {
+		t.Helper()
+		for range 4 {
+			var i registry.Instance
+			if _, err := call(ctx, client, grpcresolver.Instance(&i)); err != nil || i.ID != want {
+				t.Errorf("got instance %q and %v, want %s", i.ID, err, want)
+			}
+		}
+	}
+	check(grpcresolver.WithFilter(t.Context(), `zone == "b"`), "b") // The first call waits for the connection.
+	check(grpcresolver.WithFilter(t.Context(), `zone == "c"`), "c")
+	check(grpcresolver.WithZone(t.Context(), "b"), "b")
+	for filter, want := range map[string]codes.Code{`zone == "a"`: codes.Unavailable, `zone ==`: codes.Internal} {
+		if _, err := call(grpcresolver.WithFilter(t.Context(), filter), client); status.Code(err) != want {
+			t.Errorf("%s: got %v, want %v", filter, err, want)
+		}
+	}
+	client = newFullClient(t, reg, grpcresolver.WithBalancing(lb.WithFilter(`"v2" in tags`)))
+	if _, err := call(t.Context(), client); status.Code(err) != codes.Unavailable {
+		t.Errorf("no instance matches the filter of the client: %v", err)
+	}
+}
