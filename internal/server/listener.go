@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"log/slog"
 	"math"
 	"net"
@@ -61,4 +62,12 @@ func (c *limitedConn) Close() error {
 	err := c.Conn.Close()
 	c.closed.Do(func() { c.listener.open.Add(-1) })
 	return err
+}
+
+// CloseWrite closes the sending side. net/http uses it so that a client gets the response to a request that is too large.
+func (c *limitedConn) CloseWrite() error {
+	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return conn.CloseWrite()
+	}
+	return errors.ErrUnsupported
 }

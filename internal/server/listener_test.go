@@ -52,6 +52,9 @@ func TestConnectionsAreLimited(t *testing.T) {
 			t.Errorf("a connection above the limit: %v", err)
 		}
 	}
+	if err := first.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
+		t.Error(err)
+	}
 	_ = first.Close()
 	_ = first.Close() // counts once
 	dial()
