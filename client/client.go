@@ -81,7 +81,8 @@ type Config struct {
 	// Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own.
+	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. A transport with HTTP/2
+	// needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
 

@@ -39,9 +39,12 @@ func TestTLSConfig(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	received := func(http.ResponseWriter, *http.Request) { cancel() }
-	node := httptest.NewTLSServer(http.HandlerFunc(received))
+	node := httptest.NewUnstartedServer(http.HandlerFunc(received))
+	node.EnableHTTP2 = true
+	node.StartTLS()
 	defer node.Close()
 	config := Config{Addrs: []string{node.URL}, TLSConfig: node.Client().Transport.(*http.Transport).TLSClientConfig}
+	config.TLSConfig.NextProtos = []string{"h2", "http/1.1"} // as after use by another transport
 	c, err := New(config)
 	if err != nil {
 		t.Fatal(err)

@@ -76,10 +76,16 @@ func NewWith(o Options) (*Client, error) {
 		},
 	}
 	if o.Transport == nil {
+		// The transport uses only HTTP/1, where a request that times out closes its connection. So it needs no pings. A TLS
+		// configuration that another transport has used may offer HTTP/2.
+		secure := o.TLS.Clone()
+		if secure != nil {
+			secure.NextProtos = nil
+		}
 		c.http.Transport = &http.Transport{
 			Proxy:                 http.ProxyFromEnvironment,
 			DialContext:           (&net.Dialer{Timeout: dialTimeout}).DialContext,
-			TLSClientConfig:       o.TLS.Clone(),
+			TLSClientConfig:       secure,
 			ExpectContinueTimeout: continueTimeout,
 			IdleConnTimeout:       idleConnTimeout,
 		}
