@@ -163,7 +163,7 @@ func New(config Config) (*Client, error) {
 	c := &Client{
 		config: config, calls: calls,
 		cache:         newCache(config.Linger),
-		registrations: newRegistrations(calls, config.Logger),
+		registrations: newRegistrations(calls, rand.Text(), config.Logger),
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	c.closed, c.stop = ctx.Done(), stop

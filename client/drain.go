@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -32,6 +33,8 @@ const (
 //
 // After an error, no heartbeats are sent and the lease expires; Close may be called again. After a success, or after
 // [Registration.Drain], it does nothing. Close also works after [Client.Close].
+//
+// If a newer process has registered the instance, Close leaves it registered and returns nil.
 func (r *Registration) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -71,11 +74,11 @@ func (r *Registration) deregister(ctx context.Context) error {
 		return nil
 	}
 	return r.retryDeregistration(ctx, func() error {
-		answer, err := api.Do(ctx, r.group.calls, r.deregisterCall(0).WithTimeout(deregisterTimeout))
-		if err != nil && !isNotFound(err) {
+		answer, err := r.sendDeregistration(ctx, 0)
+		if err != nil && !isNotFound(err) && !errors.Is(err, registry.ErrSuperseded) {
 			return err
 		}
-		r.deregistered(answer.Body.Index)
+		r.deregistered(answer.Index)
 		return nil
 	})
 }
@@ -130,14 +133,25 @@ func (r *Registration) decideUncertain(ctx context.Context) error {
 	}
 }
 
-// deregisterCall returns the call that deregisters the instance. It always has the same key, so it is applied once
+// sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
 // and always answered with the same index.
-func (r *Registration) deregisterCall(drain time.Duration) api.Call[api.DeregisterResponse] {
-	call := api.Deregister(r.name.Service, r.name.ID, drain)
+func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
+	call := api.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain).WithTimeout(drain + deregisterTimeout)
 	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
 	r.deregisterKey = cmp.Or(r.deregisterKey, call.Key())
-	return call.WithKey(r.deregisterKey)
+	key, state := r.deregisterKey, r.status.State
+	r.group.mu.Unlock()
+	if state == Superseded {
+		return api.DeregisterResponse{}, registry.ErrSuperseded
+	}
+	answer, err := api.Do(ctx, r.group.calls, call.WithKey(key))
+	if isSuperseded(err) {
+		r.group.mu.Lock()
+		defer r.group.mu.Unlock()
+		r.superseded()
+		err = registry.ErrSuperseded
+	}
+	return answer.Body, err
 }
 
 // deregistered records that the instance is deregistered.
@@ -157,7 +171,7 @@ func (r *Registration) deregistered(index uint64) {
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
 type DrainError struct {
-	Index       uint64   // at which the deregistration was committed; 0 if another client deregistered the instance
+	Index       uint64   // at which the deregistration was committed; 0 if another client deregistered or took over the instance
 	Confirmed   int      // number of watches that have acknowledged the deregistration
 	Unconfirmed []string // names of the other watches, and "node:LABEL" for nodes that did not answer
 	Err         error    // why the result is unknown; nil if the time was over
@@ -198,7 +212,7 @@ func (r *Registration) Drain(ctx context.Context) error {
 		for {
 			answer, err := r.drainFor(ctx, wait)
 			switch {
-			case isNotFound(err):
+			case isNotFound(err), errors.Is(err, registry.ErrSuperseded):
 				if result == nil {
 					result = &DrainError{Err: err}
 				}
@@ -235,6 +249,5 @@ func (r *Registration) drainFor(ctx context.Context, wait time.Duration) (api.De
 		left := time.Until(deadline)
 		wait = min(wait, max(left-drainReserve, left/2, time.Millisecond))
 	}
-	answer, err := api.Do(ctx, r.group.calls, r.deregisterCall(wait).WithTimeout(wait+deregisterTimeout))
-	return answer.Body, err
+	return r.sendDeregistration(ctx, wait)
 }

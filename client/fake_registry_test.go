@@ -72,7 +72,7 @@ func (f *fakeRegistry) client(t *testing.T, nodes int) *Client {
 	c := &Client{
 		calls:         calls,
 		cache:         newCache(time.Minute),
-		registrations: newRegistrations(calls, slog.New(slog.DiscardHandler)),
+		registrations: newRegistrations(calls, "", slog.New(slog.DiscardHandler)),
 	} // without a stream
 	ctx, end := context.WithCancel(context.Background())
 	c.closed, c.stop = ctx.Done(), end

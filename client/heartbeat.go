@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -129,7 +130,7 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 		batch := due[:min(len(due), maxHeartbeats)]
 		body := make([]api.Heartbeat, len(batch))
 		for n, h := range batch {
-			body[n] = api.Heartbeat{Service: h.name.Service, ID: h.name.ID, Digest: h.sentDigest}
+			body[n] = api.Heartbeat{Service: h.name.Service, ID: h.name.ID, Digest: h.sentDigest, RegistrationID: l.group.id}
 		}
 		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), body...))
 		if err != nil {
@@ -163,10 +164,15 @@ func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.He
 	for _, name := range answer.Differs {
 		outdated[name] = ErrReplaced
 	}
+	for _, name := range answer.Conflict {
+		outdated[name] = registry.ErrSuperseded
+	}
 	for _, h := range heartbeats {
 		r, reason := h.Registration, outdated[h.name]
 		switch {
 		case r.closing || r.digest != h.sentDigest: // The answer is about an earlier document.
+		case errors.Is(reason, registry.ErrSuperseded):
+			r.superseded()
 		case reason != nil:
 			r.outdated, r.retryAt = reason, time.Time{}
 		default:
@@ -272,7 +278,11 @@ func (l *heartbeatLoop) attemptDone(ctx context.Context, a *attempt, err error) 
 		}
 	}
 	for _, t := range targets {
-		t.failed(err)
+		if isSuperseded(err) && len(targets) == 1 {
+			t.superseded()
+		} else {
+			t.failed(err)
+		}
 	}
 }
 

@@ -77,6 +77,10 @@ func InBackground() RegisterOption {
 //
 // Another call with the same service and id replaces the document and returns the same [Registration]. If that fails,
 // the previous document stays.
+//
+// If another client registers the same service and id later, it takes the instance over, and the state becomes
+// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. The client sets
+// [registry.Instance.RegistrationID] for this purpose.
 func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (*Registration, error) {
 	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
 	if instance.Lease != nil {
@@ -86,7 +90,7 @@ func (c *Client) Register(ctx context.Context, instance registry.Instance, opts 
 	for _, set := range opts {
 		set(&options)
 	}
-	instance.Lease = &options.lease
+	instance.Lease, instance.RegistrationID = &options.lease, c.registrations.id
 	document := instance.Normalize()
 	if err := document.Validate(); err != nil {
 		return nil, fmt.Errorf("register: %w", err)
@@ -107,6 +111,7 @@ func (c *Client) Register(ctx context.Context, instance registry.Instance, opts 
 // registrations holds all registrations of a client. Those with the same TTL share a [heartbeatLoop].
 type registrations struct {
 	calls  *api.Client
+	id     string // the registration ID of all instances
 	logger *slog.Logger
 
 	ctx     context.Context // of the background work; ends with close
@@ -120,9 +125,9 @@ type registrations struct {
 	closed      bool
 }
 
-func newRegistrations(calls *api.Client, logger *slog.Logger) *registrations {
+func newRegistrations(calls *api.Client, id string, logger *slog.Logger) *registrations {
 	g := &registrations{
-		calls: calls, logger: logger,
+		calls: calls, id: id, logger: logger,
 		byName: map[api.InstanceName]*Registration{}, loops: map[time.Duration]*heartbeatLoop{},
 	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
@@ -258,6 +263,11 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 		}
 		g.mu.Lock()
 		current := g.byName[name] == r
+		if current && r.status.State == Superseded {
+			g.mu.Unlock()
+			r.unlock()
+			return nil, fmt.Errorf("register %s %s: %w", name.Service, name.ID, registry.ErrSuperseded)
+		}
 		if current && !r.closing {
 			g.mu.Unlock()
 			return r, nil
@@ -292,6 +302,9 @@ func (r *Registration) register(ctx context.Context, document registry.Instance)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case isSuperseded(err) || r.status.State == Superseded:
+		r.superseded()
+		err = registry.ErrSuperseded
 	case err == nil && r.closing: // Close was called and waits for the lock.
 	case err == nil && g.closed:
 		err = ErrClosed
@@ -396,6 +409,10 @@ func isRefused(err error) bool {
 	p, ok := errors.AsType[*api.Problem](err)
 	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err)
 }
+
+// isSuperseded reports whether a write about an instance was refused because of its registration ID. No other conflict is
+// possible: idempotency keys are random, and a node of another cluster causes [ErrOtherCluster].
+func isSuperseded(err error) bool { return errors.Is(err, fault.ErrConflict) }
 
 func isNotFound(err error) bool {
 	return errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound)

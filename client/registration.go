@@ -14,7 +14,7 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// The states. The last two are final.
+// The states. The last three are final.
 const (
 	Registering  State = "registering"  // not acknowledged yet
 	Registered   State = "registered"   // acknowledged, and heartbeats succeed
@@ -22,6 +22,7 @@ const (
 	Refused      State = "refused"      // the registry refused the instance; another attempt follows every 30 s
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
+	Superseded   State = "superseded"   // a newer process has registered the instance; the client leaves it alone
 )
 
 // Reasons for another registration; see [Status.Reason].
@@ -42,7 +43,9 @@ type Status struct {
 	Reason        error     // why it last had to: [ErrForgotten] or [ErrReplaced]
 }
 
-func (s Status) isFinal() bool { return s.State == Deregistered || s.State == Abandoned }
+func (s Status) isFinal() bool {
+	return s.State == Deregistered || s.State == Abandoned || s.State == Superseded
+}
 
 // Registration is an instance that the client keeps registered. It is safe for concurrent use.
 type Registration struct {
@@ -118,7 +121,7 @@ func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 // stays registered. If the instance has to be registered again, the client repeats the last report. It also does so
 // if Report returns an error, unless the registry refused the report.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) error {
-	report := &api.HealthReport{Status: status, Output: output}
+	report := &api.HealthReport{Status: status, Output: output, RegistrationID: r.group.id}
 	if err := r.lock(ctx); err != nil {
 		return err
 	}
@@ -133,6 +136,10 @@ func (r *Registration) Report(ctx context.Context, status registry.Status, outpu
 	if err == nil {
 		r.reportPending = false
 		return nil
+	}
+	if isSuperseded(err) {
+		r.superseded()
+		err = registry.ErrSuperseded
 	}
 	if isRefused(err) && !isNotFound(err) {
 		r.report, r.reportPending = previous, false
@@ -194,9 +201,17 @@ func (r *Registration) failed(err error) {
 	}
 }
 
+// superseded stops all heartbeats and registrations, because a newer process has the instance. The caller must hold
+// group.mu.
+func (r *Registration) superseded() {
+	r.closing = true
+	r.group.stopHeartbeats(r)
+	r.setState(Superseded, registry.ErrSuperseded)
+}
+
 // setState changes the state and notifies [Registration.Changes]. The caller must hold group.mu.
 func (r *Registration) setState(state State, err error) {
-	if r.status.isFinal() && state != Deregistered {
+	if r.status.State == Superseded || r.status.isFinal() && state != Deregistered {
 		return
 	}
 	previous := r.status.State

@@ -59,9 +59,10 @@ func registerOp(service, id, version string) registry.Register {
 func drawOperation(t *rapid.T) registry.Operation {
 	service := rapid.SampledFrom([]string{"orders", "payments", "search"}).Draw(t, "service")
 	id := fmt.Sprintf("i%d", rapid.IntRange(1, 4).Draw(t, "id"))
+	process := rapid.SampledFrom([]string{"", "", "p1", "p2"}).Draw(t, "process")
 	switch rapid.IntRange(0, 5).Draw(t, "operation") {
 	case 0:
-		return registry.Deregister{Service: service, ID: id}
+		return registry.Deregister{Service: service, ID: id, RegistrationID: process}
 	case 1:
 		status := rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy, registry.Unknown}).Draw(t, "status")
 		output := rapid.SampledFrom([]string{"", "fine", "not so fine"}).Draw(t, "output")
@@ -73,7 +74,9 @@ func drawOperation(t *rapid.T) registry.Operation {
 			Maintenance: registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled")},
 		}
 	default:
-		return registerOp(service, id, rapid.SampledFrom([]string{"1", "2"}).Draw(t, "version"))
+		op := registerOp(service, id, rapid.SampledFrom([]string{"1", "2"}).Draw(t, "version"))
+		op.Instance.RegistrationID = process
+		return op
 	}
 }
 
@@ -330,13 +333,14 @@ func wantConsistent(t interface {
 	}
 }
 
-// instancesOf returns all instances of a machine, without their indexes.
+// instancesOf returns all instances of a machine, without their indexes and registration IDs.
 func instancesOf(m *Machine) []registry.Instance {
 	var all []registry.Instance
 	for service := range m.Catalog().State().Services() {
 		for i := range service.Instances() {
 			plain := *i.Clone()
 			plain.CreateIndex, plain.ModifyIndex, plain.Incarnation = 0, 0, 0
+			plain.RegistrationID, plain.Superseded = "", nil
 			all = append(all, plain)
 		}
 	}

@@ -192,6 +192,7 @@ func restoredState(before *store.State, entry *raft.Log, s *restoreStep) (*store
 	txn.FinishRestore(entry.Index)
 	_, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ uint64) {
 		i.CreateIndex, i.ModifyIndex, i.Incarnation = entry.Index, entry.Index, entry.Index
+		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
 		if i.Lease != nil {
 			i.LeaseIndex = entry.Index
 		}

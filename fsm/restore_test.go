@@ -729,3 +729,13 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 		t.Errorf("of before the restore it still has: %v", err)
 	}
 }
+
+func TestRestoredInstanceSupersedesNoProcess(t *testing.T) {
+	m, op := newMachine(), registerOp("orders", "i1", "1")
+	op.Instance.RegistrationID = "stopped"
+	mustApply(t, m, entryOf(1, writeOf(op)))
+	apply(t, m, 2, stepsOf("restore", backupOf(t, m), 1000)...)
+	if m.Catalog().State().Service("orders").Get("i1").Supersedes("running") {
+		t.Error("a process that started after the snapshot would stop its heartbeats")
+	}
+}

@@ -140,6 +140,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 		return err
 	}
 	p := newParams(r)
+	registrationID, _ := p.text(api.ParamRegistrationID)
 	timeout, draining := p.duration(api.ParamDrain)
 	if draining && (timeout == 0 || timeout > api.MaxDrain) {
 		p.fail(api.ParamDrain, "must be more than 0s and at most %s, not %s", api.MaxDrain, timeout)
@@ -151,7 +152,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	op := registry.Deregister{Service: service, ID: id, If: condition}
+	op := registry.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
 	if err := op.Validate(); err != nil {
 		return err
 	}
@@ -182,7 +183,9 @@ func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 
 func reportOperation(service, id string, body api.HealthReport) registry.ReportHealth {
 	report := registry.Report{Status: body.Status, Output: body.Output}
-	return registry.ReportHealth{Service: service, ID: id, Check: body.Check, Report: report.Normalize()}
+	return registry.ReportHealth{
+		Service: service, ID: id, Check: body.Check, Report: report.Normalize(), RegistrationID: body.RegistrationID,
+	}
 }
 
 // setMaintenance starts or ends the maintenance of an instance.
@@ -294,7 +297,7 @@ func decodeOperation(raw []byte) (registry.Operation, error) {
 		ops = append(ops, registry.Register{Instance: i.Normalize()})
 	}
 	if d := body.Deregister; d != nil {
-		ops = append(ops, registry.Deregister{Service: d.Service, ID: d.ID})
+		ops = append(ops, registry.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})
 	}
 	if report := body.Health; report != nil {
 		ops = append(ops, reportOperation(report.Service, report.ID, report.HealthReport))
@@ -311,12 +314,12 @@ func addPosition(ops []registry.Operation, err error) error {
 	if _, ok := errors.AsType[*registry.OperationError](err); ok || len(ops) > 1 {
 		return err
 	}
-	for _, refused := range []error{registry.ErrInvalid, registry.ErrInstanceNotFound, registry.ErrCheckNotFound} {
-		if errors.Is(err, refused) {
-			return &registry.OperationError{Position: 0, Err: err}
-		}
+	switch api.ErrorCode(err) {
+	case api.CodeInvalidRequest, api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeConflict:
+		return &registry.OperationError{Position: 0, Err: err}
+	default:
+		return err
 	}
-	return err
 }
 
 // heartbeat renews the lease of the instance in the path. The body may be empty.
@@ -328,14 +331,23 @@ func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
+	var body struct {
+		RegistrationID string `json:"registration_id"`
+	}
 	if r.ContentLength != 0 {
-		if err := decodeBody(r, &struct{}{}); err != nil {
+		if err := decodeBody(r, &body); err != nil {
 			return err
 		}
 	}
-	result, err := h.renew(w, r, []api.Heartbeat{{Service: service, ID: id}})
+	if err := registry.ValidateRegistrationID("registration_id", body.RegistrationID); err != nil {
+		return err
+	}
+	result, err := h.renew(w, r, []api.Heartbeat{{Service: service, ID: id, RegistrationID: body.RegistrationID}})
 	if err != nil {
 		return err
+	}
+	if len(result.Conflict) > 0 {
+		return fmt.Errorf("%w: %q of service %q; stop sending heartbeats for it", registry.ErrSuperseded, id, service)
 	}
 	if len(result.Missing) > 0 {
 		// The leader does not know the instance. This node may still have it in an older state.
@@ -380,6 +392,8 @@ func validateHeartbeat(position int, heartbeat api.Heartbeat) error {
 	case len(heartbeat.Digest) > api.MaxDigest:
 		return invalid(field("digest"), "is longer than %d characters; use the value of the header %s",
 			api.MaxDigest, api.HeaderDigest)
+	case registry.ValidateRegistrationID("", heartbeat.RegistrationID) != nil: // Formats the name of the field only for an error.
+		return registry.ValidateRegistrationID(field("registration_id"), heartbeat.RegistrationID)
 	}
 	return nil
 }

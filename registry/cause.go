@@ -91,7 +91,7 @@ const (
 
 // changedFields compares the fields that clients set. It returns nil if one of the instances is nil.
 func changedFields(old, next *Instance) (changes []FieldChange) {
-	if old == nil || next == nil || old.sameDocument(next) {
+	if old == nil || next == nil || old.sameDocument(next) && !next.Supersedes(old.RegistrationID) {
 		return nil
 	}
 	add := func(field, from, to string) {
@@ -123,6 +123,9 @@ func changedFields(old, next *Instance) (changes []FieldChange) {
 	}
 	if !sameSet(old.Checks, next.Checks, Check.SameDefinition) {
 		add("checks", "", "")
+	}
+	if next.Supersedes(old.RegistrationID) {
+		add("registration_id", "", "")
 	}
 	metadata := len(changes)
 	for key, from := range old.Metadata {

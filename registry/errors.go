@@ -13,6 +13,7 @@ var (
 	ErrCheckNotFound      = errors.New("check not found")
 	ErrNoHealthyInstances = errors.New("no healthy instances")
 	ErrPreconditionFailed = errors.New("precondition failed")
+	ErrSuperseded         = errors.New("a newer process has registered the instance")
 )
 
 // InvalidError reports a field that breaks a rule. It matches [ErrInvalid].
@@ -54,4 +55,9 @@ func NoHealthyInstances(service string, instances int, example *Instance) error 
 
 func instanceNotFound(service, id string) error {
 	return fmt.Errorf("%w: %q of service %q", ErrInstanceNotFound, id, service)
+}
+
+func superseded(i *Instance) error {
+	return fmt.Errorf("%w: %q of service %q, at address %s and port %d; processes that run side by side need different ids",
+		ErrSuperseded, i.ID, i.Service, i.Address, i.Port)
 }

@@ -18,7 +18,7 @@ const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The client sets the fields up to Checks. The registry sets the others and ignores them in a registration, so that a
+// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in a registration, so that a
 // client can register what it has read. Readers share the instances that the registry returns: do not change them,
 // change a copy that [Instance.Clone] returns.
 //
@@ -36,6 +36,11 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
+	// RegistrationID is a random text that identifies the process which has registered the instance. It is optional. A
+	// registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded]. The Go SDK
+	// sets it by itself.
+	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
+
 	// Status is the worst status of Reported, the lease and the checks: unhealthy, then unknown, then healthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
@@ -51,10 +56,19 @@ type Instance struct {
 
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
+
+	// Superseded has the registration IDs of the last processes before the current one, the newest first.
+	Superseded []string `json:"-" bexpr:"-"`
 }
 
 // Discoverable reports whether a plain discovery returns the instance: it is healthy and not in maintenance.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
+
+// Supersedes reports whether another process than the one with a registration ID has registered the instance. It returns
+// false if one of them has no ID.
+func (i *Instance) Supersedes(registrationID string) bool {
+	return registrationID != "" && i.RegistrationID != "" && registrationID != i.RegistrationID
+}
 
 // problem explains why an instance is not discoverable.
 func (i *Instance) problem() string {
@@ -89,6 +103,7 @@ func (i *Instance) Preserved() bool {
 func (i *Instance) Clone() *Instance {
 	c := *i
 	c.Tags = slices.Clone(i.Tags)
+	c.Superseded = slices.Clone(i.Superseded)
 	c.Metadata = maps.Clone(i.Metadata)
 	if i.Lease != nil {
 		lease := *i.Lease
@@ -108,7 +123,7 @@ func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
 	n.CreateIndex, n.ModifyIndex, n.Incarnation, n.LeaseIndex = 0, 0, 0, 0
-	n.StatusSince = 0
+	n.StatusSince, n.Superseded = 0, nil
 	if n.Lease != nil {
 		n.Lease.ExpiredAt = 0
 	}
@@ -165,7 +180,7 @@ func sameTags(a, b []string) bool {
 	return sameSet(a, b, func(x, y string) bool { return x == y })
 }
 
-// sameDocument reports whether the client's fields of two instances are equal.
+// sameDocument reports whether the client's fields of two instances are equal, except for the registration ID.
 func (i *Instance) sameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&

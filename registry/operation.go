@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -62,6 +63,8 @@ func (p Precondition) check(old *Instance, service, id string) error {
 // Registering the same document again only starts a new lease. Another document keeps the maintenance, the last report and
 // the results of checks with the same definition. But the report and the results are dropped if the address or the port has
 // changed, or if the lease has expired: they describe another process.
+//
+// Another [Instance.RegistrationID] is a change too, and drops the report. A registration without an ID keeps the current one.
 type Register struct {
 	Instance Instance // normalized; the registry keeps what it points to
 	If       Precondition
@@ -77,11 +80,14 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 	if err := r.If.check(old, r.Instance.Service, r.Instance.ID); err != nil {
 		return nil, err
 	}
-	if old != nil && !old.Expired && old.sameDocument(&r.Instance) {
+	i := r.Instance
+	if err := i.succeed(old); err != nil {
+		return nil, err
+	}
+	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
 		return old.withNewLease(index), nil
 	}
 
-	i := r.Instance
 	i.Checks = slices.Clone(i.Checks) // The only part that is changed below.
 	i.CreateIndex, i.ModifyIndex, i.Incarnation = index, index, index
 	i.Reported, i.Maintenance = Report{}, Maintenance{}
@@ -92,14 +98,14 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 	if old != nil {
 		i.CreateIndex, i.Maintenance = old.CreateIndex, old.Maintenance
 	}
-	sameProcess := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
-	if sameProcess {
+	sameEndpoint := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
+	if sameEndpoint && !old.Supersedes(i.RegistrationID) {
 		i.Reported = old.Reported
 	}
 	for n := range i.Checks {
 		c := &i.Checks[n]
 		c.setResult(checkResult{status: Unknown})
-		if !sameProcess {
+		if !sameEndpoint {
 			continue
 		}
 		if before := old.checkIndex(c.Name); before >= 0 && old.Checks[before].SameDefinition(*c) {
@@ -110,22 +116,49 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 	return &i, nil
 }
 
+// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process stops after its next heartbeat.
+const maxSuperseded = 4
+
+// succeed sets the registration IDs of an instance that replaces old, which may be nil.
+func (i *Instance) succeed(old *Instance) error {
+	switch {
+	case old == nil:
+		i.Superseded = nil
+	case slices.Contains(old.Superseded, i.RegistrationID):
+		return superseded(old)
+	case old.Supersedes(i.RegistrationID):
+		i.Superseded = append([]string{old.RegistrationID}, old.Superseded[:min(len(old.Superseded), maxSuperseded-1)]...)
+	default:
+		i.RegistrationID, i.Superseded = cmp.Or(i.RegistrationID, old.RegistrationID), old.Superseded
+	}
+	// A decoded text shares its memory with the whole registration, which later versions must not keep alive.
+	i.RegistrationID = strings.Clone(i.RegistrationID)
+	return nil
+}
+
 // Deregister removes an instance. It fails with [ErrInstanceNotFound] if the instance does not exist, even if a
 // precondition was set.
 type Deregister struct {
 	Service, ID string
 	If          Precondition
+
+	RegistrationID string // of the requesting process, or empty; see [Instance.RegistrationID]
 }
 
 // Target returns the instance to remove.
 func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
 
 // Validate checks the names and the precondition.
-func (d Deregister) Validate() error { return cmp.Or(validateTarget(d), d.If.validate()) }
+func (d Deregister) Validate() error {
+	return cmp.Or(validateTarget(d), d.If.validate(), ValidateRegistrationID("registration_id", d.RegistrationID))
+}
 
 func (d Deregister) next(old *Instance, _ uint64) (*Instance, error) {
 	if old == nil {
 		return nil, instanceNotFound(d.Service, d.ID)
+	}
+	if old.Supersedes(d.RegistrationID) {
+		return nil, superseded(old)
 	}
 	return nil, d.If.check(old, d.Service, d.ID)
 }
@@ -136,6 +169,8 @@ type ReportHealth struct {
 	Service, ID string
 	Check       string // the name of a check; empty for the instance itself
 	Report      Report // normalized
+
+	RegistrationID string // of the requesting process, or empty; see [Instance.RegistrationID]
 }
 
 // Target returns the instance that the report is about.
@@ -143,7 +178,7 @@ func (r ReportHealth) Target() (service, id string) { return r.Service, r.ID }
 
 // Validate checks the names and the report.
 func (r ReportHealth) Validate() error {
-	if err := validateTarget(r); err != nil {
+	if err := cmp.Or(validateTarget(r), ValidateRegistrationID("registration_id", r.RegistrationID)); err != nil {
 		return err
 	}
 	statuses := []Status{Healthy, Unhealthy, Unknown}
@@ -164,6 +199,9 @@ func (r ReportHealth) Validate() error {
 func (r ReportHealth) next(old *Instance, index uint64) (*Instance, error) {
 	if old == nil {
 		return nil, instanceNotFound(r.Service, r.ID)
+	}
+	if old.Supersedes(r.RegistrationID) {
+		return nil, superseded(old)
 	}
 	if r.Check != "" {
 		n := old.checkIndex(r.Check)

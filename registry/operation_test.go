@@ -76,6 +76,7 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 		i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute), DeregisterAfter: registry.Duration(time.Hour)}
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"a": "b"}}}
 	})
+	full.Superseded = []string{"old"}
 	setByRegistry := map[string]bool{
 		"status": true, "reported.status": true, "reported.output": true,
 		"maintenance.enabled": true, "maintenance.reason": true,

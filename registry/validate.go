@@ -15,7 +15,8 @@ import (
 // The limits for what clients may send. They apply to requests and not to the log: a stricter limit in a later version
 // must not change the result of an old log entry.
 const (
-	MaxNameBytes = 128 // of a service, and of an instance ID
+	MaxNameBytes           = 128 // of a service, and of an instance ID
+	MaxRegistrationIDBytes = 64
 
 	MaxWeight    = 65_535
 	MaxZoneBytes = 128
@@ -65,6 +66,7 @@ func (i *Instance) Validate() error {
 		i.validateMetadata(),
 		i.Lease.validate(),
 		i.validateChecks(),
+		ValidateRegistrationID("registration_id", i.RegistrationID),
 	)
 }
 
@@ -138,6 +140,18 @@ func validateName(field, s string) error {
 		}
 	}
 	return nil
+}
+
+// ValidateRegistrationID returns an [InvalidError] for a field unless s is empty or a name of up to
+// [MaxRegistrationIDBytes]; see [ValidName].
+func ValidateRegistrationID(field, s string) error {
+	switch {
+	case s == "":
+		return nil
+	case len(s) > MaxRegistrationIDBytes:
+		return tooLong(field, len(s), MaxRegistrationIDBytes)
+	}
+	return validateName(field, s)
 }
 
 // validateTarget checks the service and the instance ID that an operation names.

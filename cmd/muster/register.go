@@ -90,7 +90,8 @@ func (p *program) register() *cobra.Command {
 		Long: `Register or replace an instance.
 
 With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends the
-heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit.`,
+heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer process
+registers the same id, the command leaves the instance to it and exits with status 6.`,
 		Example: `  muster register payments --address 10.0.0.7 --port 8080
   muster register payments --address 10.0.0.7 --port 8080 --id payments-1 --tag v2 --meta version=2.3.1 --check-http /health
   muster register payments --address 10.0.0.7 --port 8080 --ttl 15s --keep`,
@@ -160,6 +161,12 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 	if err := r.deregister(ctx); err != nil {
 		return err
 	}
+	if status := r.Status(); status.State == client.Superseded {
+		if ctx.Err() != nil {
+			return nil // The user has stopped the command, and there is nothing to deregister.
+		}
+		return fmt.Errorf("%s %s: %w", response.Body.Service, response.Body.ID, status.Err)
+	}
 	fmt.Fprintf(p.stderr, "muster: deregistered %s %s\n", response.Body.Service, response.Body.ID)
 	return nil
 }
@@ -191,7 +198,8 @@ func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error
 	return client.Status{}, context.Cause(ctx)
 }
 
-// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends.
+// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends or the
+// registration is superseded.
 func (r keptRegistration) reportProblems(ctx context.Context) {
 	i := r.Instance()
 	failing, reregistered := false, 0
@@ -200,6 +208,7 @@ func (r keptRegistration) reportProblems(ctx context.Context) {
 			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Service, i.ID, status.Index, status.Reason)
 		}
 		switch {
+		case status.State == client.Superseded, status.State == client.Deregistered:
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Service, i.ID, errorMessage(status.Err))
 		case status.Err == nil && failing:

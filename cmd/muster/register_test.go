@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -151,4 +152,19 @@ func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
 	if i := findInstance(t, addr, "payments", "p1"); i != nil {
 		t.Errorf("still registered: %+v", i)
 	}
+}
+
+func TestKeepEndsWhenANewerProcessRegisters(t *testing.T) {
+	s := clienttest.NewServer()
+	defer s.Close()
+	old := start(t, s.URL, "register web --id w1 --address 127.0.0.1 --port 80 --ttl 1s --keep")
+	old.stdout.waitFor(t, "registered")
+	next := start(t, s.URL, "register web --id w1 --address 127.0.0.1 --port 81 --ttl 1s --keep")
+	old.wantStatus(exitConflict)
+	old.stderr.waitFor(t, "newer process")
+	next.stdout.waitFor(t, "updated")
+	if i := findInstance(t, s.URL, "web", "w1"); i == nil || i.Port != 81 {
+		t.Errorf("registered: %+v", i)
+	}
+	next.stop(exitOK)
 }

@@ -21,7 +21,7 @@ const (
 	batchDelay = 25 * time.Millisecond
 
 	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as many,
-	// which is 3 MiB with the longest names. A request between nodes may have 4 MiB.
+	// which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
 	batchSize = 4096
 
 	// maxRequests limits the requests to the leader at the same time. While it does not answer, heartbeats wait on this node.
@@ -229,7 +229,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 		return errStopping
 	case err != nil:
 		return fmt.Errorf("%w has renewed the leases: %s", fault.ErrNoLeader, err.Error())
-	case len(results) != len(all) || slices.Max(results) > byte(missing):
+	case len(results) != len(all) || slices.Max(results) > byte(conflict):
 		return errors.New("the leader's answer does not match the heartbeats")
 	}
 	for n, h := range all {
@@ -246,6 +246,8 @@ func renewal(heartbeats []forwarded) api.HeartbeatResponse {
 		switch h.result {
 		case missing:
 			r.Missing = append(r.Missing, name)
+		case conflict:
+			r.Conflict = append(r.Conflict, name)
 		case differs:
 			r.Differs = append(r.Differs, name)
 			r.Renewed++

@@ -193,6 +193,7 @@ const (
 	renewed                 // The instance is registered. Its lease, if any, has its full TTL.
 	differs                 // Like renewed, but the instance does not match the digest in the heartbeat.
 	missing                 // The instance is not registered.
+	conflict                // Another process has registered the instance.
 )
 
 // HandleRenew answers [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
@@ -204,7 +205,7 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	}
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))
 	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID}
+		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID}
 	}
 	term := m.lessor.Renew(r.Via, heartbeats)
 	if term == 0 {
@@ -254,7 +255,9 @@ func resultOf(state *registry.State, h api.Heartbeat, outcome Outcome) result {
 		return undecided // The instance is being deregistered.
 	case err != nil:
 		return missing
-	case outcome == NotFound && i.Lease != nil:
+	case i.Supersedes(h.RegistrationID):
+		return conflict
+	case outcome == NotFound && i.Lease != nil, outcome == Superseded:
 		return undecided // The instance is being registered.
 	case h.Digest != "" && h.Digest != codec.Digest(i):
 		return differs

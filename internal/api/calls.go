@@ -136,9 +136,18 @@ func RegisterAll(instances ...registry.Instance) Call[BatchResponse] {
 // Deregister deregisters an instance. If drain is not 0, the node answers when all acknowledging watches have applied
 // the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[DeregisterResponse] {
+	return DeregisterOwn(service, id, "", drain)
+}
+
+// DeregisterOwn is like [Deregister], but fails with [CodeConflict] if the instance has another registration ID.
+func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[DeregisterResponse] {
 	call := write(http.MethodDelete, PathInstance(service, id), nil)
+	call.query = url.Values{}
+	if registrationID != "" {
+		call.query.Set(ParamRegistrationID, registrationID)
+	}
 	if drain != 0 {
-		call.query = url.Values{ParamDrain: {drain.String()}}
+		call.query.Set(ParamDrain, drain.String())
 		call.timeout += drain
 	}
 	return validated(call, func(d DeregisterResponse) bool { return d.Index > 0 })
@@ -161,7 +170,7 @@ func SendHeartbeats(timeout time.Duration, instances ...Heartbeat) Call[Heartbea
 	r := command(http.MethodPost, PathHeartbeats, HeartbeatRequest{Instances: instances})
 	r.idempotent = true
 	r.timeout = timeout
-	return validated(r, func(h HeartbeatResponse) bool { return h.Renewed+len(h.Missing) == len(instances) })
+	return validated(r, func(h HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
 
 // GetCluster returns the members of the cluster and the state of Raft.
@@ -265,6 +274,8 @@ type registration struct {
 	Metadata map[string]string   `json:"metadata,omitempty"`
 	Lease    *registry.Lease     `json:"lease,omitempty"`
 	Checks   []checkRegistration `json:"checks,omitempty"`
+
+	RegistrationID string `json:"registration_id,omitempty"`
 }
 
 type checkRegistration struct {
@@ -287,7 +298,7 @@ type checkRegistration struct {
 
 func registrationOf(i registry.Instance) registration {
 	r := registration{
-		Address: i.Address, Port: i.Port,
+		Address: i.Address, Port: i.Port, RegistrationID: i.RegistrationID,
 		Zone: i.Zone, Weight: i.Weight, Tags: i.Tags, Metadata: i.Metadata, Lease: i.Lease,
 	}
 	for _, c := range i.Checks {

@@ -25,6 +25,7 @@ var (
 		"Incarnation",
 		"Expired",
 		"LeaseIndex",
+		"Superseded",
 		"Output",
 		"Preserved",
 	}

@@ -109,6 +109,9 @@ func ErrorCode(err error) Code {
 			return c.code
 		}
 	}
+	if errors.Is(err, registry.ErrSuperseded) {
+		return CodeConflict
+	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return CodeTimeout
 	}

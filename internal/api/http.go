@@ -122,6 +122,8 @@ const (
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
+
+	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
 )
 
 // Linearizable is the only value of [ParamConsistency].

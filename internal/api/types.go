@@ -30,6 +30,8 @@ type HealthReport struct {
 	Status registry.Status `json:"status"`
 	Output string          `json:"output,omitempty"`
 	Check  string          `json:"check,omitempty"` // empty for the instance itself
+
+	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
 // MaintenanceRequest is the body of PUT .../maintenance. Enabled is a pointer because it is required.
@@ -61,6 +63,8 @@ type Heartbeat struct {
 	Service string `json:"service"`
 	ID      string `json:"id"`
 	Digest  string `json:"digest,omitempty"` // of the registered document, from [HeaderDigest]
+
+	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
 // HeartbeatResponse answers a [HeartbeatRequest]. The lists are in the order of the request.
@@ -68,6 +72,8 @@ type HeartbeatResponse struct {
 	Renewed int            `json:"renewed"` // number of registered instances, including those in Differs
 	Missing []InstanceName `json:"missing"` // not registered
 	Differs []InstanceName `json:"differs"` // registered with another document than the digest's
+
+	Conflict []InstanceName `json:"conflict,omitempty"` // registered by a newer process, and not renewed
 }
 
 // BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may hold [MaxOperations]
@@ -87,6 +93,8 @@ type BatchOperation struct {
 type BatchDeregister struct {
 	Service string `json:"service"`
 	ID      string `json:"id"`
+
+	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
 // BatchHealth is a [HealthReport] about an instance.

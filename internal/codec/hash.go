@@ -11,7 +11,8 @@ import (
 )
 
 // Digest identifies the document that a client registered, with 32 hexadecimal digits. It does not depend on what the
-// registry adds, such as the status, the indexes and the results of the checks, and not on the order of tags and checks.
+// registry adds, such as the status, the indexes and the results of the checks, on the registration ID, or on the
+// order of tags and checks.
 func Digest(i *registry.Instance) string {
 	document := *i
 	document.Tags = sorted(i.Tags, strings.Compare)

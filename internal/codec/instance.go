@@ -32,6 +32,9 @@ const (
 	instanceLeaseIndex  protowire.Number = 18
 	instanceStatusSince protowire.Number = 19
 
+	instanceRegistrationID protowire.Number = 20
+	instanceSuperseded     protowire.Number = 21 // one for each registration ID
+
 	leaseTTL             protowire.Number = 1
 	leaseDeregisterAfter protowire.Number = 2
 	leaseExpiredAt       protowire.Number = 3
@@ -82,7 +85,9 @@ func AppendInstance(b []byte, i *registry.Instance) []byte {
 	b = appendNumber(b, instanceIncarnation, i.Incarnation)
 	b = appendBool(b, instanceExpired, i.Expired)
 	b = appendNumber(b, instanceLeaseIndex, i.LeaseIndex)
-	return appendNumber(b, instanceStatusSince, i.StatusSince)
+	b = appendNumber(b, instanceStatusSince, i.StatusSince)
+	b = appendText(b, instanceRegistrationID, i.RegistrationID)
+	return appendTexts(b, instanceSuperseded, i.Superseded)
 }
 
 // appendDocument appends what the client has registered. The results of the checks and the time of the expiry are not a part
@@ -206,6 +211,10 @@ func instanceDecoder(i *registry.Instance) func(Field) error {
 		case instanceCheck:
 			i.Checks = append(i.Checks, registry.Check{})
 			return decodeCheck(f, &i.Checks[len(i.Checks)-1])
+		case instanceRegistrationID:
+			return decodeText(f, "registration_id", &i.RegistrationID)
+		case instanceSuperseded:
+			return decodeTexts(f, "superseded", &i.Superseded)
 		case instanceStatus:
 			return decodeText(f, "status", &i.Status)
 		case instanceReported:

@@ -340,6 +340,8 @@ func TestDigestCoversOnlyTheDocument(t *testing.T) {
 		"Incarnation",
 		"Expired",
 		"LeaseIndex",
+		"RegistrationID",
+		"Superseded",
 		"Checks[].Status",
 		"Checks[].Output",
 		"Checks[].Preserved",

@@ -36,11 +36,14 @@ const (
 	operationCause       protowire.Number = 10
 	operationPreserved   protowire.Number = 11
 	operationTimedOut    protowire.Number = 12
+
+	operationRegistrationID protowire.Number = 13
 )
 
 // operation has the fields of all kinds of operations.
 type operation struct {
 	service, id, check  string
+	registrationID      string
 	instance            *registry.Instance
 	condition           registry.Precondition
 	report              registry.Report
@@ -61,9 +64,9 @@ func AppendOperation(b []byte, op registry.Operation) []byte {
 	case registry.Register:
 		kind, o.instance, o.condition = operationRegister, &op.Instance, op.If
 	case registry.Deregister:
-		kind, o.condition = operationDeregister, op.If
+		kind, o.condition, o.registrationID = operationDeregister, op.If, op.RegistrationID
 	case registry.ReportHealth:
-		kind, o.check, o.report = operationReportHealth, op.Check, op.Report
+		kind, o.check, o.report, o.registrationID = operationReportHealth, op.Check, op.Report, op.RegistrationID
 	case registry.SetMaintenance:
 		kind, o.maintenance = operationSetMaintenance, op.Maintenance
 	case registry.ExpireLease:
@@ -100,7 +103,8 @@ func (o *operation) append(b []byte) []byte {
 	b = appendNumber(b, operationIndex, o.index)
 	b = appendCause(b, operationCause, o.cause)
 	b = appendBool(b, operationPreserved, o.preserved)
-	return appendBool(b, operationTimedOut, o.timedOut)
+	b = appendBool(b, operationTimedOut, o.timedOut)
+	return appendText(b, operationRegistrationID, o.registrationID)
 }
 
 // DecodeOperation decodes what [AppendOperation] has appended.
@@ -151,6 +155,8 @@ func (o *operation) decode(f Field) error {
 		return f.bool("preserved", &o.preserved)
 	case operationTimedOut:
 		return f.bool("timed_out", &o.timedOut)
+	case operationRegistrationID:
+		return decodeText(f, "registration_id", &o.registrationID)
 	}
 	return nil
 }
@@ -162,9 +168,9 @@ func (o *operation) operation(kind protowire.Number) registry.Operation {
 	case operationRegister:
 		return registry.Register{Instance: *o.instance, If: o.condition}
 	case operationDeregister:
-		return registry.Deregister{Service: o.service, ID: o.id, If: o.condition}
+		return registry.Deregister{Service: o.service, ID: o.id, If: o.condition, RegistrationID: o.registrationID}
 	case operationReportHealth:
-		return registry.ReportHealth{Service: o.service, ID: o.id, Check: o.check, Report: o.report}
+		return registry.ReportHealth{Service: o.service, ID: o.id, Check: o.check, Report: o.report, RegistrationID: o.registrationID}
 	case operationSetMaintenance:
 		return registry.SetMaintenance{Service: o.service, ID: o.id, Maintenance: o.maintenance}
 	case operationExpireLease:

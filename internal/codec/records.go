@@ -61,6 +61,7 @@ const (
 	CodeInstanceNotFound
 	CodeCheckNotFound
 	CodePreconditionFailed
+	CodeSuperseded
 )
 
 var codedErrors = [...]error{
@@ -69,6 +70,7 @@ var codedErrors = [...]error{
 	CodeInstanceNotFound:   registry.ErrInstanceNotFound,
 	CodeCheckNotFound:      registry.ErrCheckNotFound,
 	CodePreconditionFailed: registry.ErrPreconditionFailed,
+	CodeSuperseded:         registry.ErrSuperseded,
 }
 
 // ErrorCodeOf returns the code of an error, or [CodeInvalid] for an unknown error.
