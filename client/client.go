@@ -94,7 +94,7 @@ func (c Config) Validate() error {
 		fail("Addrs is empty: give the address of a node, such as http://127.0.0.1:7300")
 	}
 	for n, address := range c.Addrs {
-		if err := api.ValidateAddress(address); err != nil {
+		if _, err := api.ParseAddress(address); err != nil {
 			fail("Addrs[%d]: %w", n, err)
 		}
 	}

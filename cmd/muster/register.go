@@ -208,7 +208,7 @@ func (r keptRegistration) reportProblems(ctx context.Context) {
 			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Service, i.ID, status.Index, status.Reason)
 		}
 		switch {
-		case status.State == client.Superseded, status.State == client.Deregistered:
+		case status.State == client.Superseded: // The caller reports it.
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Service, i.ID, errorMessage(status.Err))
 		case status.Err == nil && failing:

@@ -1,16 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"os/exec"
 	"os/signal"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -18,23 +18,46 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
-const defaultRunTTL = 15 * time.Second
+const (
+	defaultRunTTL = 15 * time.Second
+
+	// defaultRunDrain leaves the program most of the 10 s that container runtimes allow for a stop.
+	defaultRunDrain = 3 * time.Second
+
+	// The port of the program is tried every startInterval until it is open, and then every portInterval.
+	startInterval = 100 * time.Millisecond
+	portInterval  = time.Second
+
+	// slowStart is after how long the user is told that the port is still closed.
+	slowStart = 10 * time.Second
+)
+
+// runFlags are the flags of the command run.
+type runFlags struct {
+	registrationFlags
+	watchPort bool
+	drain     time.Duration
+}
 
 func (p *program) runCommand() *cobra.Command {
-	r := registrationFlags{metadata: keyValues{}}
+	r := runFlags{registrationFlags: registrationFlags{metadata: keyValues{}}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE --port PORT -- COMMAND [ARGUMENT...]",
 		Short: "Run a program and keep it registered",
-		Long: `Run a program, register it as an instance, send its heartbeats, and deregister it when it exits. Signals are
-forwarded to the program. The exit status is that of the program, or 128 plus the number of the signal that
-has ended it.
+		Long: `Run a program, and keep it registered while it can answer.
 
-The program runs even if no node can be reached. The default address is the one that this machine uses to
-connect to the first node.`,
+The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For a program
+without a TCP port, use --watch-port=false. The program runs even if no node can be reached, or if a newer process takes the
+instance over.
+
+Signals are forwarded to the program. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
+--drain to notice that. The exit status is that of the program, or 128 plus the number of the signal that has ended it.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -48,20 +71,17 @@ connect to the first node.`,
 			if r.ttl == 0 {
 				return usagef("--ttl must be at least 1s")
 			}
-			if r.instance.Address == "" {
-				var err error
-				if r.instance.Address, err = localAddress(p.connection.addr); err != nil {
-					return usagef("--address is missing, and its default can't be determined: %w", err)
-				}
-			}
 			instance, err := r.build(args[0])
 			if err != nil {
 				return err
 			}
-			if p.connection.curl {
-				return send(cmd.Context(), p, api.Register(instance), showRegistration)
+			if !p.connection.curl {
+				return p.runRegistered(cmd.Context(), &r, instance, args[1:])
 			}
-			return p.runRegistered(cmd.Context(), instance, args[1:])
+			if err := p.setAddress(cmd.Context(), &instance); err != nil {
+				return err
+			}
+			return send(cmd.Context(), p, api.Register(instance), showRegistration)
 		},
 	}
 	r.addTo(cmd.Flags())
@@ -69,38 +89,46 @@ connect to the first node.`,
 	cmd.Flags().Lookup("ttl").DefValue = defaultRunTTL.String()
 	cmd.Flags().Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
 	cmd.Flags().Lookup("address").Usage = "IP address or host name for clients " +
-		"(default the one that this machine uses to connect to the first node)"
+		"(default the one from which this machine reaches the nodes)"
+	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
+	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
 	return cmd
 }
 
-// localAddress returns the address that this machine uses to connect to the first node. It sends nothing.
-func localAddress(nodes []string) (string, error) {
-	if len(nodes) == 0 {
-		return "", errors.New("--addr is empty")
+// build returns the instance. It has no address if the flag is missing, because the default may need an answer of a node.
+func (r *runFlags) build(service string) (registry.Instance, error) {
+	if r.drain <= 0 || r.drain > api.MaxDrain {
+		return registry.Instance{}, usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, r.drain)
 	}
-	text := strings.TrimSpace(nodes[0])
-	if !strings.Contains(text, "://") {
-		text = "http://" + text
-	}
-	node, err := url.Parse(text)
+	flags := r.registrationFlags
+	flags.instance.Address = cmp.Or(r.instance.Address, "localhost") // only to validate the other flags
+	instance, err := flags.build(service)
 	if err != nil {
-		return "", err
+		return instance, err
 	}
-	port := node.Port()
-	if port == "" {
-		port = "80"
-	}
-	conn, err := net.Dial("udp", net.JoinHostPort(node.Hostname(), port)) //nolint:noctx // sends nothing
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = conn.Close() }()
-	host, _, err := net.SplitHostPort(conn.LocalAddr().String())
-	return host, err
+	normalized := instance.Normalize()
+	instance.Address = r.instance.Address
+	return instance, normalized.Validate()
 }
 
-// runRegistered runs a program and keeps it registered until it exits.
-func (p *program) runRegistered(ctx context.Context, instance registry.Instance, command []string) error {
+// setAddress sets the default address of an instance that has none.
+func (p *program) setAddress(ctx context.Context, instance *registry.Instance) error {
+	if instance.Address != "" {
+		return nil
+	}
+	sdk, err := p.connection.sdkClient()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+	if instance.Address, err = sdk.LocalAddress(ctx); err != nil {
+		return usagef("--address is missing, and its default can't be determined: %w", err)
+	}
+	return nil
+}
+
+// runRegistered runs a program and keeps it registered until it exits or is told to stop.
+func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
 	sdk, err := p.connection.sdkClient()
 	if err != nil {
 		return err
@@ -112,21 +140,124 @@ func (p *program) runRegistered(ctx context.Context, instance registry.Instance,
 	}
 	p.detachOutput(reportLostLines)  // The program itself writes directly to the terminal or pipe.
 	ctx = context.WithoutCancel(ctx) // The program decides what happens after a signal.
-	r, err := p.keepRegistered(ctx, sdk, instance)
-	if err != nil {
-		fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err))
-		return child.wait()
-	}
-	reporting, stopReporting := context.WithCancel(ctx)
-	var reports sync.WaitGroup
-	reports.Go(func() { r.reportProblems(reporting) })
-	childErr := child.wait()
-	stopReporting()
-	reports.Wait()
-	if err := r.deregister(ctx); err != nil {
-		fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err))
+
+	serving, cancel := context.WithCancel(ctx)
+	defer cancel()
+	result := make(chan *client.Registration, 1)
+	go func() { result <- p.keepListed(serving, sdk, instance, flags.watchPort) }()
+	stopServing := sync.OnceValue(func() *client.Registration {
+		cancel()
+		return <-result
+	})
+	childErr := child.wait(sync.OnceFunc(func() {
+		if r := stopServing(); r != nil {
+			draining, cancel := context.WithTimeout(ctx, flags.drain)
+			defer cancel()
+			if err := r.Drain(draining); !errors.Is(err, registry.ErrSuperseded) {
+				p.warn(err)
+			}
+		}
+	}))
+	if r := stopServing(); r != nil {
+		p.warn(r.Close(ctx))
 	}
 	return childErr
+}
+
+// warn prints an error that does not end the command, unless it is nil.
+func (p *program) warn(err error) {
+	if err != nil {
+		fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err))
+	}
+}
+
+// keepListed registers an instance as soon as it can answer, and reports its problems until ctx ends. It returns the
+// registration, or nil if there is none.
+func (p *program) keepListed(
+	ctx context.Context, sdk *client.Client, instance registry.Instance, watchPort bool,
+) *client.Registration {
+	if !p.retry(ctx, time.Second, 0, func() error { return p.setAddress(ctx, &instance) }) {
+		return nil
+	}
+	if watchPort && !p.retry(ctx, startInterval, slowStart, func() error { return tryPort(ctx, &instance) }) {
+		return nil
+	}
+	r, err := p.keepRegistered(ctx, sdk, instance)
+	if err != nil {
+		p.warn(err)
+		return nil
+	}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if watchPort {
+		watching.Go(func() { reportPort(ctx, r.Registration, &instance) })
+	}
+	r.reportProblems(ctx)
+	if status := r.Status(); status.State == client.Superseded {
+		p.warn(fmt.Errorf("%w; the program continues without a registration", status.Err))
+	}
+	return r.Registration
+}
+
+// retry repeats a step before the registration until it succeeds. It prints the first error after the quiet time, and returns
+// false if ctx ends.
+func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
+	start, printed := time.Now(), false
+	for err := step(); err != nil; err = step() {
+		if !printed && ctx.Err() == nil && time.Since(start) >= quiet {
+			fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s\n", err)
+			printed = true
+		}
+		if !pause.For(ctx, interval) {
+			return false
+		}
+	}
+	return true
+}
+
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
+// would take all instances of an overloaded service out of discovery.
+func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
+	for open := true; pause.For(ctx, portInterval); {
+		// The client repeats a report that has failed.
+		switch err := tryPort(ctx, instance); {
+		case open && errors.Is(err, syscall.ECONNREFUSED):
+			open = false
+			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
+		case !open && err == nil:
+			open = true
+			_ = r.Report(ctx, registry.Healthy, "")
+		}
+	}
+}
+
+// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port of
+// localhost counts too: a machine behind NAT may be unable to reach its own public address.
+func tryPort(ctx context.Context, instance *registry.Instance) error {
+	connect := func(host string) error {
+		dialer := net.Dialer{Timeout: portInterval}
+		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+	if isLocal(ctx, instance.Address) {
+		return connect(instance.Address)
+	}
+	err := connect("localhost")
+	if err != nil && connect(instance.Address) == nil {
+		return nil
+	}
+	return err
+}
+
+// isLocal reports whether a program on this machine can listen at a host.
+func isLocal(ctx context.Context, host string) bool {
+	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
+	return err == nil && socket.Close() == nil
 }
 
 // childError is the exit status of a program that has failed. It becomes the exit status of this process.
@@ -139,7 +270,6 @@ func (e *childError) Error() string {
 type childProcess struct {
 	command *exec.Cmd
 	signals chan os.Signal
-	done    chan struct{} // closed when no more signals are forwarded
 }
 
 var forwardedSignals = []os.Signal{
@@ -147,9 +277,9 @@ var forwardedSignals = []os.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
 
-// startChild starts a program with the terminal and the process group of this one, and forwards signals to it.
+// startChild starts a program with the terminal and the process group of this one.
 func (p *program) startChild(ctx context.Context, line []string) (*childProcess, error) {
-	c := &childProcess{signals: make(chan os.Signal, 16), done: make(chan struct{})}
+	c := &childProcess{signals: make(chan os.Signal, 16)}
 	c.command = exec.CommandContext(context.WithoutCancel(ctx), line[0], line[1:]...) //nolint:gosec // the user's command
 	c.command.Stdin, c.command.Stdout, c.command.Stderr = os.Stdin, p.stdout, p.stderr
 	// Signals that are ignored here, for example by nohup, must stay ignored: the program inherits that only if nothing here
@@ -159,23 +289,27 @@ func (p *program) startChild(ctx context.Context, line []string) (*childProcess,
 		signal.Stop(c.signals)
 		return nil, fmt.Errorf("start the program: %w", err)
 	}
-	go func() {
-		defer close(c.done)
+	return c, nil
+}
+
+// wait forwards signals until the program exits, and calls beforeStop before it forwards SIGTERM or SIGINT. It returns a
+// [childError] if the status is not 0.
+func (c *childProcess) wait(beforeStop func()) error {
+	var forwarding sync.WaitGroup
+	forwarding.Go(func() {
 		for s := range c.signals {
+			if s == syscall.SIGTERM || s == syscall.SIGINT {
+				beforeStop()
+			}
 			if !sentByTerminal(s) {
 				_ = c.command.Process.Signal(s) // fails if the program has exited
 			}
 		}
-	}()
-	return c, nil
-}
-
-// wait waits until the program exits. It returns a [childError] if the status is not 0.
-func (c *childProcess) wait() error {
+	})
 	err := c.command.Wait()
 	signal.Stop(c.signals)
 	close(c.signals)
-	<-c.done
+	forwarding.Wait()
 	exit, ok := errors.AsType[*exec.ExitError](err)
 	if !ok {
 		return err

@@ -1,21 +1,47 @@
 package main
 
 import (
+	"fmt"
+	"net"
 	nethttp "net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/registry"
 )
 
-func TestRunRegistersWhileProgramRuns(t *testing.T) {
-	addr := serveCluster(t)
+func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
+	s := clienttest.NewServer()
+	defer s.Close()
+	addr, address := s.URL, strings.TrimPrefix(unusedAddress(t), "http://")
+	_, port, _ := net.SplitHostPort(address)
 	exit := filepath.Join(t.TempDir(), "exit")
-	c := start(t, addr, "run web --port 8000 --id w1 --ttl 1s -- sh -c",
+	c := start(t, addr, "run web --port "+port+" --id w1 -- sh -c",
 		`echo started; while [ ! -e "$0" ]; do sleep 0.05; done; exit 7`, exit)
-	waitForInstance(t, addr, "web", "w1", true)
+	wantStatus := func(want registry.Status) {
+		t.Helper()
+		eventually(t, func() error {
+			if all := s.Instances("web"); len(all) != 1 || all[0].Status != want {
+				return fmt.Errorf("got %+v, want %s", all, want)
+			}
+			return nil
+		})
+	}
+	for range 2 {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantStatus(registry.Healthy)
+		_ = l.Close()
+		wantStatus(registry.Unhealthy)
+	}
 	if i := findInstance(t, addr, "web", "w1"); i.Address != "127.0.0.1" || i.Lease == nil {
 		t.Errorf("registered at %s with the lease %v", i.Address, i.Lease)
 	}
@@ -25,6 +51,14 @@ func TestRunRegistersWhileProgramRuns(t *testing.T) {
 	}
 	c.wantStatus(7)
 	waitForInstance(t, addr, "web", "w1", false)
+}
+
+func TestRunDoesNotRegisterBeforeProgramListens(t *testing.T) {
+	addr := newProxy(t, serveCluster(t), func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
+		t.Errorf("unexpected request %s %s", r.Method, r.URL)
+		return false
+	})
+	run(t, addr, "run web --address 127.0.0.1 --port 1 -- sleep 0.3").want(exitOK, "")
 }
 
 func TestRunWithoutCluster(t *testing.T) {
@@ -38,6 +72,7 @@ func TestRunExitStatus(t *testing.T) {
 	addr := serveCluster(t)
 	run(t, addr, "run web --port 8000 -- sh -c", "kill -9 $$").want(128+9, "")
 	run(t, addr, "run web --port 8000 -- /no/such/program").wantError(exitFailed, "/no/such/program")
+	run(t, addr, "run web --port 70000 -- echo started").wantError(exitUsage, "port")
 }
 
 func TestRunInheritsIgnoredSignals(t *testing.T) {
@@ -50,8 +85,8 @@ func TestRunInheritsIgnoredSignals(t *testing.T) {
 func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 	addr := serveCluster(t)
 	slow := newSlowProxy(t, addr)
-	run(t, slow, "run web --port 8000 -- true").want(exitOK, "")
-	run(t, slow, "run web --port 8000 --id w1 -- true").want(exitOK, "")
+	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 -- true").want(exitOK, "")
+	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- true").want(exitOK, "")
 	time.Sleep(500 * time.Millisecond) // A late registration would arrive in this time.
 	for _, id := range []string{"w1", "127.0.0.1:8000"} {
 		if findInstance(t, addr, "web", id) != nil {
@@ -69,7 +104,7 @@ func TestRunDeregistersIfOneNodeDoesNotAnswer(t *testing.T) {
 		<-r.Context().Done()
 		return true
 	})
-	run(t, stalled+","+addr, "run web --port 8000 --id w1 -- sleep 0.5").want(exitOK, "")
+	run(t, stalled+","+addr, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- sleep 0.5").want(exitOK, "")
 	if findInstance(t, addr, "web", "w1") != nil {
 		t.Error("still registered")
 	}

@@ -224,7 +224,7 @@ func EndWatch(ctx context.Context, c *Client, node, watch string) error {
 }
 
 func (c *Client) callWatchNode(ctx context.Context, node string, call request) error {
-	u, err := parseAddress(node)
+	u, err := ParseAddress(node)
 	if err != nil {
 		return err
 	}

@@ -92,7 +92,7 @@ func NewWith(o Options) (*Client, error) {
 	}
 	nodes := &c.endpoints.configured
 	for _, address := range o.Addresses {
-		node, err := parseAddress(address)
+		node, err := ParseAddress(address)
 		if err != nil {
 			return nil, err
 		}
@@ -129,13 +129,8 @@ func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 }
 
-// ValidateAddress returns an error if [New] would not accept the address.
-func ValidateAddress(address string) error {
-	_, err := parseAddress(address)
-	return err
-}
-
-func parseAddress(address string) (*url.URL, error) {
+// ParseAddress returns the base URL of a node, or an error if [New] would not accept the address.
+func ParseAddress(address string) (*url.URL, error) {
 	text := strings.TrimSpace(address)
 	if !strings.Contains(text, "://") {
 		text = "http://" + text

@@ -108,7 +108,7 @@ func (e *endpoints) answered(node *url.URL, leader string) {
 // its scheme differs from all configured addresses: a client that was configured with HTTPS must not send its token
 // over HTTP. The caller must hold e.mu.
 func (e *endpoints) add(address string) *endpoint {
-	u, err := parseAddress(address)
+	u, err := ParseAddress(address)
 	if err != nil || !slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
 		return nil
 	}

@@ -15,14 +15,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The command run must keep its program registered, and pass signals on.
+// The command run must keep its program registered, and deregister it before it passes SIGTERM on.
 func TestRunCommand(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 1)
 	node := c.Nodes[0].HTTP
 	run := exec.CommandContext(t.Context(), testcluster.Binary(t), "run", "leased", "--addr", node,
-		"--port", "8080", "--id", "a", "--ttl", "2s",
-		"--", "sh", "-c", `trap 'echo stopped; exit 5' TERM; while :; do sleep 0.05; done`)
+		"--port", "8080", "--id", "a", "--ttl", "2s", "--watch-port=false", "--drain", "30s",
+		"--", "sh", "-c", `trap '"$0" discover leased --addr "$1" || echo stopped; exit 5' TERM; while :; do sleep 0.05; done`,
+		testcluster.Binary(t), node)
 	var stdout strings.Builder
 	run.Stdout = &stdout
 	if err := run.Start(); err != nil {
