@@ -29,7 +29,7 @@ func TestRegisterReportAndDeregister(t *testing.T) {
 		{"maintenance payments ::1:80 on --reason deploy", "payments ::1:80 is now healthy,maintenance (index 5)"},
 		{"maintenance payments ::1:80 off", "payments ::1:80 is now healthy (index 6)"},
 		{"register payments --address 10.0.0.8 --port 1 --id payments-1",
-			"updated payments payments-1 at 10.0.0.8:1: unhealthy (index 7)"},
+			"updated payments payments-1 at 10.0.0.8:1: healthy (index 7)"},
 		{"deregister payments ::1:80", "deregistered payments ::1:80 (index 8)"},
 		{"deregister payments payments-1 -o json", "{\n  \"index\": 9\n}"},
 	} {

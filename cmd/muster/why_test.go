@@ -17,8 +17,8 @@ func TestWhy(t *testing.T) {
 	run(t, addr, "deregister payments p1").wantSuccess()
 	want := `
 TIME                 SERVICE   ID  FROM       TO         BY                          WHY
-<6>  payments  p1  unhealthy  absent     test (anna@host) 127.0.0.1  deregistered
-<4>  payments  p1  unhealthy  unhealthy  test (anna@host) 127.0.0.1  registered: port 80 → 81
+<6>  payments  p1  unknown    absent     test (anna@host) 127.0.0.1  deregistered
+<4>  payments  p1  unhealthy  unknown    test (anna@host) 127.0.0.1  registered: port 80 → 81
 <3>  payments  p1  healthy    unhealthy  test (anna@host) 127.0.0.1  reported: out of [31m memory
 <2>  payments  p1  unknown    healthy    test (anna@host) 127.0.0.1  reported: http
 <1>  payments  p1  absent     unknown    test (anna@host) 127.0.0.1  registered

@@ -28,6 +28,8 @@ var (
 		"Superseded",
 		"Output",
 		"Preserved",
+		"StatusSince",
+		"ChangedAt",
 	}
 	inThePath = []string{"Service", "ID"}
 )
