@@ -68,7 +68,7 @@ func ExampleDialer() {
 	go func() {
 		if c, err := listener.Accept(); err == nil {
 			fmt.Fprint(c, "+PONG")
-			c.Close()
+			_ = c.Close()
 		}
 	}()
 	reg := registry.New()

@@ -256,7 +256,7 @@ func TestDeprecatedDialFunctions(t *testing.T) {
 		dials.Add(1)
 		return net.Dial(network, address)
 	}
-	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial})
+	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) //nolint:staticcheck // programs still use them
 	for _, scheme := range []string{"http", "https"} {
 		r, err := s.client(base).Get(scheme + "://payments/")
 		checkResponse(t, r, err, 200, "200 ")
