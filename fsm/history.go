@@ -230,12 +230,16 @@ func (m *Machine) History(service, id string, upTo uint64) (transitions []*codec
 // TransitionQuery selects transitions.
 type TransitionQuery struct {
 	Service, ID  string    // empty for all
+	Services     []string  // sorted; the service must be one of them, unless there are none
 	Since, Until time.Time // zero for no limit
 	After, UpTo  uint64    // the indexes of the log entries: after the first one, and up to the other
 	Limit        int
 }
 
 func (q *TransitionQuery) includes(service, id string) bool {
+	if _, found := slices.BinarySearch(q.Services, service); !found && len(q.Services) > 0 {
+		return false
+	}
 	return (q.Service == "" || q.Service == service) && (q.ID == "" || q.ID == id)
 }
 

@@ -463,3 +463,11 @@ func TestHistoryDuringWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestTransitionsOfSeveralServices(t *testing.T) {
+	m := populated(t, 1, 25)
+	list := m.Transitions(TransitionQuery{Services: []string{"service-00000", "service-00002"}, UpTo: 25, Limit: 100})
+	if len(list.Transitions) != 15 {
+		t.Errorf("got %d transitions, want 15", len(list.Transitions))
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/gorilla/mux"
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/drain"
 	"github.com/musterhq/muster/internal/fault"
@@ -43,6 +44,7 @@ type watchRequest struct {
 	selection   watch.Selection
 	consistency consistency
 	format      string // content type of the stream
+	transitions bool   // also send transitions
 
 	resume bool
 	index  uint64 // after which to resume
@@ -61,7 +63,8 @@ func parseWatchRequest(r *nethttp.Request) (watchRequest, error) {
 			p.fail(api.ParamService, "%q is not a valid name", name)
 		}
 	}
-	req := watchRequest{selection: s, consistency: p.minIndex()}
+	slices.Sort(s.Services)
+	req := watchRequest{selection: s, consistency: p.minIndex(), transitions: p.flag(api.ParamTransitions)}
 	req.index, req.resume = p.index(api.ParamIndex)
 	req.name, _ = p.text(api.ParamAck)
 	if err := cmp.Or(p.err(), checkSelection(s)); err != nil {
@@ -286,10 +289,17 @@ func (s *stream) sendChanges(ctx context.Context) {
 func (s *stream) sendState(bookmark bool) error {
 	age, _ := s.handler.node.Freshness() // before the state, which is at least as new as the age says
 	state := s.handler.node.State()
+	position, synced := s.cursor.Position(), s.cursor.Synced()
 	// Encode all events first. Otherwise a client that does not read would keep the whole state in memory.
 	events := slices.Collect(s.cursor.Advance(state, age))
 	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
 		events = append(events, s.cursor.Bookmark(state.Index(), age))
+	}
+	if s.request.transitions && synced && position < state.Index() {
+		var err error
+		if events, err = s.addTransitions(events, position, state.Index()); err != nil {
+			return err
+		}
 	}
 	if len(events) == 0 {
 		return nil
@@ -300,6 +310,27 @@ func (s *stream) sendState(bookmark bool) error {
 		}
 	}
 	return s.control.Flush()
+}
+
+// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
+// that resumes with the id has the transitions too.
+func (s *stream) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
+	list := s.handler.node.Transitions(fsm.TransitionQuery{
+		Services: s.request.selection.Services, After: after, UpTo: upTo, Limit: defaultTransitions,
+	})
+	if len(list.Transitions) == 0 {
+		return events, nil
+	}
+	data, err := api.Encode(api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More})
+	if err != nil {
+		return nil, err
+	}
+	e := watch.Event{Kind: api.EventTransitions, Data: data}
+	if len(events) == 0 {
+		e.Last, e.ID = true, upTo
+	}
+	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
+	return slices.Insert(events, max(firstID, 0), e), nil
 }
 
 func (s *stream) write(e watch.Event) error {

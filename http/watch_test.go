@@ -20,7 +20,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -109,7 +111,7 @@ func (c *watchClient) next() watchEvent {
 	case api.EventReset:
 		clear(c.instances)
 		return e
-	case api.EventBookmark, api.EventHello:
+	case api.EventBookmark, api.EventHello, api.EventTransitions:
 		return e
 	case api.EventSnapshot:
 		ids = nil
@@ -623,6 +625,33 @@ func TestWatchEndsIfOnlyOtherNodesReceiveWrites(t *testing.T) {
 		}
 		if took := time.Since(start); took > bookmarkInterval/2 {
 			t.Errorf("the watch ended after %s", took)
+		}
+	})
+}
+
+func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		for _, index := range []uint64{2, 1} {
+			n.node.transitions = append(n.node.transitions, &codec.Transition{Service: "payments", Index: index, Cause: &codec.Cause{}})
+		}
+		n.register("payments", "p1")
+		w := n.watch("service=payments&transitions=true")
+		defer w.close()
+		w.want("snapshot 1")
+		filtered := n.watch("service=payments&status=unhealthy&transitions=true")
+		defer filtered.close()
+		filtered.want("snapshot 1")
+
+		n.register("payments", "p2")
+		w.want("transitions 0", "delta 2")
+		filtered.want("transitions 2")
+
+		resumed := n.watch("service=payments&service=orders&transitions=true&index=1")
+		defer resumed.close()
+		resumed.want("transitions 0", "delta 2")
+		want := fsm.TransitionQuery{Services: []string{"orders", "payments"}, After: 1, UpTo: 2, Limit: defaultTransitions}
+		if diff := cmp.Diff(want, n.node.query); diff != "" {
+			t.Errorf("query (-want +got):\n%s", diff)
 		}
 	})
 }

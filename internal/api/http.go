@@ -120,6 +120,7 @@ const (
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
+	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
 

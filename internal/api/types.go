@@ -217,6 +217,8 @@ const (
 	EventSnapshot EventType = "snapshot" // [DiscoverResponse]; all instances of a service
 	EventDelta    EventType = "delta"    // [Delta]; changes of a service
 	EventBookmark EventType = "bookmark" // [Bookmark]; no changes up to this index
+
+	EventTransitions EventType = "transitions" // [TransitionList]; only with [ParamTransitions]
 )
 
 // Event is one line of a watch in the format [TypeNDJSON].

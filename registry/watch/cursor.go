@@ -55,6 +55,9 @@ func (c *Cursor) Reset() { c.position, c.synced, c.reset, c.started = 0, false, 
 // Position returns the index of the last state that the client has completely.
 func (c *Cursor) Position() uint64 { return c.position }
 
+// Synced reports whether the client has the state at the position. Otherwise the next events are its first ones.
+func (c *Cursor) Synced() bool { return c.synced }
+
 // Advance yields the events that bring the client from its position to a state. Only the last event has an ID, so a
 // client can't resume between two events of the same state. If there is nothing to send, Advance yields nothing, except
 // for the first time: then a bookmark with the age of the state.
