@@ -183,7 +183,8 @@ func BenchmarkRestoreCommit(b *testing.B) {
 	entry := &raft.Log{Index: uint64(len(steps)), Term: 1}
 	b.ReportAllocs()
 	for b.Loop() {
-		if restored, err := restoredState(staged, entry, &steps[len(steps)-1]); err != nil || restored.Registry.Len() != n {
+		restored, err := restoredState(staged, entry, &command{step: &steps[len(steps)-1]})
+		if err != nil || restored.Registry.Len() != n {
 			b.Fatal(err)
 		}
 	}

@@ -43,9 +43,9 @@ func Inspect(from io.Reader) (Summary, error) {
 	sum := sha256.New()
 	counter := &countingWriter{to: sum}
 	services := []ServiceSummary{}
-	r, err := readStream(io.TeeReader(from, counter), func(i *registry.Instance, serviceIndex uint64) {
+	r, err := readStream(io.TeeReader(from, counter), func(i *registry.Instance, service snapshotService) {
 		if n := len(services); n == 0 || services[n-1].Name != i.Service {
-			services = append(services, ServiceSummary{Name: i.Service, Index: serviceIndex})
+			services = append(services, ServiceSummary{Name: i.Service, Index: service.Index})
 		}
 		services[len(services)-1].Instances++
 	})

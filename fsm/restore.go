@@ -109,7 +109,7 @@ func (m *Machine) applyRestoreStep(entry *raft.Log, c *command) any {
 		staging = staging.Discard()
 	default:
 		var next *store.State
-		if next, err = restoredState(before, entry, s); err == nil {
+		if next, err = restoredState(before, entry, c); err == nil {
 			next.Events = addEvents(before.Events, entry, c, store.ClusterEvent{
 				Type:   store.Restored,
 				Reason: fmt.Sprintf("%d instances, requested by %s %s", next.Registry.Len(), s.by.UserAgent, s.by.Address),
@@ -172,8 +172,8 @@ func errRestoreEnded(id string) error {
 
 // restoredState returns the state of the staged snapshot, without the history and the events of the cluster. All indexes are
 // those of the entry. There are no idempotency records, because they describe writes that the restore has undone.
-func restoredState(before *store.State, entry *raft.Log, s *restoreStep) (*store.State, error) {
-	chunks := before.Restore.Chunks()
+func restoredState(before *store.State, entry *raft.Log, c *command) (*store.State, error) {
+	s, chunks := c.step, before.Restore.Chunks()
 	sum := sha256.New()
 	readers := make([]io.Reader, len(chunks))
 	for i, chunk := range chunks {
@@ -190,7 +190,8 @@ func restoredState(before *store.State, entry *raft.Log, s *restoreStep) (*store
 	}
 	txn := registry.NewState().Txn()
 	txn.FinishRestore(entry.Index)
-	_, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ uint64) {
+	txn.SetTime(c.proposedAt)
+	_, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {
 		i.CreateIndex, i.ModifyIndex, i.Incarnation = entry.Index, entry.Index, entry.Index
 		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
 		if i.Lease != nil {

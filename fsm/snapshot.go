@@ -52,8 +52,9 @@ type snapshotHeader struct {
 }
 
 type snapshotService struct {
-	Name  string `json:"name"`
-	Index uint64 `json:"index"`
+	Name      string        `json:"name"`
+	Index     uint64        `json:"index"`
+	ChangedAt registry.Time `json:"changed_at,omitempty"`
 }
 
 type snapshotTrailer struct {
@@ -179,7 +180,7 @@ type snapshotWriter struct {
 func (w *snapshotWriter) state(s store.State) {
 	var b []byte
 	for service := range s.Registry.Services() {
-		w.json(kindService, snapshotService{service.Name(), service.Index()})
+		w.json(kindService, snapshotService{service.Name(), service.Index(), service.ChangedAt()})
 		for i := range service.Instances() {
 			b = codec.AppendInstance(append(b[:0], kindInstance), i)
 			w.append(b)
@@ -231,9 +232,10 @@ func (w *snapshotWriter) append(record []byte) {
 // readSnapshot reads the whole stream of a state. The error says what is wrong with the stream.
 func readSnapshot(from io.Reader) (store.State, error) {
 	txn := registry.NewState().Txn()
-	r, err := readStream(from, func(i *registry.Instance, serviceIndex uint64) {
+	r, err := readStream(from, func(i *registry.Instance, service snapshotService) {
+		txn.SetTime(service.ChangedAt.Time())
 		txn.Restore(i)
-		txn.RestoreServiceIndex(i.Service, serviceIndex)
+		txn.RestoreServiceIndex(i.Service, service.Index)
 	})
 	if err != nil {
 		return store.State{}, err
@@ -248,7 +250,7 @@ func readSnapshot(from io.Reader) (store.State, error) {
 type snapshotReader struct {
 	records *codec.Reader
 	sum     hash.Hash
-	put     func(i *registry.Instance, serviceIndex uint64)
+	put     func(i *registry.Instance, service snapshotService)
 
 	header    snapshotHeader
 	state     store.State // without Registry
@@ -262,7 +264,7 @@ type snapshotReader struct {
 
 // readStream reads a stream to its end, and passes each instance to put, which may keep and change it. If readStream returns
 // an error, the instances may be wrong.
-func readStream(from io.Reader, put func(i *registry.Instance, serviceIndex uint64)) (*snapshotReader, error) {
+func readStream(from io.Reader, put func(i *registry.Instance, service snapshotService)) (*snapshotReader, error) {
 	r := &snapshotReader{
 		records: codec.NewReader(bufio.NewReaderSize(from, streamBuffer), maxRecordSize), sum: sha256.New(), put: put,
 	}
@@ -394,7 +396,7 @@ func (r *snapshotReader) readInstance(body []byte) error {
 	r.id = i.ID
 	r.state.Hash.Add(i)
 	r.instances++
-	r.put(i, r.service.Index)
+	r.put(i, r.service)
 	return nil
 }
 

@@ -231,3 +231,15 @@ func TestInspectReturnsErrorsOfSource(t *testing.T) {
 		}
 	}
 }
+
+func TestSnapshotKeepsTheTimeOfADeregistration(t *testing.T) {
+	m := populated(t, 1, 2)
+	mustApply(t, m, entryOf(7, writeOf(registry.Deregister{Service: "service-00000", ID: "i0"})))
+	state, err := readSnapshot(bytes.NewReader(backupOf(t, m)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := state.Registry.Service("service-00000").ChangedAt(); got.Time().Unix() != 7 {
+		t.Errorf("the service changed at %s, want second 7", got)
+	}
+}

@@ -29,17 +29,10 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 		return err
 	}
 	list := api.ServiceList{Index: state.Index(), Services: []api.ServiceSummary{}}
-	all := query.IsZero()
 	query.Status = registry.StatusAny
 	for s := range state.Services() {
-		summary := api.ServiceSummary{
-			Name: s.Name(), Instances: s.Len(), Healthy: s.Healthy(), Tags: s.Tags(), ModifyIndex: s.Index(),
-		}
-		if !all {
-			summary = summarize(s, s.Select(query))
-		}
-		if summary.Instances > 0 {
-			list.Services = append(list.Services, summary)
+		if instances := s.Select(query); len(instances) > 0 {
+			list.Services = append(list.Services, summarize(s, instances))
 		}
 	}
 	return w.writeJSON(nethttp.StatusOK, list)
@@ -47,16 +40,45 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 
 // summarize counts some instances of a service.
 func summarize(s *registry.Service, instances []*registry.Instance) api.ServiceSummary {
-	summary := api.ServiceSummary{Name: s.Name(), Instances: len(instances), Tags: []string{}, ModifyIndex: s.Index()}
+	summary := api.ServiceSummary{
+		Name: s.Name(), Instances: len(instances), Tags: tagsOf(s, instances), Zones: map[string]api.ZoneSummary{},
+		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
+	}
 	for _, i := range instances {
+		zone := summary.Zones[i.Zone]
+		zone.Instances++
 		if i.Discoverable() {
+			zone.Healthy++
 			summary.Healthy++
 		}
-		summary.Tags = append(summary.Tags, i.Tags...)
+		summary.Zones[i.Zone] = zone
+		switch {
+		case i.Maintenance.Enabled:
+			summary.Maintenance++
+		case i.Status == registry.Unhealthy:
+			summary.Unhealthy++
+		case i.Status != registry.Healthy:
+			summary.Unknown++
+		case i.Preserved():
+			summary.Preserved++
+		case slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Status == registry.Warning }):
+			summary.Warning++
+		}
 	}
-	slices.Sort(summary.Tags)
-	summary.Tags = slices.Compact(summary.Tags)
 	return summary
+}
+
+// tagsOf returns the sorted tags of some instances of a service, without duplicates.
+func tagsOf(s *registry.Service, instances []*registry.Instance) []string {
+	if len(instances) == s.Len() {
+		return s.Tags() // The service keeps them.
+	}
+	tags := []string{}
+	for _, i := range instances {
+		tags = append(tags, i.Tags...)
+	}
+	slices.Sort(tags)
+	return slices.Compact(tags)
 }
 
 // discover returns the instances of a service that match the query.

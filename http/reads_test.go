@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
@@ -118,6 +119,7 @@ func TestListServices(t *testing.T) {
 			Name: "payments", Instances: instances, Healthy: healthy, Tags: append([]string{}, tags...), ModifyIndex: 8,
 		}
 	}
+	details := cmpopts.IgnoreFields(api.ServiceSummary{}, "Zones", "Unhealthy", "Unknown", "Maintenance")
 	for query, want := range map[string][]api.ServiceSummary{
 		"":                                 {orders, payments(6, 3, "canary", "v1", "v2")},
 		"tag=canary":                       {payments(2, 2, "canary", "v1", "v2")},
@@ -127,10 +129,26 @@ func TestListServices(t *testing.T) {
 		"filter=status+==+%22unhealthy%22": {payments(1, 0)},
 	} {
 		got := decode[api.ServiceList](f.get("/v1/services?" + query).wantStatus(200))
-		if diff := cmp.Diff(api.ServiceList{Index: 9, Services: want}, got); diff != "" {
+		if diff := cmp.Diff(api.ServiceList{Index: 9, Services: want}, got, details); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", query, diff)
 		}
 	}
+}
+
+func TestListServicesCountsConditionsAndZones(t *testing.T) {
+	f := newFixture(t)
+	warning, preserved := registry.Check{Status: registry.Warning}, registry.Check{Status: registry.Warning, Preserved: true}
+	f.node.replaceState(1, []registry.Instance{
+		{Service: "s", ID: "1", Status: registry.Healthy},
+		{Service: "s", ID: "2", Zone: "a", Status: registry.Healthy, Checks: []registry.Check{warning}},
+		{Service: "s", ID: "3", Zone: "a", Status: registry.Healthy, Checks: []registry.Check{preserved}},
+		{Service: "s", ID: "4", Zone: "a", Status: registry.Unhealthy, Checks: []registry.Check{warning}},
+		{Service: "s", ID: "5", Zone: "b", Status: registry.Unhealthy, Maintenance: registry.Maintenance{Enabled: true}},
+		{Service: "s", ID: "6", Zone: "b", Status: registry.Unknown},
+	}...)
+	f.get("/v1/services").wantBody(`{"index":1,"services":[{"name":"s","instances":6,"healthy":3,"tags":[],"modify_index":0,` +
+		`"unhealthy":1,"unknown":1,"maintenance":1,"warning":1,"preserved":1,` +
+		`"zones":{"":{"instances":1,"healthy":1},"a":{"instances":3,"healthy":2},"b":{"instances":2,"healthy":0}}}]}`)
 }
 
 func TestGetInstanceNotFound(t *testing.T) {

@@ -71,6 +71,7 @@ type Service struct {
 type serviceInfo struct {
 	name      string
 	index     uint64
+	changedAt Time
 	len       int
 	healthy   int
 	preserved int
@@ -82,6 +83,9 @@ func (s *Service) Name() string { return s.name }
 
 // Index returns the index of the last change that watchers see, which may be the removal of an instance.
 func (s *Service) Index() uint64 { return s.index }
+
+// ChangedAt returns the time of the change at [Service.Index].
+func (s *Service) ChangedAt() Time { return s.changedAt }
 
 // Len returns the number of instances with any status. It is 0 only for a tombstone.
 func (s *Service) Len() int { return s.len }

@@ -73,7 +73,7 @@ func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
 		results[n].Created, results[n].Changed = c.Old == nil, c.Visible()
 		s := t.store(c)
 		if c.Visible() {
-			s.index = max(s.index, index)
+			s.index, s.changedAt = max(s.index, index), t.now
 			change := instanceChange{id: c.Instance().ID, old: c.Old}
 			t.setHistory(s, s.changes.add(s.index, change, sizeOf(c.Old), t.generationLimit(s)))
 		}
@@ -109,6 +109,7 @@ func operationError(n int, ops []Operation, err error) error {
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
 // SetTime sets the time of the following operations, for [Instance.StatusSince] and the other times of an instance.
+// Operations and [Txn.Restore] also use it for [Service.ChangedAt].
 func (t *Txn) SetTime(now time.Time) { t.now = TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
@@ -141,6 +142,7 @@ func (t *Txn) Changed() []string {
 // [Txn.RestoreServiceIndex], and call [Txn.FinishRestore] at the end.
 func (t *Txn) Restore(i *Instance) {
 	s := t.store(Change{Old: t.Instance(i.Service, i.ID), New: i})
+	s.changedAt = t.now
 	t.resetHistory(s, i.ModifyIndex)
 }
 

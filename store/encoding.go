@@ -20,8 +20,8 @@ import (
 // long, in big-endian order.
 //
 //	meta         header
-//	registry     the index of each service under its name and a zero byte, followed by its instances under the same key and
-//	             their ID
+//	registry     the index and time of each service under its name and a zero byte, followed by its instances under the
+//	             same key and their ID
 //	restore      the numbered chunks of a restore, and its ID and the last result under the key "meta"
 //	idempotency  numbered records, and the next number under the key "next"
 //	history      numbered transitions, and the next number under the key "next"
@@ -134,6 +134,11 @@ func getNumber(value []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
+// encodeService returns the index and the time of a service's last change, in 8 bytes each.
+func encodeService(s *registry.Service) []byte {
+	return binary.BigEndian.AppendUint64(numberKey(s.Index()), uint64(s.ChangedAt()))
+}
+
 // savedService identifies the version of a service in the file. The weak pointers do not keep it in memory: after a deployment,
 // the previous versions of all instances would need as much memory as the current ones.
 type savedService struct {
@@ -163,11 +168,11 @@ func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *registry.Stat
 			err = bucket.Delete(serviceKey(was.name))
 		case was == nil:
 			was = &savedService{name: is.Name()}
-			err = put(bucket, serviceKey(is.Name()), numberKey(is.Index()))
+			err = put(bucket, serviceKey(is.Name()), encodeService(is))
 		case was.version.Value() == is:
 			continue
 		case was.index != is.Index():
-			err = put(bucket, serviceKey(is.Name()), numberKey(is.Index()))
+			err = put(bucket, serviceKey(is.Name()), encodeService(is))
 		}
 		if err != nil {
 			return err
@@ -231,14 +236,17 @@ type registryLoader struct {
 
 func (l *registryLoader) load(key, value []byte) error {
 	service, id, _ := bytes.Cut(key, []byte{0})
-	if len(id) == 0 {
-		index, err := getNumber(value)
-		l.service, l.index = string(service), index
-		return err
-	}
 	b, err := codec.VerifyChecksum(value)
 	if err != nil {
 		return err
+	}
+	if len(id) == 0 {
+		if len(b) != 16 {
+			return fmt.Errorf("a service has %d bytes instead of 16", len(b))
+		}
+		l.service, l.index = string(service), binary.BigEndian.Uint64(b)
+		l.txn.SetTime(registry.Time(binary.BigEndian.Uint64(b[8:])).Time())
+		return nil
 	}
 	i, err := codec.DecodeInstance(b)
 	if err != nil {

@@ -170,7 +170,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 		"instance flipped":       {registryBucket, flip(key), "checksum"},
 		"service missing":        {registryBucket, remove(serviceKey("service-00001")), "is misplaced"},
 		"service flipped":        {registryBucket, flip(serviceKey("service-00001")), "checksum"},
-		"service without number": {registryBucket, set(serviceKey("service-00001"), []byte("index")), "5 bytes instead of 8"},
+		"service without number": {registryBucket, set(serviceKey("service-00001"), []byte("index")), "5 bytes instead of 16"},
 		"restore meta missing":   {restoreBucket, remove([]byte(restoreMetaKey)), ""},
 		"restore meta flipped":   {restoreBucket, flip([]byte(restoreMetaKey)), "checksum"},
 		"chunk missing":          {restoreBucket, remove(numberKey(0)), "and the hash"},

@@ -94,7 +94,7 @@ func requireState(t testing.TB, got, want State) {
 		m := map[string]string{"": fmt.Sprint(s.ClusterID, s.Index, s.Term, s.Hash, s.Commands,
 			s.Restore.ID(), len(s.Restore.Chunks()), s.Restore.LastResult(), s.Idempotency.Next(), s.History.Next())}
 		for service := range s.Registry.Services() {
-			m[service.Name()] = fmt.Sprint(service.Index())
+			m[service.Name()] = fmt.Sprint(service.Index(), service.ChangedAt())
 			for i := range service.Instances() {
 				m[service.Name()+"\x00"+i.ID] = string(codec.AppendInstance(nil, i))
 			}

@@ -133,6 +133,24 @@ type ServiceSummary struct {
 	Healthy     int      `json:"healthy"` // the instances that a discovery returns by default
 	Tags        []string `json:"tags"`    // of all instances, sorted, without duplicates
 	ModifyIndex uint64   `json:"modify_index"`
+
+	// These and Healthy add up to Instances.
+	Unhealthy   int `json:"unhealthy"`
+	Unknown     int `json:"unknown"`
+	Maintenance int `json:"maintenance"` // with any status
+
+	// These are parts of Healthy.
+	Warning   int `json:"warning"` // a check warns, and the instance is not preserved
+	Preserved int `json:"preserved"`
+
+	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
+	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
+}
+
+// ZoneSummary counts the instances of a [ServiceSummary] in one zone.
+type ZoneSummary struct {
+	Instances int `json:"instances"`
+	Healthy   int `json:"healthy"`
 }
 
 // DiscoverResponse answers GET /v1/services/{service}.
