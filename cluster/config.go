@@ -64,6 +64,9 @@ type Config struct {
 	// Disk returns the space on the disk of the data directory, for [Member.Nodes]. Nil means that it is unknown.
 	Disk func() diskspace.Usage
 
+	// StateHash returns the hash of the newest state, for [Member.Nodes]. Nil means that it is unknown.
+	StateHash func() StateHash
+
 	CommandVersion int // the highest version of commands that Machine supports
 
 	// Unfit returns why this node should not be the leader at present, for example because its disk is full. It returns nil

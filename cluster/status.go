@@ -203,8 +203,16 @@ type status struct {
 	Leader   string     `json:"leader,omitempty"`    // Raft id of the leader, if this node follows it and reaches it directly
 	NoWrites *peerError `json:"no_writes,omitempty"` // the [Member.WriteError] of this node
 
+	StateHash StateHash `json:"state_hash"`
+
 	// Unreachable has the servers that the leader can't reach, and since when. Only the leader sets it.
 	Unreachable map[raft.ServerID]time.Duration `json:"unreachable,omitempty"`
+}
+
+// StateHash is the hash of a node's state at an index.
+type StateHash struct {
+	Index uint64 `json:"index"`
+	Hash  string `json:"hash"`
 }
 
 // stateLeader is the [Member.State] of a leader.
@@ -219,6 +227,9 @@ func (m *Member) status() status {
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
 		State: m.State(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: lastTerm,
 		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
+	}
+	if m.config.StateHash != nil {
+		st.StateHash = m.config.StateHash()
 	}
 	if err := m.WriteError(); err != nil {
 		st.NoWrites = new(newPeerError(err))
@@ -290,6 +301,7 @@ type Node struct {
 	// The node's own status. The values are zero if the node does not answer.
 	State        string // leader, follower or candidate
 	AppliedIndex uint64
+	StateHash    StateHash
 	StartedAt    time.Time
 	Disk         diskspace.Usage
 
@@ -310,7 +322,7 @@ func (m *Member) Nodes(ctx context.Context) []Node {
 	for i, s := range servers {
 		nodes[i] = m.describe(s)
 		if st, ok := statuses[s.ID]; ok {
-			nodes[i].Name, nodes[i].State = st.Name, st.State
+			nodes[i].Name, nodes[i].State, nodes[i].StateHash = st.Name, st.State, st.StateHash
 			nodes[i].AppliedIndex, nodes[i].LastContact = st.AppliedIndex, &st.LastContact
 			nodes[i].StartedAt, nodes[i].Disk = st.Run.StartedAt, st.Disk
 		} else if silent, ok := unreachable[s.ID]; ok {

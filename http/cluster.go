@@ -120,6 +120,15 @@ func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, removed)
 }
 
+// me tells the client what it may do. There is no access control, so every client may do everything.
+func (h *handler) me(w *response, r *nethttp.Request) error {
+	if err := noParams(r); err != nil {
+		return err
+	}
+	all := []string{"*"}
+	return w.writeJSON(nethttp.StatusOK, api.Me{Name: "anonymous", Rights: api.Rights{Read: all, Write: all, Operator: true}})
+}
+
 type probeResponse struct {
 	Status string `json:"status"`
 }

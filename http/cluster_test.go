@@ -96,3 +96,7 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 		f.call("POST", "/v1/cluster/leadership", "{}").wantFailedWrite(code, api.NotApplied, "n3 is down")
 	}
 }
+
+func TestMe(t *testing.T) {
+	newFixture(t).get("/v1/me").wantBody(`{"name":"anonymous","rights":{"read":["*"],"write":["*"],"operator":true}}`)
+}

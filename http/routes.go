@@ -66,6 +66,7 @@ func (h *handler) routes() []route {
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},
 		{"save_snapshot", get, api.PathSnapshot, maxBody, h.saveSnapshot},
 		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, h.restoreSnapshot},
+		{"me", get, api.PathMe, maxBody, h.me},
 		{"healthz", get, api.PathHealthz, maxBody, h.healthz},
 		{"readyz", get, api.PathReadyz, maxBody, h.readyz},
 		{"metrics", get, api.PathMetrics, maxBody, h.showMetrics},

@@ -85,6 +85,16 @@ func (e ClusterEvents) Recorded() uint64 { return e.record.Recorded }
 // Elections returns the number of leaders since the cluster was formed.
 func (e ClusterEvents) Elections() uint64 { return e.record.Elections }
 
+// ElectionsOf returns how many elections a node has won, among the events that are kept.
+func (e ClusterEvents) ElectionsOf(raftID string) (won int) {
+	for _, event := range e.record.Events {
+		if event.Type == LeaderElected && event.RaftID == raftID {
+			won++
+		}
+	}
+	return won
+}
+
 // All returns the events, the oldest first. The caller must not change them.
 func (e ClusterEvents) All() []ClusterEvent { return e.record.Events }
 

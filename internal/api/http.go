@@ -20,6 +20,7 @@ const (
 	PathNodes       = "/v1/cluster/nodes"
 	PathEvents      = "/v1/cluster/events"
 	PathSnapshot    = "/v1/cluster/snapshot"
+	PathMe          = "/v1/me"
 	PathHealthz     = "/healthz"
 	PathReadyz      = "/readyz"
 	PathMetrics     = "/metrics"

@@ -288,6 +288,15 @@ type Cluster struct {
 
 	Elections   uint64    `json:"elections"`             // number of leaders since the cluster was formed
 	LeaderSince time.Time `json:"leader_since,omitzero"` // since when there is this leader, or none
+
+	StateCheck *StateCheck `json:"state_check,omitempty"` // nil until the first one
+}
+
+// StateCheck is the latest comparison of a node's state hash with those of the voters.
+type StateCheck struct {
+	Index uint64    `json:"index"`
+	Time  time.Time `json:"time"`  // by the clock of the node
+	Nodes []string  `json:"nodes"` // sorted labels of the node and of the voters that had the same hash
 }
 
 // Writes tells whether writes that are sent to the answering node can succeed now.
@@ -312,6 +321,12 @@ type Node struct {
 	GossipState  string             `json:"gossip_state"`
 	AppliedIndex uint64             `json:"applied_index"`          // 0 if unknown
 	LastContact  *registry.Duration `json:"last_contact,omitempty"` // time since then; nil if unknown
+
+	Elections int `json:"elections"` // that the node has won, among the events that are kept
+
+	// The hash of the node's state at an index. Both are missing if the node does not answer.
+	StateHash      string `json:"state_hash,omitempty"`
+	StateHashIndex uint64 `json:"state_hash_index,omitempty"`
 
 	// Health is healthy, catching_up, stopped (in an orderly way) or unreachable.
 	Health      string    `json:"health"`
@@ -366,6 +381,19 @@ type Self struct {
 	Age          registry.Duration `json:"age"` // see [HeaderAge]
 	Version      string            `json:"version"`
 	TargetIndex  uint64            `json:"target_index,omitempty"` // which the node must apply to be ready; 0 if it is
+}
+
+// Me answers GET /v1/me.
+type Me struct {
+	Name   string `json:"name"`
+	Rights Rights `json:"rights"`
+}
+
+// Rights tells what a client may do.
+type Rights struct {
+	Read     []string `json:"read"`     // names of services; "*" stands for all
+	Write    []string `json:"write"`    // like Read
+	Operator bool     `json:"operator"` // the client may change the cluster
 }
 
 // InitClusterRequest is the body of POST /v1/cluster.

@@ -203,6 +203,7 @@ func (n *Node) Cluster(ctx context.Context) (api.Cluster, error) {
 		Nodes:       make([]api.Node, len(nodes)),
 		Elections:   events.Elections(),
 		LeaderSince: n.leaderSince(events),
+		StateCheck:  n.lastStateCheck(),
 	}
 	if health != nil {
 		c.FailureTolerance = health.FailureTolerance
@@ -211,6 +212,7 @@ func (n *Node) Cluster(ctx context.Context) (api.Cluster, error) {
 	for i, node := range nodes {
 		c.Nodes[i] = describe(node)
 		c.Nodes[i].Health, c.Nodes[i].HealthSince = nodeHealth(node, health, events)
+		c.Nodes[i].Elections = events.ElectionsOf(node.RaftID)
 		if node.RaftID == leader {
 			c.Leader = node.Name // Gossip may still have the name from before a restart.
 		}
@@ -285,6 +287,7 @@ func describe(n cluster.Node) api.Node {
 		DiskSize:     n.Disk.Total,
 		DiskReserve:  n.Disk.Reserve,
 	}
+	described.StateHash, described.StateHashIndex = n.StateHash.Hash, n.StateHash.Index
 	if n.Voter {
 		described.Role = "voter"
 	}

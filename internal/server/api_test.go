@@ -134,3 +134,27 @@ func TestDrainEndsWhenTheNodeStops(t *testing.T) {
 		t.Errorf("after %s: %+v", took, response)
 	}
 }
+
+func TestClusterShowsStateHashesAndElections(t *testing.T) {
+	n := startTestCluster(t)[0]
+	testutil.Eventually(t, testTimeout, func() error {
+		c, err := n.Cluster(t.Context())
+		if err != nil {
+			return err
+		}
+		if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 || c.StateCheck.Time.IsZero() {
+			return fmt.Errorf("the state check is %+v", c.StateCheck)
+		}
+		self, won := n.Self(), 0
+		for _, node := range c.Nodes {
+			won += node.Elections
+			if node.StateHash != self.StateHash || node.StateHashIndex != self.AppliedIndex {
+				return fmt.Errorf("%+v has another state than %+v", node, self)
+			}
+		}
+		if won == 0 || uint64(won) != c.Elections {
+			return fmt.Errorf("the nodes have won %d of %d elections", won, c.Elections)
+		}
+		return nil
+	})
+}

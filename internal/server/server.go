@@ -230,7 +230,7 @@ func (n *Node) clusterConfig(rejoin cluster.Rejoin) cluster.Config {
 		Join: c.Join, BootstrapExpect: c.BootstrapExpect, BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin, NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
 		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
 		Network: c.Network, Machine: n.machine, CommandVersion: fsm.CommandVersion, Unfit: n.unfit, Log: c.Logger,
-		Events: n.machine, Run: n.run, Disk: n.disk.Latest,
+		Events: n.machine, Run: n.run, Disk: n.disk.Latest, StateHash: n.stateHash,
 	}
 }
 

@@ -13,7 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -55,6 +57,7 @@ type stateChecker struct {
 	log     *slog.Logger
 
 	disagreeing atomic.Int64 // voters with another hash at the last check
+	last        atomic.Pointer[stateCheck]
 }
 
 // run checks the state until ctx ends, and then returns nil. If the state is corrupted, it returns the result of that check.
@@ -71,6 +74,7 @@ func (c *stateChecker) run(ctx context.Context, interval time.Duration) *stateCh
 				return check
 			}
 			c.report(check)
+			c.last.Store(check)
 		}
 		pause = interval*4/5 + rand.N(interval*2/5) //nolint:gosec // only keeps the nodes from asking at the same time
 	}
@@ -86,7 +90,7 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 	ctx, cancel := context.WithTimeout(ctx, stateHashTimeout)
 	defer cancel()
 	voters := c.cluster.Voters()
-	check := &stateCheck{index: index, own: own, voters: len(voters), nodes: map[codec.Hash][]string{}}
+	check := &stateCheck{index: index, time: time.Now(), own: own, voters: len(voters), nodes: map[codec.Hash][]string{}}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, id := range voters {
@@ -148,6 +152,7 @@ func (c *stateChecker) report(check *stateCheck) {
 // stateCheck is the result of one state check.
 type stateCheck struct {
 	index  uint64
+	time   time.Time
 	own    codec.Hash
 	voters int                     // all voters, including those that did not answer
 	nodes  map[codec.Hash][]string // the voters that have each hash
@@ -185,6 +190,27 @@ func (c *stateCheck) others() string {
 	}
 	slices.Sort(others)
 	return strings.Join(others, "; ")
+}
+
+// lastStateCheck returns the result of the latest state check, or nil if there was none.
+func (n *Node) lastStateCheck() *api.StateCheck {
+	check := n.stateChecker.last.Load()
+	if check == nil {
+		return nil
+	}
+	result := &api.StateCheck{Index: check.index, Time: check.time.UTC()}
+	for id, name := range n.member.NodeNames() {
+		if id == n.member.RaftID() || slices.Contains(check.nodes[check.own], id) {
+			result.Nodes = append(result.Nodes, name)
+		}
+	}
+	slices.Sort(result.Nodes)
+	return result
+}
+
+func (n *Node) stateHash() cluster.StateHash {
+	state := n.machine.State()
+	return cluster.StateHash{Index: state.Index, Hash: state.Hash.String()}
 }
 
 // checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
