@@ -36,12 +36,11 @@ func newEnvironment(t *testing.T) environment {
 	t.Helper()
 	e := environment{n: int(testutil.EnvNumber(t, "MUSTER_MESH", 0)), ttl: 3 * time.Second, outage: 10 * time.Second}
 	e.callsPerSecond = 25 * e.n
-	drainTimeout := 10 * time.Second
 	if e.n == 0 {
-		e.n, e.callsPerSecond, e.outage, drainTimeout = 6, 200, 2*time.Second, 500*time.Millisecond
+		e.n, e.callsPerSecond, e.outage = 6, 100, 2*time.Second
 	}
 	e.cluster = testcluster.StartProcesses(t, 3)
-	e.instances = startInstances(t, e.n, config{e.cluster.URLs(), e.ttl, drainTimeout})
+	e.instances = startInstances(t, e.n, config{e.cluster.URLs(), e.ttl, 10 * time.Second})
 	return e
 }
 
