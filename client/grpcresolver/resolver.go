@@ -50,7 +50,7 @@ func WithBalancing(opts ...lb.Option) Option {
 }
 
 // DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both interceptors,
-// no proxy, and keepalive. They also work with [grpc.WithDisableServiceConfig]. Its errors are those of New.
+// no proxy, and keepalive. Its errors are those of New.
 //
 // On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are sent only every 5 min,
 // because gRPC servers by default disconnect clients that send more. Append [grpc.WithKeepaliveParams] to change that.
@@ -75,7 +75,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 // [lb.ErrInvalid]. Do not close the source before the connections.
 //
 // If HTTPS_PROXY is set, use [google.golang.org/grpc.WithNoProxy], too. This package does not support proxies.
-// With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
+// To combine [WithServiceConfig] and [grpc.WithDisableServiceConfig], use [DialOptions].
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: defaultStrategy}
 	for _, opt := range opts {
@@ -131,8 +131,8 @@ func (b *builder) Scheme() string { return Scheme }
 
 // Build implements [resolver.Builder]. It starts to watch the service.
 func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
-	if o.DisableServiceConfig && !b.configIsDefault { // A resolver has no other way to select the balancer.
-		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
+	if o.DisableServiceConfig && b.options.serviceConfig != "" && !b.configIsDefault {
+		return nil, errors.New("grpc.WithDisableServiceConfig turns off grpcresolver.WithServiceConfig: " +
 			"remove the option, or use grpcresolver.DialOptions")
 	}
 	service := withoutPort(target.Endpoint())
@@ -240,9 +240,10 @@ func (r *serviceResolver) poll(ctx context.Context) {
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.
 type resolverState struct {
-	service  string
-	options  *options
-	emptyErr error // why there are no instances
+	service   string
+	options   *options
+	endpoints int   // how many the resolver has sent
+	emptyErr  error // why there are no instances
 }
 
 type (
@@ -254,9 +255,10 @@ type (
 // the balancer rejects the instances, and then calls fail with that error, too.
 func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) {
 	r.known = true
+	list := endpoints(instances)
 	_ = r.cc.UpdateState(resolver.State{
-		Endpoints: endpoints(instances), ServiceConfig: r.config,
-		Attributes: attributes.New(stateKey{}, &resolverState{r.service, r.options, emptyErr}),
+		Endpoints: list, ServiceConfig: r.config,
+		Attributes: attributes.New(stateKey{}, &resolverState{r.service, r.options, len(list), emptyErr}),
 	})
 }
 

@@ -303,10 +303,31 @@ func TestDisabledServiceConfig(t *testing.T) {
 	servers := startServers(t, reg, "a", "b", "c")
 	waitForServers(t, newFullClient(t, reg, grpcresolver.WithStrategy("round-robin")), servers...)
 
-	conn := connect(t, lb.Local(reg), []grpc.DialOption{grpc.WithDisableServiceConfig()})
-	_, err := call(t.Context(), healthpb.NewHealthClient(conn))
-	if err == nil || !strings.Contains(err.Error(), "use grpcresolver.DialOptions") {
-		t.Errorf("with only the resolver: %v", err)
+	disabled := []grpc.DialOption{grpc.WithDisableServiceConfig()}
+	waitForServers(t, healthpb.NewHealthClient(connect(t, lb.Local(reg), disabled)), servers...)
+
+	roundRobin := grpc.WithDefaultServiceConfig(`{"loadBalancingPolicy": "round_robin"}`)
+	for hint, conn := range map[string]*grpc.ClientConn{
+		"use grpcresolver.DialOptions":  connect(t, lb.Local(reg), disabled, grpcresolver.WithServiceConfig(`{}`)),
+		"use grpcresolver.WithStrategy": connect(t, lb.Local(reg), append(disabled, roundRobin)),
+	} {
+		if _, err := call(t.Context(), healthpb.NewHealthClient(conn)); err == nil || !strings.Contains(err.Error(), hint) {
+			t.Errorf("got %v, want an error with %q", err, hint)
+		}
+	}
+}
+
+func TestOtherTargetsKeepPickFirst(t *testing.T) {
+	i := startServer(t, "a").instance()
+	conn, err := grpc.NewClient(fmt.Sprintf("passthrough:///%s:%d", i.Address, i.Port),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := call(t.Context(), healthpb.NewHealthClient(conn)); err != nil {
+		t.Error(err)
 	}
 }
 
