@@ -159,6 +159,17 @@ func TestHistoryRemovesOldestTransitions(t *testing.T) {
 		t.Errorf("%d are kept", n)
 	}
 	wantConsistent(t, m)
+
+	// Updates come on top of the limit, also in a snapshot.
+	mustApply(t, m, entryOf(1e6, writeOf(registerOp("service-00000", "10.0.0.0:8080", "2"))))
+	history := m.State().History
+	var stream bytes.Buffer
+	if err := writeSnapshot(&stream, store.State{Registry: registry.NewState(), History: history, Hash: history.Hash()}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Inspect(&stream); err != nil {
+		t.Errorf("a snapshot with a full history: %v", err)
+	}
 }
 
 // The history must not depend on the batches, or on a restart or a snapshot in between.

@@ -401,7 +401,7 @@ func (r *snapshotReader) readInstance(body []byte) error {
 }
 
 func (r *snapshotReader) readTransition(body []byte) error {
-	if len(body) < 8 || r.state.History.Len() == store.MaxTransitions {
+	if len(body) < 8 || r.state.History.Len() == store.MaxTransitions+store.MaxUpdates {
 		return errors.New("a transition has no number, or there are too many")
 	}
 	t, err := codec.DecodeTransition(body[8:])
