@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -24,6 +25,7 @@ const (
 	entryWrite       protowire.Number = 3 // one for each write
 	entryRestoreStep protowire.Number = 4 // the only command of its entry
 	entryEvents      protowire.Number = 5 // the only command of its entry
+	entryRetention   protowire.Number = 6 // of maintenances in nanoseconds, by the setting of the leader
 
 	writeBy        protowire.Number = 1
 	writeOperation protowire.Number = 2 // one for each operation
@@ -115,6 +117,7 @@ type command struct {
 	version    int
 	proposedAt time.Time
 	leader     string
+	retention  time.Duration
 	writes     []Write
 	step       *restoreStep
 	events     *eventsCommand
@@ -122,6 +125,9 @@ type command struct {
 
 // EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
 func (m *Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
+	if m.retention != 0 {
+		commands = append(slices.Clip(commands), appendVarint(nil, entryRetention, uint64(m.retention)))
+	}
 	return encodeEntry(version, time.Now(), leader, commands)
 }
 
@@ -157,6 +163,8 @@ func (c *command) decode(b []byte) error {
 		switch f.Number {
 		case entryProposedAt:
 			c.proposedAt = time.Unix(0, int64(f.Varint))
+		case entryRetention:
+			c.retention = time.Duration(f.Varint)
 		case entryLeader:
 			c.leader = string(f.Bytes)
 		case entryWrite:

@@ -312,6 +312,7 @@ func wantConsistent(t interface {
 	t.Helper()
 	p := m.current.Load()
 	hash := p.Restore.Hash()
+	hash.AddAll(codec.RetainedHash(p.Registry.Retained()))
 	hash.AddAll(p.Idempotency.Hash())
 	hash.AddAll(p.History.Hash())
 	hash.AddAll(p.Events.Hash())

@@ -9,6 +9,7 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -24,7 +25,8 @@ type Machine struct {
 	clusterID func() string
 	catalog   *registry.Catalog
 	observer  Observer
-	loaded    uint64 // index of the checkpoint
+	retention time.Duration // of maintenances
+	loaded    uint64        // index of the checkpoint
 	failed    chan error
 	hashes    hashRing
 
@@ -100,6 +102,10 @@ func (noObserver) Replaced(*registry.State)          {}
 
 // Observe sets the observer. Call it before Raft starts.
 func (m *Machine) Observe(o Observer) { m.observer = o }
+
+// SetMaintenanceRetention sets how long the maintenance of a deregistered instance is retained while this node leads. The
+// log entries contain the value, so nodes with different settings have the same state. Call it before Raft starts.
+func (m *Machine) SetMaintenanceRetention(d time.Duration) { m.retention = d }
 
 // Healthy returns an error if the state must not be used any more, because [Machine.Stop] was called or an entry can't be
 // read.
@@ -186,7 +192,7 @@ func serviceNames(a, b *registry.State) []string {
 // machine change with each entry.
 type txn struct {
 	machine  *Machine
-	state    store.State // without the changes in registry; its hash covers the instances and the staged restore only
+	state    store.State // without the changes in registry; its hash covers the registry and the staged restore only
 	registry *registry.Txn
 	counted  int // the changes that are in the hash and the history
 }
@@ -213,6 +219,7 @@ func (t *txn) hash() codec.Hash {
 func (t *txn) apply(entry *raft.Log, c *command) []any {
 	t.registry.SetIndex(entry.Index)
 	t.registry.SetTime(c.proposedAt)
+	t.registry.SetMaintenanceRetention(c.retention)
 	t.state.Index, t.state.Term, t.state.Commands = entry.Index, entry.Term, max(t.state.Commands, c.version)
 	if c.events != nil {
 		return []any{t.recordEvents(entry, c)}
@@ -233,6 +240,9 @@ func (t *txn) apply(entry *raft.Log, c *command) []any {
 			t.counted++
 		}
 	}
+	added, removed := t.registry.TakeRetainedChanges()
+	t.state.Hash.AddAll(codec.RetainedHash(added))
+	t.state.Hash.RemoveAll(codec.RetainedHash(removed))
 	return results
 }
 

@@ -191,7 +191,7 @@ func restoredState(before *store.State, entry *raft.Log, c *command) (*store.Sta
 	txn := registry.NewState().Txn()
 	txn.FinishRestore(entry.Index)
 	txn.SetTime(c.proposedAt)
-	_, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {
+	r, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {
 		i.CreateIndex, i.ModifyIndex, i.Incarnation = entry.Index, entry.Index, entry.Index
 		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
 		if i.Lease != nil {
@@ -206,6 +206,8 @@ func restoredState(before *store.State, entry *raft.Log, c *command) (*store.Sta
 	if err != nil {
 		return nil, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
+	txn.RestoreRetained(r.retained)
+	next.Hash.AddAll(codec.RetainedHash(r.retained))
 	next.Registry = txn.Commit()
 	services := 0
 	for range next.Registry.Services() {

@@ -739,3 +739,53 @@ func TestRestoredInstanceSupersedesNoProcess(t *testing.T) {
 		t.Error("a process that started after the snapshot would stop its heartbeats")
 	}
 }
+
+func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
+	leader := newMachine()
+	leader.SetMaintenanceRetention(1000 * time.Hour)
+	path := filepath.Join(t.TempDir(), "state.db")
+	load := func() (*store.Checkpoint, store.State) {
+		checkpoint, err := store.OpenCheckpoint(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		state, err := checkpoint.Load()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return checkpoint, state
+	}
+	var ops []registry.Operation
+	for _, id := range []string{"i2", "i1", "i3"} {
+		on := registry.SetMaintenance{Service: "orders", ID: id, Maintenance: registry.Maintenance{Enabled: true, Reason: id}}
+		ops = append(ops, registerOp("orders", id, "1"), on, registry.Deregister{Service: "orders", ID: id})
+	}
+	for n, op := range append(ops, registry.SetMaintenance{Service: "orders", ID: "i2"}) {
+		entry := entryOf(uint64(n + 1))
+		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Command()})
+		mustApply(t, leader, entry)
+		checkpoint, state := load() // The follower restarts before each entry.
+		follower := NewMachine(state, leader.clusterID)
+		mustApply(t, follower, entry)
+		if err := errors.Join(checkpoint.Save(follower.State()), checkpoint.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := leader.State().Registry.Retained()
+	if len(want) != 2 || time.Until(want[0].Until.Time()) < 999*time.Hour {
+		t.Fatalf("retained: %+v", want)
+	}
+	checkpoint, state := load()
+	defer func() { _ = checkpoint.Close() }()
+	installed, restored := newMachine(), newMachine()
+	if err := installed.Restore(io.NopCloser(bytes.NewReader(backupOf(t, leader)))); err != nil {
+		t.Fatal(err)
+	}
+	apply(t, restored, 1, stepsOf("restore", backupOf(t, leader), 1000)...)
+	for _, m := range []*Machine{NewMachine(state, leader.clusterID), installed, restored} {
+		wantConsistent(t, m)
+		if diff := cmp.Diff(want, m.State().Registry.Retained()); diff != "" {
+			t.Error(diff)
+		}
+	}
+}

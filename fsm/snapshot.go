@@ -26,6 +26,7 @@ const (
 	kindHeader        = 'H'
 	kindService       = 'S' // followed by its instances
 	kindInstance      = 'I'
+	kindRetained      = 'M' // the maintenance of a deregistered instance
 	kindRestoreResult = 'F' // of the last restore
 	kindRestoreID     = 'R' // of the staged restore, followed by its chunks
 	kindRestoreChunk  = 'C'
@@ -186,6 +187,9 @@ func (w *snapshotWriter) state(s store.State) {
 			w.append(b)
 		}
 	}
+	for _, m := range s.Registry.Retained() {
+		w.append(codec.AppendRetained([]byte{kindRetained}, m))
+	}
 	if result := s.Restore.LastResult(); result.ID != "" {
 		w.json(kindRestoreResult, result)
 	}
@@ -240,6 +244,7 @@ func readSnapshot(from io.Reader) (store.State, error) {
 	if err != nil {
 		return store.State{}, err
 	}
+	txn.RestoreRetained(r.retained)
 	txn.FinishRestore(r.state.Index)
 	r.state.Registry = txn.Commit()
 	return r.state, nil
@@ -255,6 +260,7 @@ type snapshotReader struct {
 	header    snapshotHeader
 	state     store.State // without Registry
 	instances int
+	retained  []*registry.RetainedMaintenance
 	complete  bool // the trailer was read
 
 	service   snapshotService // to which the next instances belong
@@ -305,6 +311,8 @@ func (r *snapshotReader) read(record []byte) error {
 		return r.readService(body)
 	case kindInstance:
 		return r.readInstance(body)
+	case kindRetained:
+		return r.readRetained(body)
 	case kindRestoreResult:
 		var result store.RestoreResult
 		err := json.Unmarshal(body, &result)
@@ -400,6 +408,21 @@ func (r *snapshotReader) readInstance(body []byte) error {
 	return nil
 }
 
+func (r *snapshotReader) readRetained(body []byte) error {
+	const maxSize = 4 * registry.MaxReasonBytes
+	m, err := codec.DecodeRetained(body)
+	switch n := len(r.retained); {
+	case err != nil:
+		return err
+	case n == registry.MaxRetained || len(body) > maxSize:
+		return errors.New("a retained maintenance is too large, or there are too many")
+	case !registry.ValidName(m.Service) || !registry.ValidName(m.ID) || n > 0 && m.Compare(r.retained[n-1]) <= 0:
+		return fmt.Errorf("the maintenance of instance %q of service %q has an invalid name or position", m.ID, m.Service)
+	}
+	r.retained = append(r.retained, m)
+	return nil
+}
+
 func (r *snapshotReader) readTransition(body []byte) error {
 	if len(body) < 8 || r.state.History.Len() == store.MaxTransitions+store.MaxUpdates {
 		return errors.New("a transition has no number, or there are too many")
@@ -417,6 +440,7 @@ func (r *snapshotReader) finish(body []byte) error {
 	if err := errors.Join(r.endService(), json.Unmarshal(body, &trailer)); err != nil {
 		return err
 	}
+	r.state.Hash.AddAll(codec.RetainedHash(r.retained))
 	r.state.Hash.AddAll(r.state.Restore.Hash())
 	r.state.Hash.AddAll(r.state.Idempotency.Hash())
 	r.state.Hash.AddAll(r.state.History.Hash())

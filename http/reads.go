@@ -153,6 +153,40 @@ func (h *handler) instanceState(w *response, r *nethttp.Request) (state *registr
 	return state, service, id, err
 }
 
+// listMaintenance returns all instances in maintenance, including deregistered ones.
+func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	c := p.consistency()
+	if err := p.err(); err != nil {
+		return err
+	}
+	state, err := h.readState(w, r, c)
+	if err != nil {
+		return err
+	}
+	all := []api.MaintenanceEntry{}
+	for s := range state.Services() {
+		if s.Healthy() == s.Len() {
+			continue
+		}
+		for i := range s.Instances() {
+			if i.Maintenance.Enabled {
+				all = append(all, api.MaintenanceEntry{Service: i.Service, ID: i.ID, Reason: i.Maintenance.Reason, Registered: true})
+			}
+		}
+	}
+	now := registry.TimeOf(time.Now())
+	for _, m := range state.Retained() {
+		if now < m.Until {
+			all = append(all, api.MaintenanceEntry{Service: m.Service, ID: m.ID, Reason: m.Reason, Until: m.Until})
+		}
+	}
+	slices.SortFunc(all, func(a, b api.MaintenanceEntry) int {
+		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.ID, b.ID))
+	})
+	return w.writeJSON(nethttp.StatusOK, api.MaintenanceList{Index: state.Index(), Instances: all})
+}
+
 // history returns the status transitions of an instance. They are kept for some time after the instance was removed.
 func (h *handler) history(w *response, r *nethttp.Request) error {
 	state, service, id, err := h.instanceState(w, r)

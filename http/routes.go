@@ -48,6 +48,7 @@ func (h *handler) routes() []route {
 		{"deregister", del, instance, maxBody, h.deleteInstance},
 		{"report_health", put, instance + "/health", maxBody, h.reportHealth},
 		{"set_maintenance", put, instance + "/maintenance", maxBody, h.setMaintenance},
+		{"maintenance", get, api.PathMaintenances, maxBody, h.listMaintenance},
 		{"history", get, instance + "/history", maxBody, h.history},
 		{"transitions", get, api.PathTransitions, maxBody, h.transitions},
 		{"heartbeat", post, instance + "/heartbeat", maxBody, h.heartbeat},

@@ -271,12 +271,6 @@ func truncate(text string, maxBytes int) string {
 	return strings.Clone(text[:end]) // A slice would keep the whole text in memory.
 }
 
-// Maintenance takes an instance out of discovery without deregistering it.
-type Maintenance struct {
-	Enabled bool   `json:"enabled" bexpr:"enabled"`
-	Reason  string `json:"reason,omitempty" bexpr:"reason"`
-}
-
 // Duration is a [time.Duration] that is a string such as "15s" or "1m30s" in JSON.
 type Duration time.Duration
 

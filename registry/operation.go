@@ -222,37 +222,6 @@ func (r ReportHealth) next(old *Instance, index uint64) (*Instance, error) {
 	return &i, nil
 }
 
-// SetMaintenance starts or ends the maintenance of an instance. Registrations do not end it.
-type SetMaintenance struct {
-	Service, ID string
-	Maintenance Maintenance
-}
-
-// Target returns the instance to change.
-func (s SetMaintenance) Target() (service, id string) { return s.Service, s.ID }
-
-// Validate checks the names and the reason.
-func (s SetMaintenance) Validate() error {
-	return cmp.Or(validateTarget(s), validateText("reason", s.Maintenance.Reason, 0, MaxReasonBytes))
-}
-
-func (s SetMaintenance) next(old *Instance, index uint64) (*Instance, error) {
-	if old == nil {
-		return nil, instanceNotFound(s.Service, s.ID)
-	}
-	m := s.Maintenance
-	if !m.Enabled {
-		m.Reason = ""
-	}
-	if old.Maintenance == m {
-		return old, nil
-	}
-	i := *old
-	i.Maintenance = m
-	i.ModifyIndex = index
-	return &i, nil
-}
-
 // UpdateCheck stores the result of a health check that the registry ran. It has no effect if the instance was
 // registered with another document in the meantime, or no longer has the check.
 type UpdateCheck struct {

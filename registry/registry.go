@@ -42,7 +42,8 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 }
 
 // SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The error is
-// [ErrInstanceNotFound] or [ErrInvalid].
+// [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [DefaultMaintenanceRetention], and can
+// be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	_, err := r.apply(SetMaintenance{Service: service, ID: id, Maintenance: m})
 	return err
@@ -111,7 +112,7 @@ func (r *Registry) apply(op Operation) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if len(txn.changes) > 0 {
+	if len(txn.changes) > 0 || len(txn.removed) > 0 {
 		r.catalog.Publish(txn.Commit(), txn.Changed())
 	}
 	return results[0], nil

@@ -16,6 +16,7 @@ type State struct {
 	instances int
 	services  *iradix.Tree[*Service] // by name; none is empty
 	history   stateHistory
+	retained  []*RetainedMaintenance
 }
 
 // NewState returns an empty State at index 0.

@@ -19,6 +19,10 @@ type Txn struct {
 	services map[string]*serviceTxn
 	changes  []Change
 	now      Time
+
+	retention      time.Duration
+	ownsRetained   bool                   // next.retained is a copy
+	added, removed []*RetainedMaintenance // see [Txn.TakeRetainedChanges]
 }
 
 // Txn returns a transaction on the state, which itself does not change.
@@ -51,11 +55,17 @@ func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
 	}
 	changes := make([]Change, len(ops))
 	for n, op := range ops {
+		if t.endsRetained(op) {
+			continue
+		}
 		service, id := op.Target()
 		old := t.Instance(service, id)
 		next, err := op.next(old, index)
 		if err != nil {
 			return nil, operationError(n, ops, err)
+		}
+		if old == nil && next != nil {
+			next.Maintenance = t.retainedFor(op)
 		}
 		changes[n] = Change{Old: old, New: next, Op: op}
 		if next != nil && changes[n].Visible() {
@@ -66,11 +76,18 @@ func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
 	t.SetIndex(index)
 	results := make([]Result, len(ops))
 	for n, c := range changes {
+		if c.Op == nil { // The operation ends a retained maintenance.
+			service, id := ops[n].Target()
+			results[n].Instance = &Instance{Service: service, ID: id}
+			t.release(ops[n])
+			continue
+		}
 		results[n] = Result{Instance: c.Instance()}
 		if c.Old == c.New {
 			continue
 		}
 		results[n].Created, results[n].Changed = c.Old == nil, c.Visible()
+		t.updateRetained(c)
 		s := t.store(c)
 		if c.Visible() {
 			s.index, s.changedAt = max(s.index, index), t.now

@@ -53,6 +53,7 @@ type Checkpoint struct {
 	loaded   bool // Load was called
 	saved    State
 	services []*savedService
+	retained []*registry.RetainedMaintenance
 	header   []byte
 	failed   error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }
@@ -136,6 +137,7 @@ func (c *Checkpoint) Load() (State, error) {
 
 func (c *Checkpoint) setSaved(s State, header []byte) {
 	c.services = savedServices(c.services, s.Registry)
+	c.retained = s.Registry.Retained()
 	s.Registry = nil
 	c.saved, c.header = s, header
 }
@@ -189,11 +191,11 @@ func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
 	if err != nil {
 		return err
 	}
-	old, services := c.saved, c.services
+	old, services, retained := c.saved, c.services, c.retained
 	if !bytes.Equal(meta.Get([]byte(headerKey)), c.header) {
 		// The last save returned an error, but reached the disk. Its differences are unknown, so write everything.
-		old, services = State{}, nil
-		for _, name := range []string{registryBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
+		old, services, retained = State{}, nil, nil
+		for _, name := range []string{registryBucket, retainedBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
 			if err := tx.DeleteBucket([]byte(name)); err != nil {
 				return err
 			}
@@ -207,6 +209,9 @@ func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
 		records.FillPercent = 0.9 // The keys come in order, so no page has to be split.
 	}
 	if err := saveRegistry(records, services, next.Registry); err != nil {
+		return err
+	}
+	if err := saveRetained(tx, retained, next.Registry.Retained()); err != nil {
 		return err
 	}
 	if err := saveRestore(tx, old.Restore, next.Restore); err != nil {

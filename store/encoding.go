@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"weak"
 
@@ -22,6 +23,7 @@ import (
 //	meta         header
 //	registry     the index and time of each service under its name and a zero byte, followed by its instances under the
 //	             same key and their ID
+//	maintenance  the retained maintenances, with keys like those of instances
 //	restore      the numbered chunks of a restore, and its ID and the last result under the key "meta"
 //	idempotency  numbered records, and the next number under the key "next"
 //	history      numbered transitions, and the next number under the key "next"
@@ -30,6 +32,7 @@ const (
 	headerBucket      = "meta"
 	headerKey         = "header"
 	registryBucket    = "registry"
+	retainedBucket    = "maintenance"
 	restoreBucket     = "restore"
 	restoreMetaKey    = "meta"
 	idempotencyBucket = "idempotency"
@@ -262,6 +265,45 @@ func (l *registryLoader) load(key, value []byte) error {
 	return nil
 }
 
+func (l *registryLoader) loadRetained(bucket *bbolt.Bucket) error {
+	var all []*registry.RetainedMaintenance
+	err := bucket.ForEach(func(key, value []byte) error {
+		b, err := codec.VerifyChecksum(value)
+		if err != nil {
+			return err
+		}
+		m, err := codec.DecodeRetained(b)
+		if err == nil && retainedKey(m) != string(key) {
+			err = fmt.Errorf("the maintenance of instance %q of service %q is misplaced", m.ID, m.Service)
+		}
+		all = append(all, m)
+		return err
+	})
+	l.txn.RestoreRetained(all)
+	l.hash.AddAll(codec.RetainedHash(all))
+	return err
+}
+
+func retainedKey(m *registry.RetainedMaintenance) string { return string(instanceKey(m.Service, m.ID)) }
+
+func saveRetained(tx *bbolt.Tx, old, next []*registry.RetainedMaintenance) error {
+	bucket, err := tx.CreateBucketIfNotExists([]byte(retainedBucket))
+	if err != nil || slices.Equal(old, next) {
+		return err
+	}
+	for was, is := range merge(old, slices.Values(next), retainedKey, retainedKey) {
+		if is == nil {
+			err = bucket.Delete(instanceKey(was.Service, was.ID))
+		} else if is != was {
+			err = put(bucket, instanceKey(is.Service, is.ID), codec.AppendRetained(nil, is))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func saveRing[T any](tx *bbolt.Tx, name string, old, next ring[T], encode func([]byte, *T) []byte) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(name))
 	if err != nil {
@@ -398,7 +440,9 @@ func loadRestore(bucket *bbolt.Bucket) (s RestoreStaging, err error) {
 // load reads a state. Everything is compared with the hash and the count in the header.
 func load(tx *bbolt.Tx) (s State, headerValue []byte, err error) {
 	buckets := map[string]*bbolt.Bucket{}
-	for _, name := range []string{headerBucket, registryBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
+	for _, name := range []string{
+		headerBucket, registryBucket, retainedBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket,
+	} {
 		if buckets[name] = tx.Bucket([]byte(name)); buckets[name] == nil {
 			return s, nil, fmt.Errorf("%w: the bucket %q is missing", ErrCorrupt, name)
 		}
@@ -411,6 +455,9 @@ func load(tx *bbolt.Tx) (s State, headerValue []byte, err error) {
 	s = State{ClusterID: h.ClusterID, Index: h.Index, Term: h.Term, Commands: h.Commands}
 	l := registryLoader{txn: registry.NewState().Txn()}
 	err = buckets[registryBucket].ForEach(l.load)
+	if err == nil {
+		err = l.loadRetained(buckets[retainedBucket])
+	}
 	if err == nil {
 		s.Restore, err = loadRestore(buckets[restoreBucket])
 	}

@@ -32,7 +32,7 @@ type State struct {
 	ClusterID   string
 	Index       uint64     // of the last log entry that the state includes
 	Term        uint64     // of this entry
-	Hash        codec.Hash // of the instances, Restore, Idempotency, History and Events
+	Hash        codec.Hash // of Registry, Restore, Idempotency, History and Events
 	Registry    *registry.State
 	Restore     RestoreStaging
 	Idempotency IdempotencyRecords

@@ -22,6 +22,7 @@ func stateOf(r *registry.State) State {
 			s.Hash.Add(i)
 		}
 	}
+	s.Hash.AddAll(codec.RetainedHash(s.Registry.Retained()))
 	return s
 }
 

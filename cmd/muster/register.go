@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -292,13 +293,26 @@ func (p *program) health() *cobra.Command {
 func (p *program) maintenance() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
-		Use:   "maintenance SERVICE ID on|off",
+		Use:   "maintenance [SERVICE ID on|off]",
 		Short: "Remove an instance from discovery without deregistering it, or return it",
+		Long: `Remove an instance from discovery without deregistering it, or return it. Without arguments, list all instances in
+maintenance.
+
+A maintenance continues after a restart of the program, if the instance is registered again within 24 hours (see
+--maintenance-retention of 'muster server'). It can be ended while the instance is not registered.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off`,
-		Args:              exactArgs("SERVICE", "ID", "on|off"),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && reason == "" {
+				return nil
+			}
+			return exactArgs("SERVICE", "ID", "on|off")(cmd, args)
+		},
 		ValidArgsFunction: p.completeInstance("on", "off"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return send(cmd.Context(), p, api.ListMaintenance(), showMaintenance)
+			}
 			state := choice{allowed: []string{"on", "off"}}
 			if err := state.Set(args[2]); err != nil {
 				return usagef("invalid argument %q: %w", args[2], err)
@@ -315,8 +329,21 @@ func (p *program) maintenance() *cobra.Command {
 	return cmd
 }
 
+func showMaintenance(w io.Writer, response api.Response[api.MaintenanceList]) error {
+	var rows [][]string
+	for _, m := range response.Body.Instances {
+		registered, until := "yes", ""
+		if !m.Registered {
+			registered, until = "no", m.Until.Time().Local().Format(time.DateTime)
+		}
+		rows = append(rows, []string{m.Service, m.ID, registered, until, m.Reason})
+	}
+	return writeTable(w, []string{"SERVICE", "ID", "REGISTERED", "UNTIL", "REASON"}, rows)
+}
+
 func showStatus(w io.Writer, response api.Response[registry.Instance]) error {
 	i := response.Body
-	_, err := fmt.Fprintf(w, "%s %s is now %s (index %d)\n", i.Service, i.ID, statusOf(&i), response.Index)
+	status := cmp.Or(statusOf(&i), "neither in maintenance nor registered")
+	_, err := fmt.Fprintf(w, "%s %s is now %s (index %d)\n", i.Service, i.ID, status, response.Index)
 	return err
 }

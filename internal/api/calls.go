@@ -164,6 +164,11 @@ func SetMaintenance(service, id string, m registry.Maintenance) Call[registry.In
 	return validated(write(http.MethodPut, PathMaintenance(service, id), body), isInstance(service, id))
 }
 
+// ListMaintenance returns all instances in maintenance, including deregistered ones.
+func ListMaintenance() Call[MaintenanceList] {
+	return Call[MaintenanceList]{Query{}.read(PathMaintenances)}
+}
+
 // SendHeartbeats renews the leases of up to [MaxHeartbeats] instances. The timeout for each node should be a fraction
 // of the shortest lease, so that there is time for another node.
 func SendHeartbeats(timeout time.Duration, instances ...Heartbeat) Call[HeartbeatResponse] {

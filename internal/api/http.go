@@ -24,6 +24,8 @@ const (
 	PathHealthz     = "/healthz"
 	PathReadyz      = "/readyz"
 	PathMetrics     = "/metrics"
+
+	PathMaintenances = "/v1/maintenance"
 )
 
 // PathService returns the path of a service. Here and in all other paths, a slash in a name is escaped as %2F.

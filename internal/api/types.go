@@ -40,6 +40,21 @@ type MaintenanceRequest struct {
 	Reason  string `json:"reason,omitempty"`
 }
 
+// MaintenanceList answers GET /v1/maintenance.
+type MaintenanceList struct {
+	Index     uint64             `json:"index"`     // of the whole state
+	Instances []MaintenanceEntry `json:"instances"` // ordered by service and id
+}
+
+// MaintenanceEntry is an instance in maintenance.
+type MaintenanceEntry struct {
+	Service    string        `json:"service"`
+	ID         string        `json:"id"`
+	Reason     string        `json:"reason,omitempty"`
+	Registered bool          `json:"registered"`
+	Until      registry.Time `json:"until,omitempty"` // when the maintenance ends unless the instance is registered again
+}
+
 // DeregisterResponse answers DELETE of an instance.
 type DeregisterResponse struct {
 	Index uint64 `json:"index"`

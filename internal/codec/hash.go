@@ -58,6 +58,14 @@ func (h *Hash) AddAll(other Hash) { h.combine(other, false) }
 // RemoveAll removes the records of another set. The set must contain all of them.
 func (h *Hash) RemoveAll(other Hash) { h.combine(other, true) }
 
+// RetainedHash returns the hash of a set of retained maintenances.
+func RetainedHash(all []*registry.RetainedMaintenance) (h Hash) {
+	for _, m := range all {
+		h.AddBytes(AppendRetained([]byte("#maintenance\x00"), m))
+	}
+	return h
+}
+
 func instanceHash(i *registry.Instance) Hash {
 	return sha256.Sum256(AppendInstance(make([]byte, 0, 512), i))
 }

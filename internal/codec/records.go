@@ -273,3 +273,37 @@ func DecodeTransition(b []byte) (*Transition, error) {
 	}
 	return t, nil
 }
+
+const (
+	retainedService protowire.Number = 1
+	retainedID      protowire.Number = 2
+	retainedReason  protowire.Number = 3
+	retainedUntil   protowire.Number = 4
+)
+
+// AppendRetained appends the encoded maintenance of a deregistered instance to b.
+func AppendRetained(b []byte, m *registry.RetainedMaintenance) []byte {
+	b = appendText(b, retainedService, m.Service)
+	b = appendText(b, retainedID, m.ID)
+	b = appendText(b, retainedReason, m.Reason)
+	return appendNumber(b, retainedUntil, m.Until)
+}
+
+// DecodeRetained decodes what [AppendRetained] has appended.
+func DecodeRetained(b []byte) (*registry.RetainedMaintenance, error) {
+	m := new(registry.RetainedMaintenance)
+	err := newMessage(b).each(func(f Field) error {
+		switch f.Number {
+		case retainedService:
+			return decodeText(f, "service", &m.Service)
+		case retainedID:
+			return decodeText(f, "id", &m.ID)
+		case retainedReason:
+			return decodeText(f, "reason", &m.Reason)
+		case retainedUntil:
+			return decodeNumber(f, "until", &m.Until)
+		}
+		return nil
+	})
+	return m, corrupt(err)
+}

@@ -44,6 +44,10 @@ type Config struct {
 	// gets the vote back when it returns. 0 means 1 hour.
 	DeadAfter time.Duration
 
+	// MaintenanceRetention is how long the maintenance of a deregistered instance is retained. The setting of the leader
+	// applies. 0 means 24 hours.
+	MaintenanceRetention time.Duration
+
 	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
 	AllowStaleStart bool
 
@@ -138,6 +142,9 @@ func (c Config) Validate() error {
 	}
 	if c.NonVoter && len(c.Join) == 0 {
 		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
+	}
+	if c.MaintenanceRetention != 0 && c.MaintenanceRetention < time.Second {
+		return fmt.Errorf("--maintenance-retention must be at least 1s, not %s", c.MaintenanceRetention)
 	}
 	if c.DeadAfter < 0 || c.DeadAfter > 0 && c.DeadAfter < time.Second {
 		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)

@@ -106,6 +106,7 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 	}
 	n.checkpoint = checkpoint
 	n.machine = fsm.NewMachine(state, n.ClusterID)
+	n.machine.SetMaintenanceRetention(n.config.MaintenanceRetention)
 	if n.member, err = cluster.New(ctx, n.clusterConfig(rejoin)); err != nil {
 		return err
 	}
