@@ -122,8 +122,12 @@ func (n *node) ClusterID() string                              { return n.cluste
 func (n *node) LeaderHTTP() string                             { return n.url }
 func (n *node) ClusterEvents() []api.ClusterEvent              { return nil }
 
+func (n *node) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
+
 func (n *node) Self() api.Self {
-	return api.Self{ID: nodeID, ClusterID: n.ClusterID(), State: "leader", AppliedIndex: n.Applied()}
+	return api.Self{
+		ID: nodeID, RaftID: nodeID, ClusterID: n.ClusterID(), State: "leader", AppliedIndex: n.Applied(), Time: time.Now(),
+	}
 }
 
 func (n *node) Cluster(context.Context) (api.Cluster, error) {

@@ -78,6 +78,15 @@ func (h *handler) self(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, h.node.Self())
 }
 
+// diagnosis checks the disk and the network of this node. It also works if the node has no leader.
+func (h *handler) diagnosis(w *response, r *nethttp.Request) error {
+	if err := noParams(r); err != nil {
+		return err
+	}
+	w.extendDeadline(queryTimeout)
+	return w.writeJSON(nethttp.StatusOK, h.node.Diagnose(r.Context()))
+}
+
 // transfer transfers leadership to the node in the body, or to any node if the body is empty.
 func (h *handler) transfer(w *response, r *nethttp.Request) error {
 	if err := cmp.Or(noParams(r), refuseHeaders(r, api.HeaderIdempotencyKey)); err != nil {

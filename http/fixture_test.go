@@ -262,6 +262,8 @@ func (n *fakeNode) Cluster(context.Context) (api.Cluster, error) {
 	}, n.clusterErr
 }
 
+func (n *fakeNode) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
+
 func (n *fakeNode) Self() api.Self {
 	return api.Self{ID: n.id, ClusterID: n.clusterID, State: "leader", AppliedIndex: n.State().Index()}
 }

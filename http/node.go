@@ -100,4 +100,7 @@ type Node interface {
 
 	// Self describes this node without a request to others.
 	Self() api.Self
+
+	// Diagnose measures the disk of this node and contacts the other nodes. It may take some seconds.
+	Diagnose(ctx context.Context) api.Diagnosis
 }

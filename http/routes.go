@@ -62,6 +62,7 @@ func (h *handler) routes() []route {
 		{"cluster", get, api.PathCluster, maxBody, h.cluster},
 		{"init_cluster", post, api.PathCluster, maxBody, h.initCluster},
 		{"self", get, api.PathSelf, maxBody, h.self},
+		{"diagnosis", get, api.PathDiagnosis, maxBody, h.diagnosis},
 		{"cluster_events", get, api.PathEvents, maxBody, h.clusterEvents},
 		{"transfer", post, api.PathLeadership, maxBody, h.transfer},
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},

@@ -277,6 +277,7 @@ func (c *fakeCluster) LeaderHTTP() string                                 { retu
 func (c *fakeCluster) Ready() error                                       { return nil }
 func (c *fakeCluster) Following() error                                   { return nil }
 func (c *fakeCluster) Healthy() error                                     { return nil }
+func (c *fakeCluster) Diagnose(context.Context) api.Diagnosis             { return api.Diagnosis{} }
 func (c *fakeCluster) Self() api.Self                                     { return api.Self{} }
 func (c *fakeCluster) Freshness() (time.Duration, bool)                   { return 0, true }
 func (c *fakeCluster) ReadIndex(context.Context) (uint64, error)          { return c.State().Index(), nil }

@@ -99,7 +99,7 @@ Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no node reachab
 	}
 	for _, cmd := range []*cobra.Command{
 		p.register(), p.runCommand(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(), p.why(),
-		p.cluster(), p.snapshot(),
+		p.cluster(), p.doctor(), p.snapshot(),
 	} {
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)

@@ -183,6 +183,16 @@ func GetCluster() Call[Cluster] {
 	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout}}
 }
 
+// GetSelf describes the node that answers.
+func GetSelf() Call[Self] {
+	return Call[Self]{request{method: http.MethodGet, path: PathSelf, timeout: localTimeout}}
+}
+
+// GetDiagnosis makes the node that answers measure its disk and contact the other nodes.
+func GetDiagnosis() Call[Diagnosis] {
+	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, timeout: 2 * localTimeout}}
+}
+
 // GetClusterEvents returns what happened to the cluster, the newest first. With since, it returns only what happened after that
 // time; see [ParamSince]. A limit of 0 means all.
 func GetClusterEvents(since string, limit uint) Call[ClusterEventList] {

@@ -16,6 +16,7 @@ const (
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"
 	PathSelf        = "/v1/cluster/self"
+	PathDiagnosis   = "/v1/cluster/self/diagnosis"
 	PathLeadership  = "/v1/cluster/leadership"
 	PathNodes       = "/v1/cluster/nodes"
 	PathEvents      = "/v1/cluster/events"

@@ -389,6 +389,7 @@ type ClusterEvent struct {
 // Self answers GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
 type Self struct {
 	ID           string            `json:"id"`
+	RaftID       string            `json:"raft_id"`
 	ClusterID    string            `json:"cluster_id"`
 	State        string            `json:"state"`
 	AppliedIndex uint64            `json:"applied_index"`
@@ -396,6 +397,26 @@ type Self struct {
 	Age          registry.Duration `json:"age"` // see [HeaderAge]
 	Version      string            `json:"version"`
 	TargetIndex  uint64            `json:"target_index,omitempty"` // which the node must apply to be ready; 0 if it is
+	Time         time.Time         `json:"time"`                   // by the clock of the node
+}
+
+// Diagnosis answers GET /v1/cluster/self/diagnosis.
+type Diagnosis struct {
+	DiskFree    uint64            `json:"disk_free"`            // bytes
+	DiskReserve uint64            `json:"disk_reserve"`         // bytes
+	DiskFull    bool              `json:"disk_full"`            // the node refuses writes
+	DiskSync    registry.Duration `json:"disk_sync"`            // median time to write and sync 4 KiB
+	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
+	Links       []Link            `json:"links"`                // to all other nodes
+}
+
+// Link tells whether the answering node reaches the ports of another. The error of a port is empty if it does.
+type Link struct {
+	ID             string `json:"id"` // label of the other node
+	RaftID         string `json:"raft_id"`
+	PeerError      string `json:"peer_error,omitempty"`
+	GossipTCPError string `json:"gossip_tcp_error,omitempty"`
+	GossipUDPError string `json:"gossip_udp_error,omitempty"`
 }
 
 // Me answers GET /v1/me.

@@ -171,6 +171,7 @@ func (n *Node) Self() api.Self {
 	age, _ := n.Freshness()
 	return api.Self{
 		ID:           n.config.ID,
+		RaftID:       n.member.RaftID(),
 		ClusterID:    state.ClusterID,
 		State:        n.member.State(),
 		AppliedIndex: state.Index,
@@ -178,6 +179,7 @@ func (n *Node) Self() api.Self {
 		Age:          registry.Duration(age),
 		Version:      n.config.Version,
 		TargetIndex:  n.member.TargetIndex(),
+		Time:         time.Now().UTC(),
 	}
 }
 

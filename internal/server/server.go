@@ -31,6 +31,7 @@ type Node struct {
 	// The parts, in the order in which they start.
 	dataDir      *datadir.Dir
 	disk         *diskspace.Monitor
+	syncProbe    syncProbe
 	listener     net.Listener
 	checkpoint   *store.Checkpoint
 	machine      *fsm.Machine
@@ -92,6 +93,8 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 		return err
 	}
 	n.storage.start(n.disk.Run)
+	n.syncProbe = make(syncProbe)
+	n.storage.start(func(ctx context.Context) { n.syncProbe.run(ctx, n.config.DataDir) })
 	var listen net.ListenConfig
 	listener, err := listen.Listen(ctx, "tcp", n.config.HTTPAddr)
 	if err != nil {

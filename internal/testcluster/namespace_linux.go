@@ -196,6 +196,25 @@ func (c *NamespaceCluster) CutGossip(from, to *Process) { c.route(from, to, noIn
 // CutPeer drops everything except gossip from one node to another.
 func (c *NamespaceCluster) CutPeer(from, to *Process) { c.route(from, to, noInterface, peerNet) }
 
+// ClosePort drops the packets of a protocol, tcp or udp, that arrive at a port of a node, until [NamespaceCluster.OpenPort].
+// It skips the test if this machine has no nftables.
+func (c *NamespaceCluster) ClosePort(p *Process, protocol string, port int) {
+	c.t.Helper()
+	table := fmt.Sprintf("table ip %s%d { chain input { type filter hook input priority 0; %[1]s dport %d drop; }; }",
+		protocol, port)
+	if err := run("nsenter", "--net=/run/netns/"+p.Name, "nft", table); err != nil {
+		c.t.Skipf("NOT RUN: close a port: %v", err)
+	}
+}
+
+// OpenPort reverts [NamespaceCluster.ClosePort].
+func (c *NamespaceCluster) OpenPort(p *Process, protocol string, port int) {
+	c.t.Helper()
+	if err := run("nsenter", "--net=/run/netns/"+p.Name, "nft", fmt.Sprintf("delete table ip %s%d", protocol, port)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // Isolate cuts a node off from all others in both directions. The test can still reach the node.
 func (c *NamespaceCluster) Isolate(p *Process) {
 	for _, other := range c.Others(p) {

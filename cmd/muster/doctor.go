@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/doctor"
+)
+
+func (p *program) doctor() *cobra.Command {
+	return &cobra.Command{
+		Use:   "doctor",
+		Short: "Check all nodes, and say what to do about each problem",
+		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, clocks, free disk
+space and disk sync time. The address of one node is enough, and the cluster needs no leader.
+
+The exit status is 1 if a check fails, and 4 if no node answers. Warnings do not change it.`,
+		Example: `  muster doctor --addr http://10.0.0.1:7300
+  muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
+		Args: exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return p.runDoctor(cmd.Context()) },
+	}
+}
+
+func (p *program) runDoctor(ctx context.Context) error {
+	if p.connection.curl {
+		return usagef("--curl is not available for 'muster doctor', because it sends several requests to each node")
+	}
+	client, err := p.connection.client() // Only to validate --addr.
+	if err != nil {
+		return err
+	}
+	client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	report, err := doctor.Run(ctx, p.connection.addr)
+	switch {
+	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("the checks did not finish within %s; raise --timeout: %w", p.connection.timeout, err)
+	case err != nil:
+		return err
+	case p.connection.format.value == formatTable:
+		err = showReport(p.stdout, report)
+	default:
+		err = p.encode(report)
+	}
+	if err == nil && report.Status == doctor.Failed {
+		err = fmt.Errorf("found %s", countOf(report.Count(doctor.Failed), "failure"))
+	}
+	return err
+}
+
+func showReport(w io.Writer, report doctor.Report) error {
+	const row = "  %-7s  %-12s  %s\n"
+	var b strings.Builder
+	for i, r := range report.Results {
+		if i == 0 || r.Group != report.Results[i-1].Group {
+			fmt.Fprintf(&b, "\n%s%s\n", strings.ToUpper(r.Group[:1]), r.Group[1:])
+		}
+		check := strings.ReplaceAll(r.Check, "_", " ")
+		if r.Advice == "" {
+			fmt.Fprintf(&b, row, r.Status, check, r.Message)
+			continue
+		}
+		fmt.Fprintf(&b, row, strings.ToUpper(string(r.Status)), check, r.Message)
+		fmt.Fprintf(&b, row, "", "", "-> "+r.Advice)
+	}
+	b.WriteString("\n")
+	if report.Status == doctor.OK {
+		b.WriteString("All checks passed.\n")
+	}
+	if report.Status == doctor.Warning {
+		fmt.Fprintf(&b, "No check failed; %s.\n", countOf(report.Count(doctor.Warning), "warning"))
+	}
+	_, err := io.WriteString(w, strings.TrimPrefix(b.String(), "\n"))
+	return err
+}

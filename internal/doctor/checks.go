@@ -1,0 +1,350 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+const (
+	maxClockDifference = time.Second
+	slowSync           = 100 * time.Millisecond // causes a warning
+	maxSync            = 500 * time.Millisecond
+)
+
+// Status is the outcome of a check.
+type Status string
+
+// The values of a [Status].
+const (
+	OK      Status = "ok"
+	Skipped Status = "skipped" // another failure prevents the check
+	Warning Status = "warning" // needs no action now
+	Failed  Status = "failed"
+)
+
+// Report has the results of all checks.
+type Report struct {
+	Status  Status   `json:"status"` // the worst of the results; never [Skipped]
+	Results []Result `json:"results"`
+}
+
+// Result is one problem that a check has found, or the summary of a check that has found none.
+type Result struct {
+	Group   string `json:"group"`
+	Check   string `json:"check"`
+	Status  Status `json:"status"`
+	Node    string `json:"node,omitempty"` // name; empty if the result is not about a single node
+	Message string `json:"message"`
+	Advice  string `json:"advice,omitempty"` // what to do about a warning or a failure
+}
+
+// Count returns the number of results with a status.
+func (r Report) Count(status Status) (count int) {
+	for _, result := range r.Results {
+		if result.Status == status {
+			count++
+		}
+	}
+	return count
+}
+
+// findings are the results of one check.
+type findings []Result
+
+func (f *findings) add(status Status, node, message, advice string) {
+	*f = append(*f, Result{Status: status, Node: node, Message: message, Advice: advice})
+}
+
+// orOK returns the findings, or a summary if there are none.
+func (f *findings) orOK(format string, args ...any) findings {
+	if len(*f) == 0 {
+		f.add(OK, "", fmt.Sprintf(format, args...), "")
+	}
+	return *f
+}
+
+func skip(reason string) findings { return findings{{Status: Skipped, Message: reason}} }
+
+func (s *survey) report() Report {
+	report := Report{Status: OK}
+	for _, check := range []struct {
+		group, name string
+		run         func() findings
+		needsNode   bool
+	}{
+		{"cluster", "reachability", s.checkReachability, false},
+		{"cluster", "quorum", s.checkQuorum, false},
+		{"cluster", "replication", s.checkReplication, true},
+		{"cluster", "version", s.checkVersions, true},
+		{"network", "peer_port", s.checkPeerPorts, true},
+		{"network", "gossip_port", s.checkGossipPorts, true},
+		{"machines", "clock", s.checkClocks, true},
+		{"machines", "disk_space", s.checkDiskSpace, true},
+		{"machines", "disk_sync", s.checkDiskSync, true},
+	} {
+		results := skip("no member of a cluster has answered")
+		if !check.needsNode || len(s.diagnosed()) > 0 {
+			results = check.run()
+		}
+		for _, result := range results {
+			result.Group, result.Check = check.group, check.name
+			report.Results = append(report.Results, result)
+		}
+	}
+	for _, status := range []Status{Warning, Failed} {
+		if report.Count(status) > 0 {
+			report.Status = status
+		}
+	}
+	return report
+}
+
+func (s *survey) checkReachability() (f findings) {
+	for _, n := range s.nodes {
+		silent := fmt.Sprintf("%s does not answer at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.err)
+		switch {
+		case !n.running() && n.Health == api.NodeStopped:
+			f.add(Failed, n.ID, n.ID+" was stopped",
+				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
+		case !n.running():
+			f.add(Failed, n.ID, silent, "Start the node, or check its network. If it is lost, replace it with a new node.")
+		case n.err != nil:
+			f.add(Failed, n.ID, silent,
+				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
+		case n.diagnosisErr != nil:
+			f.add(Failed, n.ID, fmt.Sprintf("%s did not check its disk and network: %v", n.ID, n.diagnosisErr),
+				"Read the log of the node, and check the load of its machine.")
+		}
+	}
+	for _, seed := range s.seeds {
+		isMember := slices.ContainsFunc(s.nodes, func(n *node) bool {
+			return n.RaftID == seed.self.RaftID || strings.HasSuffix(n.HTTP, seed.address)
+		})
+		switch {
+		case isMember:
+		case seed.err != nil:
+			f.add(Warning, "", fmt.Sprintf("%s does not answer: %v", seed.address, seed.err),
+				"Start the node at this address, or correct --addr.")
+		case s.cluster.ID != "":
+			f.add(Failed, seed.self.ID,
+				fmt.Sprintf("%s at %s is not a member of cluster %s", seed.self.ID, seed.address, s.cluster.ID),
+				"Correct --addr, or run 'muster cluster --addr "+seed.address+"' to see the state of this node.")
+		}
+	}
+	return f.orOK("all nodes answer")
+}
+
+// leader returns the node that reports to be the leader, or nil. The others may still name a leader that has just failed.
+func (s *survey) leader() *node {
+	for _, n := range s.nodes {
+		if cmp.Or(n.self.State, n.State) == "leader" {
+			return n
+		}
+	}
+	return nil
+}
+
+func (s *survey) checkQuorum() (f findings) {
+	voters, available := 0, 0
+	leader := s.leader()
+	for _, n := range s.nodes {
+		if n.Role != "voter" {
+			continue
+		}
+		voters++
+		if n.running() && (leader == nil || !s.lags(n) && leader.linkTo(n).PeerError == "") {
+			available++
+		}
+	}
+	quorum := voters/2 + 1
+	count := fmt.Sprintf("%d of %d voters available", available, voters)
+	switch {
+	case s.cluster.ID == "":
+		f.add(Failed, "", "no cluster has formed: "+s.cluster.Writes.Reason,
+			"Start the other nodes, and check --join, --bootstrap-expect and the gossip ports.")
+	case available < quorum:
+		f.add(Failed, "", fmt.Sprintf("no quorum: %s, and writes need %d", count, quorum),
+			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
+	case leader == nil:
+		f.add(Failed, "", "no leader, so writes fail: "+count,
+			"Repair the peer ports and the disks. If the network or the disks are slow, raise --raft-multiplier.")
+	case !s.cluster.Writes.Available:
+		f.add(Failed, "", "writes fail: "+s.cluster.Writes.Reason,
+			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
+	case voters < 3:
+		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
+	case available == quorum:
+		f.add(Warning, "", count+": writes fail if one more fails", "Do not stop a node until all voters are available.")
+	default:
+		return f.orOK("%s is the leader; %s, %d may fail", leader.ID, count, available-quorum)
+	}
+	return f
+}
+
+func (s *survey) lags(n *node) bool {
+	return n.err == nil && n.self.AppliedIndex < s.cluster.CommitIndex
+}
+
+func (s *survey) checkReplication() (f findings) {
+	if s.leader() == nil {
+		return skip("the cluster has no leader")
+	}
+	for _, n := range s.nodes {
+		if s.lags(n) {
+			f.add(Failed, n.ID,
+				fmt.Sprintf("%s lags by more than %s: it has applied index %d of %d",
+					n.ID, maxLag, n.self.AppliedIndex, s.cluster.CommitIndex),
+				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
+		}
+	}
+	return f.orOK("index %d is applied on %s", s.cluster.CommitIndex, names(s.answering()))
+}
+
+func (s *survey) checkVersions() (f findings) {
+	byVersion := map[string][]*node{}
+	for _, n := range s.answering() {
+		byVersion[n.self.Version] = append(byVersion[n.self.Version], n)
+	}
+	var versions []string
+	for _, version := range slices.Sorted(maps.Keys(byVersion)) {
+		versions = append(versions, version+" on "+names(byVersion[version]))
+	}
+	if len(versions) > 1 {
+		f.add(Failed, "", "the versions differ: "+strings.Join(versions, "; "),
+			"Finish the upgrade: restart the remaining nodes with the new version, one at a time.")
+	}
+	return f.orOK("%s", versions[0])
+}
+
+// linkTo returns a link without errors if the node has not reported one.
+func (n *node) linkTo(other *node) api.Link {
+	for _, link := range n.diagnosis.Links {
+		if link.RaftID == other.RaftID {
+			return link
+		}
+	}
+	return api.Link{}
+}
+
+func (s *survey) checkPeerPorts() findings {
+	f := s.checkPort("peer", "TCP", func(l api.Link) string { return l.PeerError })
+	return f.orOK("the running nodes reach each other")
+}
+
+func (s *survey) checkGossipPorts() findings {
+	f := slices.Concat(
+		s.checkPort("gossip", "TCP", func(l api.Link) string { return l.GossipTCPError }),
+		s.checkPort("gossip", "UDP", func(l api.Link) string { return l.GossipUDPError }),
+	)
+	return f.orOK("the running nodes reach each other over TCP and UDP")
+}
+
+// checkPort reports the running nodes whose port others can't reach.
+//
+// A node with a closed UDP port also gets no answers to its own probes. So the node that the fewest others reach is reported
+// first, and its failed probes of these others are ignored.
+func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string) (f findings) {
+	blocked := map[*node][]*node{} // the nodes that can't reach a node
+	for _, to := range s.nodes {
+		for _, from := range s.diagnosed() {
+			if to.running() && errorOf(from.linkTo(to)) != "" {
+				blocked[to] = append(blocked[to], from)
+			}
+		}
+	}
+	for {
+		to := slices.MaxFunc(s.nodes, func(a, b *node) int { return len(blocked[a]) - len(blocked[b]) })
+		sources := blocked[to]
+		if len(sources) == 0 {
+			return f
+		}
+		f.add(Failed, to.ID,
+			fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(sources[0].linkTo(to))),
+			fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, and check --advertise-%[2]s of %s.",
+				protocol, port, to.ID))
+		delete(blocked, to)
+		for _, from := range sources {
+			blocked[from] = slices.DeleteFunc(blocked[from], func(n *node) bool { return n == to })
+		}
+	}
+}
+
+// checkClocks compares each clock with the median. The clock of this machine only decides between two medians.
+func (s *survey) checkClocks() (f findings) {
+	nodes := s.answering()
+	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })
+	median := nodes[len(nodes)/2]
+	if lower := nodes[(len(nodes)-1)/2]; lower.clockOffset.Abs() < median.clockOffset.Abs() {
+		median = lower
+	}
+	for _, n := range nodes {
+		difference := n.clockOffset - median.clockOffset
+		if difference.Abs() <= maxClockDifference+n.clockError+median.clockError {
+			continue
+		}
+		direction := "ahead of"
+		if difference < 0 {
+			direction = "behind"
+		}
+		f.add(Failed, n.ID,
+			fmt.Sprintf("the clock of %s is %s %s that of %s",
+				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
+			"Synchronize the clocks with NTP. Times in the history and in logs are wrong; leases and writes still work.")
+	}
+	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset
+	return f.orOK("the clocks differ by about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
+}
+
+func (s *survey) checkDiskSpace() (f findings) {
+	least := uint64(math.MaxUint64)
+	for _, n := range s.diagnosed() {
+		d := n.diagnosis
+		least = min(least, d.DiskFree)
+		space := fmt.Sprintf("%s free, %s reserved", humanize.IBytes(d.DiskFree), humanize.IBytes(d.DiskReserve))
+		const advice = "Free some space or enlarge the disk. Do not delete files of the node."
+		switch {
+		case d.DiskFull:
+			f.add(Failed, n.ID, "the disk of "+n.ID+" is full: "+space, advice)
+		case d.DiskFree/2 < d.DiskReserve:
+			f.add(Warning, n.ID, "the disk of "+n.ID+" is nearly full: "+space, advice)
+		}
+	}
+	return f.orOK("at least %s free", humanize.IBytes(least))
+}
+
+func (s *survey) checkDiskSync() (f findings) {
+	var slowest time.Duration
+	for _, n := range s.diagnosed() {
+		duration := time.Duration(n.diagnosis.DiskSync).Round(10 * time.Microsecond)
+		slowest = max(slowest, duration)
+		slow := fmt.Sprintf("the disk of %s takes %s to sync a write", n.ID, duration.Round(time.Millisecond))
+		const advice = "Stop other programs that write to this disk, or move the data directory to a faster disk."
+		switch {
+		case n.diagnosis.DiskError != "":
+			f.add(Failed, n.ID, n.ID+" can't write to its disk: "+n.diagnosis.DiskError,
+				"Check the file system and the kernel log. If the disk is broken, replace the node.")
+		case duration > maxSync:
+			f.add(Failed, n.ID, slow, advice)
+		case duration > slowSync:
+			f.add(Warning, n.ID, slow, advice)
+		}
+	}
+	return f.orOK("the slowest disk syncs a write in %s", slowest)
+}
+
+func names(nodes []*node) string {
+	list := make([]string, len(nodes))
+	for i, n := range nodes {
+		list[i] = n.ID
+	}
+	return strings.Join(list, ", ")
+}
