@@ -58,6 +58,7 @@ for i in 1 2 3; do
 	echo $! >"$dir/n$i.pid"
 	echo "n$i  pid $!  http://127.0.0.1:$base  log $dir/n$i.log"
 done
+echo "The dashboard is at http://127.0.0.1:$port/ui/"
 echo "Press Ctrl-C to stop all nodes."
 
 while ((${#node_of[@]} > 0)); do

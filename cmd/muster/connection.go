@@ -33,17 +33,20 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 }
 
 // disableConnectionFlags hides the connection flags in the help of a command that runs a node, and refuses them.
-func (p *program) disableConnectionFlags(cmd *cobra.Command) {
+func (p *program) disableConnectionFlags(cmd *cobra.Command, except ...string) {
+	disabled := slices.DeleteFunc(slices.Clone(connectionFlagNames), func(name string) bool {
+		return slices.Contains(except, name)
+	})
 	help := cmd.HelpFunc()
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		for _, name := range connectionFlagNames {
+		for _, name := range disabled {
 			cmd.Root().PersistentFlags().Lookup(name).Hidden = true
 		}
 		help(cmd, args)
 	})
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) (err error) {
 		cmd.Flags().Visit(func(f *pflag.Flag) {
-			if slices.Contains(connectionFlagNames, f.Name) {
+			if slices.Contains(disabled, f.Name) {
 				err = usagef("--%s has no effect on '%s'; it is for commands that use a cluster", f.Name, cmd.CommandPath())
 			}
 		})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/demo"
 	"github.com/musterhq/muster/internal/server"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -33,6 +34,7 @@ type devCommand struct {
 	nodes    int
 	httpPort int
 	dataDir  string
+	demo     bool
 	log      logFlags
 }
 
@@ -57,6 +59,7 @@ node uses three consecutive ports, for HTTP, Raft and gossip. The ports of the n
 	flags.IntVar(&d.httpPort, "http-port", 7300, "HTTP port of the first node; 0 chooses free ports")
 	flags.StringVar(&d.dataDir, "data-dir", "",
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
+	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	d.log.addTo(flags, "error")
 	return cmd
 }
@@ -95,17 +98,34 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err == nil {
 		err = waitUntilReady(ctx, nodes)
 	}
+	var samples *demo.Samples
+	if err == nil && d.demo {
+		samples, err = startDevSamples(ctx, nodes)
+	}
 	if err == nil {
-		err = printBanner(p.stdout, nodes, time.Since(start), dirInfo)
+		err = d.printBanner(p.stdout, nodes, time.Since(start), dirInfo)
 	}
 	if err == nil {
 		err = p.waitForFailure(ctx, nodes)
+	}
+	if samples != nil {
+		samples.Close(ctx)
 	}
 	if _, failed := errors.AsType[*nodeError](err); failed {
 		return err
 	}
 	d.log.muteErrors() // While all nodes stop, each reports that it can't reach the others.
 	return errors.Join(ignoreIfDone(ctx, err), closeNodes(ctx, nodes))
+}
+
+func startDevSamples(ctx context.Context, nodes []*devNode) (*demo.Samples, error) {
+	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
+	defer cancel()
+	var addresses []string
+	for _, n := range nodes {
+		addresses = append(addresses, n.HTTPAddr())
+	}
+	return demo.StartSamples(ctx, addresses)
 }
 
 func nodeName(i int) string { return "n" + strconv.Itoa(i+1) }
@@ -246,7 +266,7 @@ func closeNodes(ctx context.Context, nodes []*devNode) error {
 }
 
 // printBanner prints the addresses of the nodes and commands to try.
-func printBanner(w io.Writer, nodes []*devNode, duration time.Duration, dataDir string) error {
+func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Duration, dataDir string) error {
 	first, last := nodes[0].HTTPAddr(), nodes[len(nodes)-1].HTTPAddr()
 	addrFlag := func(address string) string {
 		if address == "127.0.0.1:7300" {
@@ -259,6 +279,10 @@ func printBanner(w io.Writer, nodes []*devNode, duration time.Duration, dataDir 
 		countOf(len(nodes), "node"), duration.Round(10*time.Millisecond))
 	for i, n := range nodes {
 		fmt.Fprintf(&b, "  %-4s http://%s\n", nodeName(i), n.HTTPAddr())
+	}
+	fmt.Fprintf(&b, "\nThe dashboard is at http://%s/ui/\n", first)
+	if d.demo {
+		b.WriteString("Sample services are running: storefront calls orders, and orders calls payments.\n")
 	}
 	fmt.Fprintf(&b, `
 Register an instance on the first node, and discover it on the last:

@@ -56,6 +56,20 @@ func TestDevRunsCluster(t *testing.T) {
 	wantNoTemporaryFiles(t)
 }
 
+func TestDevRunsSampleServices(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a real node")
+	}
+	c := startProgram(t, program{environ: os.Environ, startNode: startNode}, "dev --demo --nodes 1 --http-port 0")
+	c.stdout.waitFor(t, "Ctrl-C")
+	_, addr, _ := strings.Cut(c.stdout.String(), "The dashboard is at ")
+	addr, _, _ = strings.Cut(addr, "/ui/")
+	if i := findInstance(t, addr, "payments", "payments-1"); i == nil || i.Zone == "" || i.Metadata["version"] == "" {
+		t.Errorf("got the instance %+v", i)
+	}
+	c.stop(exitOK)
+}
+
 // freePorts returns the first port for a dev cluster of two nodes.
 func freePorts(t *testing.T) int {
 	t.Helper()

@@ -104,7 +104,7 @@ Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no node reachab
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)
 	}
-	root.AddCommand(p.version())
+	root.AddCommand(p.demo(), p.version())
 	return root
 }
 

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/demo"
+	"github.com/musterhq/muster/internal/pause"
+)
+
+const (
+	demoNodes        = 3
+	scriptLeaderKill = "leader-kill"
+
+	// demoTimeout limits the start of the demo, and a script. Each normally takes about five seconds.
+	demoTimeout = time.Minute
+)
+
+func (p *program) demo() *cobra.Command {
+	var port int
+	script := choice{allowed: []string{scriptLeaderKill}}
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Run a cluster with sample services, and kill its leader",
+		Long: `Run three server processes and the sample services storefront, orders and payments on the loopback interface.
+The services call each other through the SDK. A live line shows the calls. All data is deleted at exit.
+
+Keys, which are also read from a pipe:
+  k  kill the leader with SIGKILL; it restarts after 10 s
+  p  pause an instance of payments
+  r  resume the instance, and restart a killed node at once
+  q  quit
+
+With --script, the demo runs unattended and prints its figures. The exit status is then 1 if a call has failed.`,
+		Example: `  muster demo
+  muster demo --script leader-kill -o json`,
+		Args: exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if script.value == "" && p.connection.format.value != formatTable {
+				return usagef("--format %s needs --script %s", p.connection.format.value, scriptLeaderKill)
+			}
+			nodes, err := p.chooseDemoPorts(cmd.Context(), port)
+			if err != nil {
+				return err
+			}
+			if script.value != "" {
+				return runDemo(cmd.Context(), nodes, p.runLeaderKill)
+			}
+			fmt.Fprintln(p.stdout, "Starting three nodes and the sample services ...")
+			return ignoreIfDone(cmd.Context(), runDemo(cmd.Context(), nodes, p.runLiveDemo))
+		},
+	}
+	cmd.Flags().IntVar(&port, "http-port", 0,
+		"HTTP port of the first node (default 7300, or 7400, 7500 and so on if ports are in use)")
+	cmd.Flags().Var(&script, "script", "run this script instead of reading keys")
+	cmd.GroupID = groupServer
+	p.disableConnectionFlags(cmd, "format")
+	return cmd
+}
+
+// chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
+func (p *program) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.Node, err error) {
+	const first, last, step = 7300, 9900, 100
+	d := devCommand{nodes: demoNodes, httpPort: port}
+	if port == 0 {
+		d.httpPort = first
+		for d.httpPort < last && checkPorts(ctx, d.listenAddresses()...) != nil {
+			d.httpPort += step
+		}
+		if d.httpPort != first {
+			fmt.Fprintf(p.stderr, "The default ports from %d are in use. The demo uses ports from %d.\n", first, d.httpPort)
+		}
+	}
+	if err := d.validate(); err != nil {
+		return nil, err
+	}
+	for i := range d.nodes {
+		n := &demo.Node{Name: nodeName(i)}
+		n.HTTP, n.Peer, n.Gossip = d.addresses(i)
+		nodes = append(nodes, n)
+	}
+	return nodes, checkPorts(ctx, d.listenAddresses()...)
+}
+
+// runDemo calls run while the nodes and the sample services are running.
+func runDemo(
+	ctx context.Context, nodes []*demo.Node, run func(context.Context, *demo.Cluster, *demo.Samples) error,
+) (err error) {
+	startCtx, cancel := context.WithTimeout(ctx, demoTimeout)
+	defer cancel()
+	cluster, err := demo.StartCluster(startCtx, nodes)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, cluster.Close()) }()
+	samples, err := demo.StartSamples(startCtx, urlsOf(nodes))
+	if err != nil {
+		return err
+	}
+	defer samples.Close(ctx)
+	return run(ctx, cluster, samples)
+}
+
+func urlsOf(nodes []*demo.Node) (urls []string) {
+	for _, n := range nodes {
+		urls = append(urls, n.URL())
+	}
+	return urls
+}
+
+// leaderKillResult is the output of the script leader-kill.
+type leaderKillResult struct {
+	Killed         string  `json:"killed"`
+	Leader         string  `json:"leader"`
+	ElectionMS     int64   `json:"election_ms"`
+	Calls          int     `json:"calls"`
+	Failed         int     `json:"failed"`
+	CallsPerSecond float64 `json:"calls_per_second"`
+	P99MS          float64 `json:"p99_ms"`
+}
+
+// runLeaderKill kills the leader, waits for the next one, restarts the killed node, and prints the figures of all calls.
+func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
+	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
+	defer cancel()
+	pause.For(ctx, time.Second)
+	var killed, leader *demo.Node
+	if err := cluster.Wait(ctx, func() bool {
+		killed = cluster.KillLeader(ctx)
+		return killed != nil
+	}); err != nil {
+		return fmt.Errorf("kill the leader: %w", err)
+	}
+	killedAt := time.Now()
+	if err := cluster.Wait(ctx, func() bool {
+		leader = cluster.Leader(ctx)
+		return leader != nil
+	}); err != nil {
+		return fmt.Errorf("wait for a new leader: %w", err)
+	}
+	election := time.Since(killedAt).Round(time.Millisecond)
+	pause.For(ctx, time.Second)
+	if err := cluster.StartNode(killed); err != nil {
+		return err
+	}
+	if err := cluster.Wait(ctx, func() bool { return cluster.Ready(ctx) }); err != nil {
+		return fmt.Errorf("restart %s: %w", killed.Name, err)
+	}
+	samples.StopCalls()
+
+	stats := samples.Stats(demo.MaxWindow)
+	var err error
+	if p.connection.format.value == formatTable {
+		_, err = fmt.Fprintf(p.stdout, "Killed the leader %s. %s became the leader after %s, and %[1]s is back.\n%[4]s\n",
+			killed.Name, leader.Name, election, statsLine(stats))
+	} else {
+		err = p.encode(leaderKillResult{
+			Killed: killed.Name, Leader: leader.Name, ElectionMS: election.Milliseconds(), Calls: stats.Calls,
+			Failed: stats.Failed, CallsPerSecond: math.Round(stats.Rate), P99MS: milliseconds(stats.P99),
+		})
+	}
+	if stats.Failed > 0 {
+		return fmt.Errorf("%s failed; the last error: %s", countOf(stats.Failed, "call"), stats.LastError.Error())
+	}
+	return err
+}
+
+func statsLine(s demo.Stats) string {
+	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms", s.Rate, s.Failed, s.Calls, milliseconds(s.P99))
+}
+
+func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

@@ -1,0 +1,245 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/pause"
+)
+
+// askTimeout limits a request about the state of a node.
+const askTimeout = time.Second
+
+// Node is a muster server process. Set the exported fields before [StartCluster]. The addresses are host:port.
+type Node struct {
+	Name               string
+	HTTP, Peer, Gossip string
+
+	client  *api.Client
+	process *os.Process
+	exited  chan struct{}
+}
+
+// URL returns the base URL of the node's API.
+func (n *Node) URL() string { return "http://" + n.HTTP }
+
+// Running reports whether the process exists.
+func (n *Node) Running() bool {
+	select {
+	case <-n.exited:
+		return false
+	default:
+		return n.process != nil
+	}
+}
+
+// Kill sends SIGKILL to the process and waits until it has exited.
+func (n *Node) Kill() {
+	if n.Running() {
+		_ = n.process.Kill()
+		<-n.exited
+	}
+}
+
+// Ready reports whether the node knows a leader and has caught up.
+func (n *Node) Ready(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+api.PathReadyz, http.NoBody)
+	if err != nil {
+		return false
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return false
+	}
+	_ = response.Body.Close()
+	return response.StatusCode == http.StatusOK
+}
+
+func (n *Node) isLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	self, err := api.Do(ctx, n.client, api.GetSelf())
+	return err == nil && self.Body.State == "leader"
+}
+
+// Cluster runs nodes as child processes of this program. The processes and their data are removed when this process ends, also
+// after SIGKILL. The methods are not safe for concurrent use.
+type Cluster struct {
+	Nodes []*Node
+	Dir   string // has the data directories and the logs
+
+	killer  *exitHook // kills its process group, which the nodes join
+	remover *exitHook // deletes Dir; the nodes inherit its pipe, so it also waits for their exit
+}
+
+// StartCluster starts the nodes and waits until all are ready. The context limits only the start.
+func StartCluster(ctx context.Context, nodes []*Node) (*Cluster, error) {
+	dir, err := os.MkdirTemp("", "muster-demo-")
+	if err != nil {
+		return nil, fmt.Errorf("create a temporary directory: %w; choose another place with TMPDIR", err)
+	}
+	c := &Cluster{Nodes: nodes, Dir: dir}
+	if err := c.start(ctx); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context) (err error) {
+	if c.remover, err = startExitHook(`command -p rm -rf -- "$1"`, c.Dir); err != nil {
+		return err
+	}
+	if c.killer, err = startExitHook("kill -s KILL 0"); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes {
+		if n.client, err = api.New(n.HTTP); err != nil {
+			return err
+		}
+		if err := c.StartNode(n); err != nil {
+			return err
+		}
+	}
+	if err := c.Wait(ctx, func() bool { return c.Ready(ctx) }); err != nil {
+		return fmt.Errorf("start the nodes: %w", err)
+	}
+	// The user opens the dashboard of the first node, and should see there how another node is killed. The demo also works
+	// if the transfer fails.
+	if first := c.Nodes[0]; first.isLeader(ctx) {
+		_, _ = api.Do(ctx, first.client, api.TransferLeadership(""))
+	}
+	return nil
+}
+
+// StartNode starts a node that is not running, and does not wait until it is ready.
+func (c *Cluster) StartNode(n *Node) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	log, err := os.OpenFile(c.logPath(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+	command := exec.Command(program, "server", //nolint:noctx // Close ends it
+		"--node-id", n.Name, "--data-dir", filepath.Join(c.Dir, n.Name), "--zone", zone(slices.Index(c.Nodes, n)),
+		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip,
+		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))
+	for _, other := range c.Nodes {
+		command.Args = append(command.Args, "--join", other.Gossip)
+	}
+	// Settings for the user's own nodes must not apply.
+	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
+	command.Stdout, command.Stderr = log, log
+	command.ExtraFiles = []*os.File{c.remover.pipe}
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: c.killer.shell.Process.Pid}
+	if err := command.Start(); err != nil {
+		return fmt.Errorf("start node %s: %w", n.Name, err)
+	}
+	exited := make(chan struct{})
+	n.process, n.exited = command.Process, exited
+	go func() {
+		_ = command.Wait()
+		close(exited)
+	}()
+	return nil
+}
+
+func (c *Cluster) logPath(n *Node) string { return filepath.Join(c.Dir, n.Name+".log") }
+
+// Wait polls until done returns true. It returns an error if ctx ends or a running node exits before that.
+func (c *Cluster) Wait(ctx context.Context, done func() bool) error {
+	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Running() })
+	for !done() {
+		if !pause.For(ctx, pollInterval) {
+			return ctx.Err()
+		}
+		for _, n := range running {
+			if !n.Running() {
+				log, _ := os.ReadFile(c.logPath(n))
+				lines := strings.Split(strings.TrimSpace(string(log)), "\n")
+				return fmt.Errorf("node %s has exited: %s", n.Name, lines[len(lines)-1])
+			}
+		}
+	}
+	return nil
+}
+
+// Ready reports whether all nodes are ready. Then the cluster survives the loss of one.
+func (c *Cluster) Ready(ctx context.Context) bool {
+	return !slices.ContainsFunc(c.Nodes, func(n *Node) bool { return !n.Running() || !n.Ready(ctx) })
+}
+
+// Leader returns the node that reports to be the leader, or nil.
+func (c *Cluster) Leader(ctx context.Context) *Node {
+	for _, n := range c.Nodes {
+		if n.Running() && n.isLeader(ctx) {
+			return n
+		}
+	}
+	return nil
+}
+
+// KillLeader kills the leader and returns it. If there is no leader or the cluster could lose its quorum, it returns nil.
+func (c *Cluster) KillLeader(ctx context.Context) *Node {
+	leader := c.Leader(ctx)
+	if leader == nil || !c.Ready(ctx) {
+		return nil
+	}
+	leader.Kill()
+	return leader
+}
+
+// Close kills the nodes and deletes their data.
+func (c *Cluster) Close() error {
+	for _, n := range c.Nodes {
+		n.Kill()
+		if n.client != nil {
+			n.client.Close()
+		}
+	}
+	for _, hook := range []*exitHook{c.killer, c.remover} {
+		if hook != nil {
+			_ = hook.pipe.Close()
+			_ = hook.shell.Wait()
+		}
+	}
+	return os.RemoveAll(c.Dir)
+}
+
+// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes the copy of a process however
+// the process ends. The shell has its own process group, so it gets no signals from the terminal.
+type exitHook struct {
+	shell *exec.Cmd
+	pipe  *os.File
+}
+
+func startExitHook(script string, args ...string) (*exitHook, error) {
+	read, write, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = read.Close() }()
+	args = append([]string{"-c", "trap '' HUP INT TERM; read -r line; " + script, "sh"}, args...)
+	shell := exec.Command("/bin/sh", args...) //nolint:noctx // must outlive this process
+	shell.Stdin = read
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := shell.Start(); err != nil {
+		return nil, errors.Join(fmt.Errorf("start a shell for the cleanup: %w; try 'muster dev --demo'", err), write.Close())
+	}
+	return &exitHook{shell, write}, nil
+}

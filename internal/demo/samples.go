@@ -1,0 +1,317 @@
+package demo
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	callInterval = 10 * time.Millisecond
+	callTimeout  = 10 * time.Second // also limits the calls in flight, to callTimeout / callInterval
+	hedgeAfter   = 100 * time.Millisecond
+	pollInterval = 50 * time.Millisecond
+
+	// MaxWindow is the longest time for which [Samples.Stats] can return the rate and the latency.
+	MaxWindow = time.Minute
+)
+
+// sample describes a sample service.
+type sample struct {
+	name     string
+	calls    string        // the service that it calls for each request, if any
+	work     time.Duration // that a request takes
+	versions []string      // one for each instance
+}
+
+// Samples are the services storefront, orders and payments in this process. Each calls the next, 100 times a second. Each
+// instance has its own port and its own SDK client. The methods are not safe for concurrent use.
+type Samples struct {
+	instances []*instance
+	paused    *instance
+	pauses    int
+
+	stopCalls context.CancelFunc
+	calling   sync.WaitGroup
+	started   time.Time // of the calls
+
+	mu     sync.Mutex
+	totals Stats
+	recent []call // that ended within MaxWindow, the oldest first
+}
+
+type call struct {
+	end      time.Time
+	duration time.Duration
+}
+
+// StartSamples registers the instances at the nodes with these addresses. It returns when all are healthy and the calls have
+// begun. The context limits only the start. Call [Samples.Close] to end them.
+func StartSamples(ctx context.Context, nodes []string) (*Samples, error) {
+	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
+	s := &Samples{stopCalls: stopCalls}
+	if err := s.startInstances(ctx, nodes); err != nil {
+		s.Close(ctx)
+		return nil, fmt.Errorf("start the sample services: %w", err)
+	}
+	s.started = time.Now()
+	s.calling.Go(func() { s.sendCalls(callCtx) })
+	return s, nil
+}
+
+func (s *Samples) startInstances(ctx context.Context, nodes []string) error {
+	for _, service := range []sample{
+		{"storefront", "orders", 0, []string{"5.0.2", "5.0.2"}},
+		{"orders", "payments", time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
+		{"payments", "", 3 * time.Millisecond, []string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"}},
+	} {
+		for n := range service.versions {
+			i, err := startInstance(ctx, nodes, service, n)
+			if err != nil {
+				return err
+			}
+			s.instances = append(s.instances, i)
+		}
+	}
+	for _, i := range s.instances {
+		for i.service.calls != "" {
+			if found, _ := i.client.Discover(ctx, i.service.calls); len(found) >= len(s.instancesOf(i.service.calls)) {
+				break
+			}
+			if !pause.For(ctx, pollInterval) {
+				return fmt.Errorf("not all instances of %s are healthy: %w", i.service.calls, ctx.Err())
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Samples) instancesOf(service string) []*instance {
+	return slices.DeleteFunc(slices.Clone(s.instances), func(i *instance) bool { return i.service.name != service })
+}
+
+// sendCalls starts calls at a fixed rate until ctx ends. A slow call does not delay the next, so it can't hide an outage.
+func (s *Samples) sendCalls(ctx context.Context) {
+	callers := s.instancesOf("storefront")
+	ticker := time.NewTicker(callInterval)
+	defer ticker.Stop()
+	for n := 0; ; n++ {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+		s.calling.Go(func() {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+			defer cancel()
+			start := time.Now()
+			s.record(start, callers[n%len(callers)].callNext(ctx, rand.Text()))
+		})
+	}
+}
+
+func (s *Samples) record(start time.Time, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.totals.Calls++
+	if err != nil {
+		s.totals.Failed++
+		s.totals.LastError = err
+	}
+	for len(s.recent) > 0 && time.Since(s.recent[0].end) > MaxWindow {
+		s.recent = s.recent[1:]
+	}
+	s.recent = append(s.recent, call{time.Now(), time.Since(start)})
+}
+
+// Stats describes the calls of storefront that have ended.
+type Stats struct {
+	Calls, Failed int // since the start
+	LastError     error
+
+	Rate float64       // calls per second within the window
+	P99  time.Duration // within the window
+}
+
+// Stats returns the totals, and the rate and the latency within a window that ends now.
+func (s *Samples) Stats(window time.Duration) Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var durations []time.Duration
+	for _, c := range s.recent {
+		if time.Since(c.end) <= window {
+			durations = append(durations, c.duration)
+		}
+	}
+	stats := s.totals
+	if len(durations) > 0 {
+		slices.Sort(durations)
+		stats.P99 = durations[len(durations)*99/100]
+		stats.Rate = float64(len(durations)) / min(window, time.Since(s.started)).Seconds()
+	}
+	return stats
+}
+
+// Pause makes an instance of payments hang: it accepts connections, but answers no request and sends no heartbeat. It returns
+// the ID of the instance, and false if this instance was already paused.
+func (s *Samples) Pause() (id string, ok bool) {
+	if s.paused != nil {
+		return s.paused.id, false
+	}
+	payments := s.instancesOf("payments")
+	s.paused = payments[s.pauses%len(payments)]
+	s.pauses++
+	s.paused.resumed.Store(new(make(chan struct{})))
+	return s.paused.id, true
+}
+
+// Resume continues the paused instance and returns its ID, or "" if none is paused.
+func (s *Samples) Resume() (id string) {
+	if s.paused != nil {
+		close(*s.paused.resumed.Swap(nil))
+		id, s.paused = s.paused.id, nil
+	}
+	return id
+}
+
+// StopCalls starts no more calls, and waits for those in flight.
+func (s *Samples) StopCalls() {
+	s.stopCalls()
+	s.calling.Wait()
+}
+
+// Close stops the calls and the instances. It tries for 2 s to deregister them, even if ctx has ended.
+func (s *Samples) Close(ctx context.Context) {
+	s.StopCalls()
+	s.Resume()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+	var closing sync.WaitGroup
+	for _, i := range s.instances {
+		closing.Go(func() {
+			_ = i.registration.Close(ctx) // After an error, the lease expires.
+			i.close()
+		})
+	}
+	closing.Wait()
+}
+
+// instance is a running instance of a sample service.
+type instance struct {
+	service sample
+	id      string
+	resumed atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
+
+	toRegistry   http.Transport
+	client       *client.Client
+	registration *client.Registration
+	mesh         *mesh.Transport
+	server       *http.Server
+	serving      sync.WaitGroup
+}
+
+// zone returns the zone of the node or the instance with a number.
+func zone(n int) string { return fmt.Sprintf("zone-%c", 'a'+n%3) }
+
+func startInstance(ctx context.Context, nodes []string, service sample, n int) (*instance, error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	i := &instance{service: service, id: fmt.Sprintf("%s-%d", service.name, n+1)}
+	if i.client, err = client.New(client.Config{Addrs: nodes, Name: i.id, Transport: i}); err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	// A call to a paused instance succeeds through its hedge. Callers of the caller hedge too, which the default budget does
+	// not cover.
+	i.mesh = mesh.NewTransport(i.client,
+		mesh.WithHedging(mesh.Hedging{After: hedgeAfter}), mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}))
+	i.server = &http.Server{Handler: mesh.Handler(i), ReadHeaderTimeout: callTimeout}
+	i.serving.Go(func() { _ = i.server.Serve(listener) })
+
+	track := "stable"
+	if service.versions[n] != service.versions[0] {
+		track = "canary"
+	}
+	i.registration, err = i.client.Register(ctx, registry.Instance{
+		Service: service.name, ID: i.id, Address: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port,
+		Zone: zone(n), Tags: []string{track}, Metadata: map[string]string{"version": service.versions[n]},
+		Checks: []registry.Check{{Type: "http", Path: "/health", Interval: registry.Duration(time.Second), Rise: 1}},
+	}, client.WithTTL(10*time.Second))
+	if err != nil {
+		i.close()
+		return nil, err
+	}
+	return i, nil
+}
+
+func (i *instance) close() {
+	_ = i.server.Close()
+	i.serving.Wait()
+	_ = i.mesh.Close()
+	_ = i.client.Close()
+	i.toRegistry.CloseIdleConnections()
+}
+
+func (i *instance) waitWhilePaused(ctx context.Context) {
+	if resumed := i.resumed.Load(); resumed != nil {
+		select {
+		case <-*resumed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// RoundTrip sends a request of the SDK to the registry.
+func (i *instance) RoundTrip(r *http.Request) (*http.Response, error) {
+	i.waitWhilePaused(r.Context())
+	return i.toRegistry.RoundTrip(r)
+}
+
+// ServeHTTP answers health checks and calls.
+func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	i.waitWhilePaused(r.Context())
+	if r.URL.Path != "/health" {
+		pause.For(r.Context(), i.service.work)
+		if err := i.callNext(r.Context(), r.Header.Get("Idempotency-Key")); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	fmt.Fprintln(w, i.id, "ok")
+}
+
+// callNext calls the service that this instance depends on, if any. The idempotency key allows retries and hedges.
+func (i *instance) callNext(ctx context.Context, key string) error {
+	if i.service.calls == "" {
+		return nil
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+i.service.calls+"/", http.NoBody)
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Idempotency-Key", key)
+	response, err := i.mesh.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s answered %s: %q", i.service.calls, response.Status, body)
+	}
+	return err
+}

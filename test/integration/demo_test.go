@@ -1,0 +1,127 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/registry"
+)
+
+// runningDemo is muster demo without a terminal.
+type runningDemo struct {
+	example
+	keys io.Writer
+	port int
+	temp string // its TMPDIR
+}
+
+func startDemo(t *testing.T) *runningDemo {
+	t.Helper()
+	output, err := os.CreateTemp(t.TempDir(), "output")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	d := &runningDemo{port: testcluster.FreePorts(t, 0, 1, 2, 10, 11, 12, 20, 21, 22), temp: t.TempDir()}
+	d.t, d.log = t, output.Name()
+	d.command = exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(d.port))
+	d.command.Env = append(os.Environ(), "TMPDIR="+d.temp, "MUSTER_NONVOTER=true") // The nodes must ignore the setting.
+	d.command.Stdout, d.command.Stderr = output, output
+	d.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	d.keys, err = d.command.StdinPipe()
+	if err := errors.Join(err, d.command.Start()); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+func (d *runningDemo) url() string { return fmt.Sprintf("http://127.0.0.1:%d", d.port) }
+
+// press sends keys until the output matches a regular expression.
+func (d *runningDemo) press(keys, want string) {
+	d.t.Helper()
+	waitFor(d.t, func(context.Context) error {
+		output := d.readLog()
+		if regexp.MustCompile(want).MatchString(output) {
+			return nil
+		}
+		_, _ = io.WriteString(d.keys, keys) // It fails after q.
+		return fmt.Errorf("the output does not match %q:\n%s", want, output)
+	})
+}
+
+func (d *runningDemo) waitForStatus(id string, want registry.Status) {
+	d.t.Helper()
+	waitFor(d.t, func(ctx context.Context) error {
+		response, err := call(ctx, d.url(), api.Discover("payments", api.Query{Status: api.StatusAny}))
+		for _, i := range response.Body.Instances {
+			if i.ID == id && i.Status == want {
+				return nil
+			}
+		}
+		return errors.Join(fmt.Errorf("%s is not %s", id, want), err)
+	})
+}
+
+// checkCleanup returns an error if a file or a process of the demo is left.
+func (d *runningDemo) checkCleanup(context.Context) error {
+	left, _ := filepath.Glob(d.temp + "/*")
+	processes, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, path := range processes {
+		if line, _ := os.ReadFile(path); strings.Contains(string(line), d.temp) {
+			left = append(left, string(line))
+		}
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("the demo has left %q", left)
+	}
+	return nil
+}
+
+func TestDemoLosesNoCall(t *testing.T) {
+	t.Parallel()
+	d := startDemo(t)
+	d.press("", d.url()+"/ui/")
+	d.press("p", "Paused payments-1")
+	d.waitForStatus("payments-1", registry.Unhealthy)
+	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
+	d.press("r", "is back")
+	d.waitForStatus("payments-1", registry.Healthy)
+	d.press("q", `Stopped after \d+ calls, of which 0 failed`)
+	if err := errors.Join(d.command.Wait(), d.checkCleanup(t.Context())); err != nil {
+		t.Errorf("%v\n%s", err, d.readLog())
+	}
+}
+
+func TestDemoCleansUpAfterSignal(t *testing.T) {
+	t.Parallel()
+	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
+		d := startDemo(t)
+		waitFor(t, func(ctx context.Context) error {
+			_, err := testcluster.NodeStatus(ctx, d.url())
+			return err
+		})
+		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output, "already listens") {
+			t.Errorf("a second demo with the same ports printed %q, error %v", output, err)
+		}
+		if err := d.command.Process.Signal(signal); err != nil {
+			t.Fatal(err)
+		}
+		if err := d.command.Wait(); err != nil && signal != syscall.SIGKILL {
+			t.Errorf("%v: %v\n%s", signal, err, d.readLog())
+		}
+		waitFor(t, d.checkCleanup)
+	}
+}
