@@ -178,8 +178,10 @@ func TestReadme(t *testing.T) {
 	for n, c := range commands {
 		fmt.Fprintf(&script, "echo '@@@ %d'\n%s\n", n, strings.ReplaceAll(replacePorts.Replace(c.line), "/tmp/muster", dir))
 	}
-	shell := exec.CommandContext(t.Context(), "bash", "-c", script.String())
+	shell := exec.CommandContext(t.Context(), "bash", "-c", strings.ReplaceAll(script.String(), "bin/muster", "muster"))
 	shell.Env = append(os.Environ(), "PATH="+filepath.Dir(testcluster.Binary(t))+":"+os.Getenv("PATH"))
+	demoPort := testcluster.FreePorts(t, 0, 1, 2, 10, 11, 12, 20, 21, 22)
+	shell.Env = append(shell.Env, "MUSTER_HTTP_PORT="+strconv.Itoa(demoPort))
 	output, err := shell.CombinedOutput()
 	if err != nil {
 		t.Error(err)
