@@ -61,6 +61,15 @@ type Options struct {
 // http://127.0.0.1:7300, or a host and a port for HTTP.
 func New(addresses ...string) (*Client, error) { return NewWith(Options{Addresses: addresses}) }
 
+// NewPinned returns a client for questions about one node. Other clients turn to the leader if their nodes fail.
+func NewPinned(address string) (*Client, error) {
+	c, err := New(address)
+	if err == nil {
+		c.endpoints.pinned = true
+	}
+	return c, err
+}
+
 // NewWith returns a client with options.
 func NewWith(o Options) (*Client, error) {
 	c := &Client{

@@ -32,6 +32,8 @@ func (e *endpoint) is(u *url.URL) bool { return strings.EqualFold(e.url.String()
 
 // endpoints holds the nodes that a client knows. It is safe for concurrent use.
 type endpoints struct {
+	pinned bool // no endpoints are discovered
+
 	mu         sync.Mutex
 	configured []*endpoint // never removed
 	discovered []*endpoint // from answers of the cluster
@@ -116,6 +118,9 @@ func (e *endpoints) add(address string) *endpoint {
 		if n.is(u) {
 			return n
 		}
+	}
+	if e.pinned {
+		return nil
 	}
 	n := &endpoint{url: u}
 	e.discovered = append(e.discovered, n)

@@ -106,7 +106,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		return err
 	}
 	for _, n := range c.Nodes {
-		if n.client, err = api.New(n.HTTP); err != nil {
+		if n.client, err = api.NewPinned(n.HTTP); err != nil {
 			return err
 		}
 		if err := c.StartNode(n); err != nil {

@@ -117,7 +117,7 @@ func (s *survey) chooseView() error {
 }
 
 func (s *seed) ask(ctx context.Context) error {
-	client, err := api.New(s.address)
+	client, err := api.NewPinned(s.address)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (n *node) ask(ctx context.Context, commitIndex uint64) error {
 	if n.HTTP == "" {
 		return errors.New("gossip has not found its address")
 	}
-	client, err := api.New(n.HTTP)
+	client, err := api.NewPinned(n.HTTP)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,30 @@
+package doctor
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
+	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("the leader was asked for %s", r.URL)
+	}))
+	defer leader.Close()
+	follower := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == api.PathDiagnosis {
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set(api.HeaderLeader, leader.URL)
+		_ = json.NewEncoder(w).Encode(api.Self{RaftID: "n2"})
+	}))
+	defer follower.Close()
+	n := node{Node: api.Node{RaftID: "n2", HTTP: follower.URL}}
+	if err := n.ask(t.Context(), 0); err != nil || n.diagnosisErr == nil {
+		t.Errorf("got the errors %v and %v, want only one of the diagnosis", err, n.diagnosisErr)
+	}
+}
