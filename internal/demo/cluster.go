@@ -75,8 +75,8 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && self.Body.State == "leader"
 }
 
-// Cluster runs nodes as child processes of this program. The processes and their data are removed when this process ends, also
-// after SIGKILL. The methods are not safe for concurrent use.
+// Cluster runs nodes as child processes of this program. The processes and their data are removed when this process ends,
+// also after SIGKILL. The methods are not safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
 	Dir   string // has the data directories and the logs
@@ -221,8 +221,8 @@ func (c *Cluster) Close() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes the copy of a process however
-// the process ends. The shell has its own process group, so it gets no signals from the terminal.
+// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes the copy of a process
+// however the process ends. The shell has its own process group, so it gets no signals from the terminal.
 type exitHook struct {
 	shell *exec.Cmd
 	pipe  *os.File

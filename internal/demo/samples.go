@@ -165,8 +165,8 @@ func (s *Samples) Stats(window time.Duration) Stats {
 	return stats
 }
 
-// Pause makes an instance of payments hang: it accepts connections, but answers no request and sends no heartbeat. It returns
-// the ID of the instance, and false if this instance was already paused.
+// Pause makes an instance of payments hang: it accepts connections, but answers no request and sends no heartbeat.
+// It returns the ID of the instance, and false if this instance was already paused.
 func (s *Samples) Pause() (id string, ok bool) {
 	if s.paused != nil {
 		return s.paused.id, false

@@ -49,8 +49,8 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// syncProbe measures how long the disk takes to sync a write. A sync can't be cancelled. So a single goroutine measures for all
-// requests, and a stalled disk blocks only this goroutine.
+// syncProbe measures how long the disk takes to sync a write. A sync can't be cancelled. So a single goroutine measures
+// for all requests, and a stalled disk blocks only this goroutine.
 type syncProbe chan chan<- syncResult
 
 type syncResult struct {

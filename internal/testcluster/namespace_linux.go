@@ -210,7 +210,8 @@ func (c *NamespaceCluster) ClosePort(p *Process, protocol string, port int) {
 // OpenPort reverts [NamespaceCluster.ClosePort].
 func (c *NamespaceCluster) OpenPort(p *Process, protocol string, port int) {
 	c.t.Helper()
-	if err := run("nsenter", "--net=/run/netns/"+p.Name, "nft", fmt.Sprintf("delete table ip %s%d", protocol, port)); err != nil {
+	command := fmt.Sprintf("delete table ip %s%d", protocol, port)
+	if err := run("nsenter", "--net=/run/netns/"+p.Name, "nft", command); err != nil {
 		c.t.Fatal(err)
 	}
 }

@@ -37,7 +37,8 @@ var allowedImports = map[string][]string{
 	"internal/demo":        {"registry", "client", "internal"},
 	"internal/server":      {"registry", "health", "store", "fsm", "cluster", "http", "internal"},
 	"internal/testcluster": {"registry", "cluster", "internal", "internal/server"},
-	"cmd":                  {"registry", "client", "store", "fsm", "cluster", "http", "internal", "internal/demo", "internal/server"},
+
+	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "internal/demo", "internal/server"},
 }
 
 // publicPackages are imported by programs of users. They must not depend on serverModules.
