@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/registry"
 )
 
 // Errors of the client. Errors of the registry, such as registry.ErrServiceNotFound, work with [errors.Is], too.
@@ -64,6 +66,10 @@ type Config struct {
 	// can have 128 bytes. By default it consists of the host name, the process id and a random part.
 	Name string
 
+	// Caller is the name of this program in the registry's lists of calls and watchers. It has the form of a service's
+	// name. By default it is the first service that the client has registered, or else the name of the executable.
+	Caller string
+
 	// CacheFile is a file for the cache, so that the program can start while the registry is down. Its folder must
 	// exist. Each client needs its own file. If empty, the cache is only in memory.
 	CacheFile string
@@ -107,6 +113,9 @@ func (c Config) Validate() error {
 	if c.TLSConfig != nil && c.Transport != nil {
 		fail("TLSConfig has no effect together with Transport: set the TLSClientConfig of the transport")
 	}
+	if c.Caller != "" && !registry.ValidName(c.Caller) {
+		fail("Caller is %q, but must be valid as the name of a service, such as web-shop", c.Caller)
+	}
 	if c.Timeout < 0 {
 		fail("Timeout is negative: %s", c.Timeout)
 	}
@@ -141,6 +150,8 @@ type Client struct {
 	calls         *api.Client
 	cache         *cache
 	registrations *registrations
+	callCounter   traffic.Counter
+	newCallee     chan struct{} // a service was called for the first time
 
 	closed  <-chan struct{}
 	stop    context.CancelFunc
@@ -164,6 +175,7 @@ func New(config Config) (*Client, error) {
 		config: config, calls: calls,
 		cache:         newCache(config.Linger),
 		registrations: newRegistrations(calls, rand.Text(), config.Logger),
+		newCallee:     make(chan struct{}, 1),
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	c.closed, c.stop = ctx.Done(), stop
@@ -175,6 +187,7 @@ func New(config Config) (*Client, error) {
 	c.running.Go(func() { c.manageSubscriptions(ctx) })
 	c.running.Go(func() { c.stream(ctx) })
 	c.running.Go(func() { c.acknowledge(ctx) })
+	c.running.Go(func() { c.reportCalls(ctx) })
 	return c, nil
 }
 

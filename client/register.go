@@ -118,11 +118,12 @@ type registrations struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu          sync.Mutex // also guards the fields of each registration
-	byName      map[api.InstanceName]*Registration
-	loops       map[time.Duration]*heartbeatLoop // by TTL
-	lastVersion uint64
-	closed      bool
+	mu           sync.Mutex // also guards the fields of each registration
+	byName       map[api.InstanceName]*Registration
+	loops        map[time.Duration]*heartbeatLoop // by TTL
+	lastVersion  uint64
+	firstService string
+	closed       bool
 }
 
 func newRegistrations(calls *api.Client, id string, logger *slog.Logger) *registrations {
@@ -165,6 +166,7 @@ func (g *registrations) add(name api.InstanceName) *Registration {
 		status: Status{State: Registering, Since: time.Now()}, changed: make(chan struct{}),
 	}
 	g.byName[name] = r
+	g.firstService = cmp.Or(g.firstService, name.Service)
 	return r
 }
 

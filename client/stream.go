@@ -48,6 +48,7 @@ func (c *Client) stream(ctx context.Context) {
 		cluster, seen := c.calls.LastSeen()
 		c.cache.start(sub, cluster, seen)
 		w.Request.Services, w.Request.MinIndex, w.At = sub.names, sub.minIndex, sub.after
+		w.Request.Caller = c.caller()
 		err := w.Run(sub.ctx, func(e api.Event) error { return c.handleEvent(w, sub, e) })
 		if sub.ctx.Err() != nil || errors.Is(err, errReplaced) {
 			continue

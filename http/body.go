@@ -188,7 +188,7 @@ func (c *container) checkValue(value json.Token) error {
 		return nil
 	}
 	hint, ok := zeroHints[c.lastKey]
-	if !ok {
+	if !ok || strings.HasPrefix(c.path, "calls[") { // Call reports have no defaults.
 		return nil
 	}
 	switch value := value.(type) {

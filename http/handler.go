@@ -15,11 +15,13 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/traffic"
 )
 
 // handler answers all requests.
 type handler struct {
 	node           Node
+	traffic        *traffic.Monitor
 	log            *slog.Logger
 	router         *mux.Router
 	origins        *nethttp.CrossOriginProtection
@@ -35,7 +37,11 @@ func newHandler(c Config) (*handler, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.Traffic == nil {
+		c.Traffic = traffic.NewMonitor(c.Node.ID(), nil)
+	}
 	h := &handler{
+		traffic: c.Traffic,
 		node:    c.Node,
 		log:     c.Logger,
 		origins: nethttp.NewCrossOriginProtection(),

@@ -200,6 +200,25 @@ func (h *handler) history(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, api.History{Transitions: apiTransitions(transitions)})
 }
 
+// calls returns the calls that clients have reported to any node. It needs neither a leader nor the state.
+func (h *handler) calls(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	service := p.name(api.ParamService)
+	if err := p.err(); err != nil {
+		return err
+	}
+	return w.writeJSON(nethttp.StatusOK, h.traffic.Calls(r.Context(), service))
+}
+
+// watchers returns the open watches of a service on all nodes. The service may have no instances.
+func (h *handler) watchers(w *response, r *nethttp.Request) error {
+	service, err := pathName(r, "service")
+	if err := cmp.Or(err, noParams(r)); err != nil {
+		return err
+	}
+	return w.writeJSON(nethttp.StatusOK, h.traffic.Watchers(r.Context(), service))
+}
+
 const defaultTransitions = 1_000
 
 // transitions returns the transitions of all services, or of one, also of those without instances.

@@ -41,6 +41,8 @@ func (h *handler) routes() []route {
 	return []route{
 		{"services", get, api.PathServices, maxBody, h.listServices},
 		{"discover", get, service, maxBody, h.discover},
+		{"watchers", get, service + "/watchers", maxBody, h.watchers},
+		{"calls", get, api.PathCalls, maxBody, h.calls},
 
 		{"register", post, instances, maxBody, h.postInstance},
 		{"register_as", put, instance, maxBody, h.putInstance},

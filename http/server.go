@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/traffic"
 )
 
 // These limits are the same for every node, so they are not settings.
@@ -44,6 +45,9 @@ const (
 type Config struct {
 	// Node answers the requests. Required.
 	Node Node
+
+	// Traffic receives call reports and counts watches. Nil means a new monitor that asks no other nodes.
+	Traffic *traffic.Monitor
 
 	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
 	Logger *slog.Logger

@@ -49,7 +49,8 @@ type watchRequest struct {
 	resume bool
 	index  uint64 // after which to resume
 
-	name string // of an acknowledging watch, or ""
+	name   string // of an acknowledging watch, or ""
+	caller string // for the list of watchers
 }
 
 func parseWatchRequest(r *nethttp.Request) (watchRequest, error) {
@@ -67,6 +68,7 @@ func parseWatchRequest(r *nethttp.Request) (watchRequest, error) {
 	req := watchRequest{selection: s, consistency: p.minIndex(), transitions: p.flag(api.ParamTransitions)}
 	req.index, req.resume = p.index(api.ParamIndex)
 	req.name, _ = p.text(api.ParamAck)
+	req.caller = cmp.Or(p.name(api.ParamCaller), req.name, productOf(r.UserAgent()))
 	if err := cmp.Or(p.err(), checkSelection(s)); err != nil {
 		return req, err
 	}
@@ -81,6 +83,16 @@ func parseWatchRequest(r *nethttp.Request) (watchRequest, error) {
 	var err error
 	req.format, err = negotiateFormat(r)
 	return req, err
+}
+
+// productOf returns the name of the program in a user agent, such as "curl" for "curl/8.5.0".
+func productOf(userAgent string) string {
+	product, _, _ := strings.Cut(userAgent, " ")
+	product, _, _ = strings.Cut(product, "/")
+	if !registry.ValidName(product) {
+		return "unknown"
+	}
+	return product
 }
 
 func checkSelection(s watch.Selection) error {
@@ -156,6 +168,9 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 		return err
 	}
 	defer s.close()
+	if !req.selection.All || req.name != "" { // Other watches, such as a dashboard's, depend on no particular service.
+		defer h.traffic.AddWatch(req.caller, req.selection.Services)()
+	}
 	header.Set("Content-Type", req.format)
 	header.Set("X-Accel-Buffering", "no") // tells nginx not to buffer events
 	w.WriteHeader(nethttp.StatusOK)

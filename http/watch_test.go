@@ -655,3 +655,17 @@ func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchersOfAService(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		for _, query := range []string{
+			"service=z&service=payments&ack=1&caller=web", "service=payments&ack=2&caller=web", "all=true&ack=proxy",
+			"service=payments", "all=true", "service=orders",
+		} {
+			defer n.watch(query, "User-Agent: curl/8.5.0").close()
+		}
+		n.watch("service=payments&caller=gone").close()
+		n.get("/v1/services/payments/watchers").wantBody(`{"watchers":[{"name":"curl","count":1,"node":"n1"},` +
+			`{"name":"proxy","count":1,"node":"n1"},{"name":"web","count":2,"node":"n1"}],"missing_nodes":[]}`)
+	})
+}

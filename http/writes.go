@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -367,7 +368,7 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 	if err := decodeBody(r, &body); err != nil {
 		return err
 	}
-	if n := len(body.Instances); n == 0 || n > api.MaxHeartbeats {
+	if n := len(body.Instances); n == 0 && len(body.Calls) == 0 || n > api.MaxHeartbeats {
 		return invalid("instances", "must have 1 to %d elements, not %d", api.MaxHeartbeats, n)
 	}
 	for n, heartbeat := range body.Instances {
@@ -375,10 +376,17 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 			return err
 		}
 	}
-	result, err := h.renew(w, r, body.Instances)
+	err := traffic.Validate(body.Calls)
 	if err != nil {
 		return err
 	}
+	result := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
+	if len(body.Instances) > 0 {
+		if result, err = h.renew(w, r, body.Instances); err != nil {
+			return err
+		}
+	}
+	h.traffic.Report(body.Calls) // Only now, because the client may repeat a request that has failed.
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 

@@ -484,3 +484,29 @@ func TestFailedDeregistrationDoesNotDrain(t *testing.T) {
 	f.node.submitErr = fault.ErrNoLeader
 	f.call("DELETE", instance1+"?drain=1m", "").wantProblem(api.CodeNoLeader)
 }
+
+func TestCallReports(t *testing.T) {
+	const calls = `"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 100, "failed": 2,
+		"latencies": [{"up_to": "5ms", "count": 98}, {"up_to": "380ms", "count": 1}, {"up_to": "1h", "count": 1}]}]`
+	f := newFixture(t)
+	for _, bad := range []struct{ old, new, detail string }{
+		{"web", "w b", "calls[0].from"},
+		{"payments", "", "not a valid name"},
+		{"8s", "6m", "calls[0].period"},
+		{"100", "0", "calls[0].count"},
+		{"100", "1", "calls[0].failed"},
+		{"380ms", "-1s", "calls[0].latencies[1]"},
+	} {
+		body := "{" + strings.Replace(calls, bad.old, bad.new, 1) + "}"
+		f.call("POST", api.PathHeartbeats, body).wantProblem(api.CodeInvalidRequest, bad.detail)
+	}
+	f.node.submitErr = fault.ErrNoLeader
+	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").wantProblem(api.CodeNoLeader)
+	f.call("POST", api.PathHeartbeats, "{"+calls+"}").wantStatus(200)
+
+	for _, query := range []string{"", "?service=web", "?service=payments"} {
+		f.get(api.PathCalls + query).wantBody(
+			`{"window":"5m0s","calls":[{"from":"web","to":"payments","rate":12.5,"failed":0.02,"p99":"390ms"}],"missing_nodes":[]}`)
+	}
+	f.get(api.PathCalls + "?service=orders").wantBody(`{"window":"5m0s","calls":[],"missing_nodes":[]}`)
+}

@@ -45,6 +45,7 @@ func changeState(s State, random *rand.Rand, n int) State {
 	txn := s.Registry.Txn()
 	for index := s.Index + 1; index <= s.Index+uint64(n); index++ {
 		service, id := services[random.IntN(len(services))], fmt.Sprintf("%s-%03d", services[random.IntN(2)], random.IntN(60))
+		txn.SetTime(registry.Time(index).Time())
 		if _, err := txn.Apply(index, randomOperation(random, service, id)); err != nil {
 			txn.SetIndex(index) // The instance does not exist.
 		}

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/serviceconfig"
 
 	"github.com/musterhq/muster/client/grpcresolver/internal/defaultbalancer"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -95,10 +96,12 @@ type clientBalancer struct {
 	balancer     *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	source       *connSource
-	picker       *picker  // the last one; can be nil
-	members      []member // as last passed to source
-	emptyErr     error    // why there are no instances
-	resolving    bool     // during UpdateClientConnState
+	serviceName  string
+	recorder     traffic.Recorder // can be nil
+	picker       *picker          // the last one; can be nil
+	members      []member         // as last passed to source
+	emptyErr     error            // why there are no instances
+	resolving    bool             // during UpdateClientConnState
 	state        connState
 	publishedAt  time.Time
 	publishedLen int // ready connections in the last picker
@@ -169,6 +172,7 @@ func (b *clientBalancer) beginUpdate(strategy string, state *resolverState, empt
 		}
 		b.closeBalancer()
 		b.strategy, b.balancer, b.service, b.source, b.members = strategy, next, next.Service(state.service), source, nil
+		b.serviceName, b.recorder = state.service, state.options.recorder
 	}
 	b.emptyErr, b.resolving = emptyErr, true
 	return nil
@@ -221,6 +225,9 @@ func (b *clientBalancer) publish() {
 	case s.ConnectivityState == connectivity.Ready:
 		b.picker = newPicker(b, b.state.children)
 		s.Picker = b.picker
+	}
+	if b.recorder != nil {
+		s.Picker = &recordingPicker{s.Picker, b.recorder, b.serviceName, &b.streams}
 	}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt, b.publishedLen = time.Now(), b.state.ready

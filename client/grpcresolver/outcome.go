@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -59,6 +60,40 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	default: // The code says something about the request, for example NotFound.
 		return lb.Success
 	}
+}
+
+// recordingPicker records the outcome of each try, also if no instance can be called.
+type recordingPicker struct {
+	balancer.Picker
+	recorder traffic.Recorder
+	service  string
+	streams  *streamMethods
+}
+
+// Pick implements [balancer.Picker].
+func (p *recordingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	picked, err := p.Picker.Pick(info)
+	if err != nil {
+		if !errors.Is(err, balancer.ErrNoSubConnAvailable) {
+			p.recorder.RecordCall(p.service, traffic.NotMeasured, true)
+		}
+		return picked, err
+	}
+	stream := callOptionsOf(info.Ctx).stream || p.streams.has(info.FullMethodName)
+	start, done := time.Now(), picked.Done
+	picked.Done = func(end balancer.DoneInfo) {
+		latency := time.Since(start)
+		if stream {
+			latency = traffic.NotMeasured
+		}
+		if result := resultOf(&end, time.Time{}); result != lb.Neutral {
+			p.recorder.RecordCall(p.service, latency, result != lb.Success)
+		}
+		if done != nil {
+			done(end)
+		}
+	}
+	return picked, nil
 }
 
 // The fields of an OrcaLoadReport that are used. gRPC's package orca could parse it, but it depends on all messages of

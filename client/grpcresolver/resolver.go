@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -31,6 +32,7 @@ type options struct {
 	strategy      string
 	serviceConfig string
 	balancing     []lb.Option
+	recorder      traffic.Recorder // nil unless the source is one
 }
 
 const defaultStrategy = "adaptive"
@@ -78,6 +80,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 // To combine [WithServiceConfig] and [grpc.WithDisableServiceConfig], use [DialOptions].
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: defaultStrategy}
+	o.recorder, _ = source.(traffic.Recorder)
 	for _, opt := range opts {
 		opt(o)
 	}

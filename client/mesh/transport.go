@@ -1,13 +1,16 @@
 package mesh
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -62,6 +65,7 @@ type Transport struct {
 	pools     *pools
 	direct    *http.Transport // for hosts that are not services
 	telemetry *telemetry
+	recorder  traffic.Recorder // nil unless the source is one
 
 	services sync.Map // name to *service
 	closed   atomic.Bool
@@ -93,6 +97,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		return nil, err
 	}
 	t := &Transport{options: o, names: names{source: source}, pools: newPools(o.newBase(o.tryTimeout)), direct: o.newBase(0)}
+	t.recorder, _ = source.(traffic.Recorder)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.endpoints); err != nil {
 		return nil, err
@@ -135,7 +140,26 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	c := newCall(t, t.service(name), req)
 	defer c.body.close()
+	if t.recorder != nil {
+		return c.runAndRecord(t.recorder)
+	}
 	return c.run()
+}
+
+// runAndRecord records a call as its caller sees it: with all tries, up to the header of the response.
+func (c *call) runAndRecord(recorder traffic.Recorder) (*http.Response, error) {
+	start := time.Now()
+	response, err := c.run()
+	if err != nil && errors.Is(c.ctx.Err(), context.Canceled) {
+		return nil, err
+	}
+	latency := time.Since(start)
+	if c.options.stream || isStream(c.req) {
+		latency = traffic.NotMeasured
+	}
+	failed := err != nil || response.StatusCode >= 500 || response.StatusCode == http.StatusTooManyRequests
+	recorder.RecordCall(c.service.name, latency, failed)
+	return response, err
 }
 
 func closeBody(req *http.Request) {

@@ -178,6 +178,13 @@ func SendHeartbeats(timeout time.Duration, instances ...Heartbeat) Call[Heartbea
 	return validated(r, func(h HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
 
+// ReportCalls sends call reports without heartbeats. It is not idempotent: a repeated report would count twice.
+func ReportCalls(reports ...CallReport) Call[HeartbeatResponse] {
+	r := command(http.MethodPost, PathHeartbeats, HeartbeatRequest{Calls: reports})
+	r.timeout = localTimeout
+	return Call[HeartbeatResponse]{r}
+}
+
 // GetCluster returns the members of the cluster and the state of Raft.
 func GetCluster() Call[Cluster] {
 	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout}}

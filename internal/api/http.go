@@ -13,6 +13,7 @@ const (
 	PathTransitions = "/v1/transitions"
 	PathBatch       = "/v1/batch"
 	PathHeartbeats  = "/v1/heartbeats"
+	PathCalls       = "/v1/calls"
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"
 	PathSelf        = "/v1/cluster/self"
@@ -125,6 +126,7 @@ const (
 	ParamAll         = "all"         // of a watch: all services
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
+	ParamCaller      = "caller"      // of a watch: the name of the program, for the list of watchers
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
 

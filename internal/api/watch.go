@@ -40,6 +40,7 @@ type WatchRequest struct {
 	All      bool   // all services instead
 	Query    Query  // an empty status selects all instances; watches cannot be linearizable
 	Ack      string // name under which the client acknowledges events; empty if it does not
+	Caller   string // name of the program in the list of watchers; can be empty
 	MinIndex uint64 // minimum index of the first events; applies if the position names a cluster
 }
 
@@ -61,6 +62,9 @@ func (w WatchRequest) request(after Position) request {
 	}
 	if after.Known {
 		query.Set(ParamIndex, strconv.FormatUint(after.Index, 10))
+	}
+	if w.Caller != "" {
+		query.Set(ParamCaller, w.Caller)
 	}
 	if w.Ack != "" {
 		query.Set(ParamAck, w.Ack)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/registry"
 )
 
 // drain deregisters an instance of the service payments and waits for its watches.
@@ -154,6 +155,38 @@ func TestClusterShowsStateHashesAndElections(t *testing.T) {
 		}
 		if won == 0 || uint64(won) != c.Elections {
 			return fmt.Errorf("the nodes have won %d of %d elections", won, c.Elections)
+		}
+		return nil
+	})
+}
+
+func TestCallsAndWatchersOfAllNodes(t *testing.T) {
+	nodes := startTestCluster(t)
+	nodes[0].register("p1")
+	startWatchers(t, nodes[:2], 2)
+	for i, n := range nodes[:2] {
+		c, err := api.New(n.HTTPAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(c.Close)
+		report := api.CallReport{From: "web", To: "payments", Period: registry.Duration(time.Minute), Count: 2, Failed: uint64(i)}
+		if _, err := api.Do(t.Context(), c, api.ReportCalls(report)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	missing := []string{nodes[2].ID()}
+	nodes[2].stop()
+	want := api.WatcherList{MissingNodes: missing, Watchers: []api.WatcherCount{
+		{Name: "w0", Count: 1, Node: nodes[0].ID()}, {Name: "w1", Count: 1, Node: nodes[1].ID()},
+	}}
+	testutil.Eventually(t, testTimeout, func() error {
+		got := nodes[0].traffic.Calls(t.Context(), "")
+		if len(got.Calls) != 1 || got.Calls[0].Failed != 0.25 || !cmp.Equal(got.MissingNodes, missing) {
+			return fmt.Errorf("the calls are %+v", got)
+		}
+		if diff := cmp.Diff(want, nodes[0].traffic.Watchers(t.Context(), "payments")); diff != "" {
+			return fmt.Errorf("watchers (-want +got):\n%s", diff)
 		}
 		return nil
 	})

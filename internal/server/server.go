@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/drain"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/datadir"
@@ -39,6 +40,7 @@ type Node struct {
 	writer       Writer
 	watchers     *drain.Watchers
 	drainer      *drain.Drainer
+	traffic      *traffic.Monitor
 	stateChecker *stateChecker
 	leases       *lease.Manager
 	heartbeats   *lease.Forwarder
@@ -125,6 +127,7 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 	n.writer = NewWriter(n.member)
 	n.drainer = drain.New(n.member, n.member.NodeNames, n.watchers, n.WaitForIndex)
 	n.member.Handle(drain.CallProgress, n.drainer.HandleProgress)
+	n.createMonitor()
 	n.stateChecker = &stateChecker{cluster: n.member, machine: n.machine, log: n.config.Logger}
 	n.member.Handle(callStateHash, n.stateChecker.answer)
 	lessor := lease.NewLessor(n.config.ID)
@@ -148,7 +151,8 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 	n.workers.start(func(ctx context.Context) { n.fail("check the state", n.checkState(ctx, stateCheckInterval)) })
 
 	// The API.
-	if n.http, err = http.New(http.Config{Node: n, Logger: n.config.Logger, Metrics: n.config.Metrics}); err != nil {
+	n.http, err = http.New(http.Config{Node: n, Traffic: n.traffic, Logger: n.config.Logger, Metrics: n.config.Metrics})
+	if err != nil {
 		return err
 	}
 	n.workers.start(func(context.Context) { n.fail("serve HTTP", n.http.Serve(n.listener)) })
@@ -262,6 +266,12 @@ func (n *Node) createLeases(lessor *lease.Lessor) {
 	n.member.Handle(lease.CallRenew, n.leases.HandleRenew)
 	n.member.Handle(lease.CallPing, n.leases.HandlePing)
 	n.member.HandleStream(lease.CallHandOver, n.leases.HandleHandOver)
+}
+
+func (n *Node) createMonitor() {
+	n.traffic = traffic.NewMonitor(n.config.ID, n.member)
+	n.member.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
+	n.member.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
 }
 
 // group is a set of goroutines that stop together.

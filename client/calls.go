@@ -1,0 +1,78 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// firstCallReport is the time from the first call to a service until the next report. The interval doubles from there
+	// up to [traffic.ReportInterval].
+	firstCallReport = 3 * time.Second
+
+	// maxCallReports keeps a request below the size that the server accepts.
+	maxCallReports = 200
+)
+
+var _ traffic.Recorder = (*Client)(nil)
+
+// RecordCall counts a call to a service, so that the registry can show which programs call the service. Packages mesh and
+// grpcresolver do this for their calls; use it for other protocols. A negative latency means that it was not measured.
+//
+// RecordCall does not block. The client reports the sums about once a minute. Calls are lost if a report fails, or if the
+// client is closed before the next report.
+func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
+	if c.callCounter.Add(service, latency, failed) {
+		notify(c.newCallee)
+	}
+}
+
+// reportCalls reports the recorded calls until ctx ends. Reports have requests of their own, so that they can't delay a
+// heartbeat or make it fail.
+func (c *Client) reportCalls(ctx context.Context) {
+	var interval time.Duration
+	var due <-chan time.Time // nil until the first call
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.newCallee:
+			if interval != firstCallReport { // Otherwise a series of new services would postpone the report.
+				interval, due = firstCallReport, time.After(firstCallReport)
+			}
+		case <-due:
+			interval = min(2*interval, traffic.ReportInterval)
+			due = time.After(interval)
+			for reports := range slices.Chunk(c.callCounter.TakeReports(c.caller()), maxCallReports) {
+				if _, err := api.Do(ctx, c.calls, api.ReportCalls(reports...)); err != nil {
+					c.config.Logger.Debug("call report lost", "error", err)
+					break
+				}
+			}
+		}
+	}
+}
+
+// caller returns the name of this program; see [Config.Caller].
+func (c *Client) caller() string {
+	c.registrations.mu.Lock()
+	defer c.registrations.mu.Unlock()
+	return cmp.Or(c.config.Caller, c.registrations.firstService, programName())
+}
+
+func programName() string {
+	name := strings.ReplaceAll(filepath.Base(os.Args[0]), " ", "-")
+	if !registry.ValidName(name) {
+		return "unknown"
+	}
+	return name
+}

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"encoding/json"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newWorld("c1"))
+		reports := make(chan api.CallReport, 100)
+		n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+			var body api.HeartbeatRequest
+			if r.URL.Path != api.PathHeartbeats || json.NewDecoder(r.Body).Decode(&body) != nil {
+				return false
+			}
+			reports <- body.Calls[0]
+			_ = json.NewEncoder(w).Encode(api.HeartbeatResponse{})
+			return true
+		})
+		c := newClient(t, nil, n)
+		want := func(service string, periods ...int) {
+			for _, seconds := range periods {
+				c.RecordCall(service, time.Millisecond, true)
+				r := <-reports
+				if r.From != programName() || r.To != service || r.Failed != 1 || int(time.Duration(r.Period).Seconds()) != seconds {
+					t.Errorf("got %+v, want one call to %s in %d s", r, service, seconds)
+				}
+			}
+		}
+		want("payments", 3, 6, 12, 24, 48, 60, 60)
+		want("ledger", 3)
+	})
+}
+
+func TestCallerIsTheFirstRegisteredService(t *testing.T) {
+	for configured, want := range map[string]string{"": "web", "shop": "shop"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClient(t, func(c *Config) { c.Caller = configured }, startNode(t, newWorld("c1")))
+			for _, service := range []string{"web", "admin"} {
+				instance := registry.Instance{Service: service, Address: "127.0.0.1", Port: 80}
+				if _, err := c.Register(t.Context(), instance, InBackground()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := c.caller(); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}

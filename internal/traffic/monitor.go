@@ -1,0 +1,165 @@
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+// The calls between nodes. The request is the name of a service, and the answer is JSON.
+const (
+	CallCalls    = "traffic-calls"    // see [Monitor.HandleCalls]
+	CallWatchers = "traffic-watchers" // see [Monitor.HandleWatchers]
+)
+
+// answerTimeout is how long a query waits for other nodes.
+const answerTimeout = 500 * time.Millisecond
+
+// Cluster is what this package needs of package cluster. Its methods are called from many goroutines.
+type Cluster interface {
+	RaftID() string
+
+	// NodeNames returns different names for all nodes by Raft ID, this one included.
+	NodeNames() map[string]string
+
+	// Stream calls a handler of another node.
+	Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error)
+}
+
+// Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
+type Monitor struct {
+	name    string
+	cluster Cluster
+	calls   callStore
+
+	mu      sync.Mutex
+	watches map[*watch]struct{}
+}
+
+type watch struct {
+	name     string
+	services []string
+}
+
+// NewMonitor returns the monitor of the node with a name. The cluster is nil if there are no other nodes.
+func NewMonitor(name string, cluster Cluster) *Monitor {
+	return &Monitor{name: name, cluster: cluster, calls: callStore{slots: map[pair][]*slot{}}, watches: map[*watch]struct{}{}}
+}
+
+// Report stores reports that have passed [Validate].
+func (m *Monitor) Report(reports []api.CallReport) {
+	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
+		m.calls.add(reports)
+	}
+}
+
+// Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
+func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
+	answers, missing := askAll(ctx, m, CallCalls, service, m.calls.of)
+	var all []*pairCalls
+	for _, calls := range answers {
+		all = append(all, calls...)
+	}
+	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
+}
+
+// HandleCalls answers [CallCalls].
+func (m *Monitor) HandleCalls(_ context.Context, service []byte, to io.Writer) error {
+	return json.NewEncoder(to).Encode(m.calls.of(string(service)))
+}
+
+// AddWatch counts a watch of a program until remove is called. The services must be sorted. None means all.
+func (m *Monitor) AddWatch(name string, services []string) (remove func()) {
+	w := &watch{name, services}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.watches[w] = struct{}{}
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.watches, w)
+	}
+}
+
+// watchesOf counts this node's watches of a service by name.
+func (m *Monitor) watchesOf(service string) map[string]int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	counts := map[string]int{}
+	for w := range m.watches {
+		if _, found := slices.BinarySearch(w.services, service); found || len(w.services) == 0 {
+			counts[w.name]++
+		}
+	}
+	return counts
+}
+
+// Watchers returns the open watches of a service on all nodes.
+func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
+	answers, missing := askAll(ctx, m, CallWatchers, service, m.watchesOf)
+	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
+	for node, counts := range answers {
+		for name, count := range counts {
+			list.Watchers = append(list.Watchers, api.WatcherCount{Name: name, Count: count, Node: node})
+		}
+	}
+	slices.SortFunc(list.Watchers, func(a, b api.WatcherCount) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
+	})
+	return list
+}
+
+// HandleWatchers answers [CallWatchers].
+func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer) error {
+	return json.NewEncoder(to).Encode(m.watchesOf(string(service)))
+}
+
+// askAll returns the answers of the nodes by name, and the sorted names of the nodes that did not answer in time.
+func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func(string) T) (map[string]T, []string) {
+	missing := []string{}
+	if m.cluster == nil {
+		return map[string]T{m.name: local(service)}, missing
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	ask := func(raftID string) (answer T, err error) {
+		if raftID == m.cluster.RaftID() {
+			return local(service), nil
+		}
+		body, err := m.cluster.Stream(ctx, raftID, call, []byte(service))
+		if err != nil {
+			return answer, err
+		}
+		defer func() { _ = body.Close() }()
+		data, err := io.ReadAll(body) // to the end, so that the connection is reused
+		if err == nil {
+			err = json.Unmarshal(data, &answer)
+		}
+		return answer, err
+	}
+
+	answers := map[string]T{}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for raftID, name := range m.cluster.NodeNames() {
+		calls.Go(func() {
+			answer, err := ask(raftID)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				missing = append(missing, name)
+			} else {
+				answers[name] = answer
+			}
+		})
+	}
+	calls.Wait()
+	slices.Sort(missing)
+	return answers, missing
+}

@@ -1,0 +1,109 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+func reportOf(service string, count uint64) []api.CallReport {
+	return []api.CallReport{{From: "web", To: service, Period: registry.Duration(time.Minute), Count: count}}
+}
+
+func TestRateOfClientsThatReportInTurn(t *testing.T) {
+	for _, clients := range []int{1, 2, 3, 20} {
+		synctest.Test(t, func(t *testing.T) {
+			m := NewMonitor("n1", nil)
+			for n := range 10 * clients {
+				m.Report(reportOf("payments", 60))
+				got, want := m.Calls(t.Context(), "").Calls[0].Rate, float64(clients)
+				if (clients == 1 || n >= 5*clients) && math.Abs(got-want) > want/10 {
+					t.Errorf("after report %d: the rate is %f, want %f", n, got, want)
+				}
+				time.Sleep(ReportInterval / time.Duration(clients))
+			}
+		})
+	}
+}
+
+func TestPairsAreLimitedAndExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMonitor("n1", nil)
+		for n := range maxPairs + 1 {
+			m.Report(reportOf(fmt.Sprint("s", n), 1))
+		}
+		if got := len(m.Calls(t.Context(), "").Calls); got != maxPairs {
+			t.Errorf("got %d pairs, want %d", got, maxPairs)
+		}
+		time.Sleep(Window)
+		m.Report(reportOf("new", 1))
+		if got := len(m.Calls(t.Context(), "").Calls); got != 1 {
+			t.Errorf("got %d pairs, want only the new one", got)
+		}
+	})
+}
+
+// silentCluster has a second node that never answers.
+type silentCluster struct{}
+
+func (silentCluster) RaftID() string               { return "r1" }
+func (silentCluster) NodeNames() map[string]string { return map[string]string{"r1": "n1", "r2": "n2"} }
+
+func (silentCluster) Stream(ctx context.Context, _, _ string, _ []byte) (io.ReadCloser, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestQueryNamesSilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, start := NewMonitor("n1", silentCluster{}), time.Now()
+		m.Report(reportOf("payments", 1))
+		got := m.Calls(t.Context(), "")
+		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != answerTimeout {
+			t.Errorf("got %+v after %s", got, time.Since(start))
+		}
+	})
+}
+
+func TestCounterLosesNoConcurrentCall(t *testing.T) {
+	var c Counter
+	var callers sync.WaitGroup
+	for n := range 4 {
+		callers.Go(func() {
+			for range 1000 {
+				c.Add("payments", time.Hour, n == 0)
+				c.Add("not a name", 0, false)
+			}
+		})
+	}
+	var reports []api.CallReport
+	for range 500 {
+		reports = append(reports, c.TakeReports("web")...)
+	}
+	callers.Wait()
+	reports = append(reports, c.TakeReports("web")...)
+	var count, failed uint64
+	for _, r := range reports {
+		count, failed = count+r.Count, failed+r.Failed
+	}
+	if err := Validate(reports); err != nil || count != 4000 || failed != 1000 {
+		t.Errorf("got %d calls with %d failures: %v", count, failed, err)
+	}
+}
+
+func BenchmarkCounterAdd(b *testing.B) {
+	var c Counter
+	b.ReportAllocs()
+	for b.Loop() {
+		c.Add("payments", 3*time.Millisecond, false)
+	}
+}
