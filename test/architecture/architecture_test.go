@@ -154,7 +154,7 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 }
 
 // checkGuarantees returns the tests in a document that do not exist, and the rows of its tables of guarantees that name no
-// test. Such a table has a first column with the title "promise".
+// test. Such a table has a first column with the title "guarantee".
 func checkGuarantees(text string, exists func(folder, name string) bool) (problems []string) {
 	inTable := false
 	for line := range strings.Lines(text) {
@@ -164,7 +164,7 @@ func checkGuarantees(text string, exists func(folder, name string) bool) (proble
 				problems = append(problems, fmt.Sprintf("test %s.%s does not exist", name[1], name[2]))
 			}
 		}
-		if strings.HasPrefix(line, "| promise |") {
+		if strings.HasPrefix(line, "| guarantee |") {
 			inTable = true
 			continue
 		}
@@ -177,7 +177,7 @@ func checkGuarantees(text string, exists func(folder, name string) bool) (proble
 }
 
 func TestCheckGuarantees(t *testing.T) {
-	text := "| promise | tests |\n| --- | --- |\n| a | `store.TestA` |\n| b | `fsm.TestB` |\n| c | `make` |\n\n| other |\n| `make` |\n"
+	text := "| guarantee | tests |\n| --- | --- |\n| a | `store.TestA` |\n| b | `fsm.TestB` |\n| c | `make` |\n\n| other |\n| `make` |\n"
 	exists := func(folder, name string) bool { return folder+"."+name == "store.TestA" }
 	want := []string{"test fsm.TestB does not exist", "no test for: | c | `make` |"}
 	if got := checkGuarantees(text, exists); !slices.Equal(got, want) {
