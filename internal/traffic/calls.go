@@ -170,10 +170,10 @@ func (c *callStore) add(reports []api.CallReport) {
 	for _, r := range reports {
 		key := pair{r.From, r.To}
 		slots := c.slots[key]
-		if slots == nil && len(c.slots) >= maxPairs {
+		if len(slots) == 0 && len(c.slots) >= maxPairs {
 			continue
 		}
-		if slots == nil || now.Sub(slots[len(slots)-1].first) >= slotLength {
+		if len(slots) == 0 || now.Sub(slots[len(slots)-1].first) >= slotLength {
 			slots = append(slots, &slot{begin: now, first: now})
 			c.slots[key] = slots
 		}
