@@ -75,12 +75,10 @@ func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
 		return nil
 	})
 
+	c.stderr.waitFor(t, "the instance was not registered any more")
+	c.stderr.waitFor(t, "another document was registered for the instance")
 	c.stop(exitOK)
-	for _, message := range []string{
-		"the instance was not registered any more", "another document was registered for the instance", "deregistered payments p1",
-	} {
-		c.stderr.waitFor(t, message)
-	}
+	c.stderr.waitFor(t, "deregistered payments p1")
 	waitForInstance(t, addr, "payments", "p1", false)
 }
 
