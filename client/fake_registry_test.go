@@ -191,9 +191,9 @@ func (f *fakeRegistry) answer(r *http.Request, body []byte) (int, any) {
 func (f *fakeRegistry) apply(r *http.Request, parts []string, body []byte) (int, any) {
 	switch {
 	case parts[0] == "heartbeats":
-		var beats api.HeartbeatRequest
-		_ = json.Unmarshal(body, &beats)
-		return http.StatusOK, f.renew(beats.Instances)
+		var heartbeats api.HeartbeatRequest
+		_ = json.Unmarshal(body, &heartbeats)
+		return http.StatusOK, f.renew(heartbeats.Instances)
 	case parts[0] == "batch":
 		var batch api.BatchRequest
 		_ = json.Unmarshal(body, &batch)
@@ -265,9 +265,9 @@ func (f *fakeRegistry) register(i registry.Instance) (created bool, now registry
 	return !there, i
 }
 
-func (f *fakeRegistry) renew(beats []api.Heartbeat) (r api.HeartbeatResponse) {
-	r.Renewed = len(beats)
-	for _, b := range beats {
+func (f *fakeRegistry) renew(heartbeats []api.Heartbeat) (r api.HeartbeatResponse) {
+	r.Renewed = len(heartbeats)
+	for _, b := range heartbeats {
 		name := api.InstanceName{Service: b.Service, ID: b.ID}
 		switch i, there := f.instances[name]; {
 		case !there:

@@ -65,7 +65,7 @@ type gossipNode struct {
 	nodeMeta
 	RaftID     string
 	GossipAddr string
-	hasStopped bool // in good order
+	hasStopped bool // gracefully
 }
 
 // gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes

@@ -24,7 +24,7 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 		c.leaderOf(c.others(n)...)
 		n.start()
 		c.leader()
-		for _, n := range c.nodes { // Otherwise the next leader may know nobody to whom it can transfer the leadership.
+		for _, n := range c.nodes { // Otherwise the next leader may know no node to which it can transfer the leadership.
 			waitForAlive(t, []*gossip{n.gossip}, len(c.nodes))
 		}
 	}

@@ -208,7 +208,7 @@ func (c *Call) count(o *Outcome, p progress) {
 	case Success, ServerError, Rejected:
 		e.waitingSince.Store(int64(now))
 	case TimedOut, Expired:
-		r = e.judge(r, p, now)
+		r = e.classifyTimeout(r, p, now)
 	}
 	failures := e.countFailures(r, o.Err)
 	if s.strategy.measures {
@@ -237,8 +237,8 @@ func (c *Call) count(o *Outcome, p progress) {
 	}
 }
 
-// judge decides what a call that was at p and got no response in time says about the endpoint.
-func (e *endpoint) judge(r Result, p progress, now time.Duration) Result {
+// classifyTimeout decides what a call that was at p and got no response in time says about the endpoint.
+func (e *endpoint) classifyTimeout(r Result, p progress, now time.Duration) Result {
 	switch {
 	case r == Expired && p.latency(now) < FairTime: // This includes streams, which last as long as the caller wants.
 		return Neutral

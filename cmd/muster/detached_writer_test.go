@@ -88,7 +88,7 @@ func (w *failingWriter) Write(text []byte) (int, error) {
 	return w.Buffer.Write(text)
 }
 
-// Commands that run something must stop although nobody reads what they print.
+// Commands that run something must stop even if their output is not read.
 func TestCommandsStopWithStalledOutput(t *testing.T) {
 	addr := serveCluster(t)
 	for _, line := range []string{

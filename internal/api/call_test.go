@@ -273,7 +273,7 @@ func TestErrorsUnwrapToTheSentinelsOfTheServer(t *testing.T) {
 
 // A proxy may send anything with status 200.
 func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
-	beats := []Heartbeat{{Service: "payments", ID: "p1"}, {Service: "payments", ID: "p2"}}
+	heartbeats := []Heartbeat{{Service: "payments", ID: "p1"}, {Service: "payments", ID: "p2"}}
 	instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 80}
 	for _, body := range []string{
 		"", "{}", "null", `[]`, `{"status": "ok"}`,
@@ -290,7 +290,7 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 			"deregistration": fails(t, c, Deregister("payments", "p1", 0)),
 			"report":         fails(t, c, ReportHealth("payments", "p1", HealthReport{Status: registry.Healthy})),
 			"maintenance":    fails(t, c, SetMaintenance("payments", "p1", registry.Maintenance{})),
-			"heartbeats":     fails(t, c, SendHeartbeats(time.Second, beats...)),
+			"heartbeats":     fails(t, c, SendHeartbeats(time.Second, heartbeats...)),
 		} {
 			if err == nil || !strings.Contains(err.Error(), "is it a Muster node?") ||
 				fault.IsUnknown(err) == (what == "discovery") {

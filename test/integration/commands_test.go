@@ -51,7 +51,7 @@ func TestRunCommand(t *testing.T) {
 	}
 }
 
-// A cluster must continue when the reader of its log ends, and stop in good order when its terminal is closed.
+// A cluster must continue when the reader of its log ends, and stop gracefully when its terminal is closed.
 func TestDevWithoutReaderAndTerminal(t *testing.T) {
 	t.Parallel()
 	reader, stderr, err := os.Pipe()

@@ -19,9 +19,9 @@ func leased(id string, ttl time.Duration) registry.Instance {
 	return i
 }
 
-func heartbeat(t testing.TB, node string, beats ...api.Heartbeat) api.HeartbeatResponse {
+func heartbeat(t testing.TB, node string, heartbeats ...api.Heartbeat) api.HeartbeatResponse {
 	t.Helper()
-	return mustCall(t, node, api.SendHeartbeats(5*time.Second, beats...)).Body
+	return mustCall(t, node, api.SendHeartbeats(5*time.Second, heartbeats...)).Body
 }
 
 func TestLeases(t *testing.T) {

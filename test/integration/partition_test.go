@@ -46,7 +46,7 @@ func TestIsolatedLeaderReportsThatItIsOutdated(t *testing.T) {
 	requireInstances(t, node, []string{"before", "meanwhile"})
 }
 
-// A node that gets no new writes does not know new instances. If it kept its share of the checks, nobody would check them.
+// A node that gets no new writes does not know new instances. If it kept its share of the checks, they would not run.
 func TestNewInstancesAreCheckedWhileANodeIsCutOffFromTheLeader(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartNodes(t, 3, nil)
