@@ -8,6 +8,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/http/ui"
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -74,6 +75,9 @@ func (h *handler) routes() []route {
 		{"healthz", get, api.PathHealthz, maxBody, h.healthz},
 		{"readyz", get, api.PathReadyz, maxBody, h.readyz},
 		{"metrics", get, api.PathMetrics, maxBody, h.showMetrics},
+
+		{"dashboard", get, "/ui/{file:.*}", maxBody, h.dashboard},
+		{"to_dashboard", get, "/{path:(?:ui)?}", maxBody, redirectToDashboard},
 	}
 }
 
@@ -92,6 +96,24 @@ func (h *handler) newRouter() *mux.Router {
 	router.NotFoundHandler = h.serveRoute(route{name: routeUnmatched, maxBody: maxBody, handle: h.notFound})
 	router.MethodNotAllowedHandler = h.serveRoute(route{name: routeUnmatched, maxBody: maxBody, handle: h.methodNotAllowed})
 	return router
+}
+
+// dashboard returns a file of the dashboard. It also works on a node that is not ready, so that the page can say why.
+func (h *handler) dashboard(w *response, r *nethttp.Request) error {
+	content, contentType, ok := ui.File(mux.Vars(r)["file"])
+	if !ok {
+		return h.notFound(w, r)
+	}
+	w.Header().Set("Content-Security-Policy", ui.ContentSecurityPolicy)
+	w.writeBody(nethttp.StatusOK, contentType, content)
+	return nil
+}
+
+// redirectToDashboard answers / and /ui. The location is relative, so a proxy can serve the node under a prefix.
+func redirectToDashboard(w *response, _ *nethttp.Request) error {
+	w.Header().Set("Location", "ui/")
+	w.WriteHeader(nethttp.StatusFound)
+	return nil
 }
 
 func (h *handler) notFound(_ *response, r *nethttp.Request) error {

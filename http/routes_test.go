@@ -6,14 +6,18 @@ import (
 
 	"github.com/gorilla/mux"
 
+	"github.com/musterhq/muster/http/ui"
 	"github.com/musterhq/muster/internal/api"
 )
 
-// forEachRoute runs a test for each route and method, with a path that matches.
+// forEachRoute runs a test for each route and method of the API, with a path that matches.
 func forEachRoute(t *testing.T, test func(t *testing.T, name, method, path string)) {
 	t.Helper()
 	count := 0
 	err := newFixture(t).server.handler.router.Walk(func(rt *mux.Route, _ *mux.Router, _ []*mux.Route) error {
+		if strings.HasSuffix(rt.GetName(), "dashboard") {
+			return nil
+		}
 		template, err := rt.GetPathTemplate()
 		if err != nil {
 			return err
@@ -51,6 +55,18 @@ func TestEveryRouteRefusesUnknownParameters(t *testing.T) {
 		r.wantFailedWrite(api.CodeInvalidRequest, outcomeOf(method), "unknown")
 		r.wantCommonHeaders()
 	})
+}
+
+func TestDashboardFiles(t *testing.T) {
+	f := newFixture(t)
+	for path, contentType := range map[string]string{"/ui/?from=alert": "text/html", "/ui/main.js": "text/javascript"} {
+		r := f.call("GET", path, "")
+		r.wantHeader("Content-Type", contentType+"; charset=utf-8")
+		r.wantHeader("Content-Security-Policy", ui.ContentSecurityPolicy)
+	}
+	for _, path := range []string{"/", "/ui"} {
+		f.call("GET", path, "").wantHeader("Location", "ui/")
+	}
 }
 
 func TestEveryRouteLimitsBody(t *testing.T) {
@@ -133,9 +149,10 @@ func TestInvalidPaths(t *testing.T) {
 	defer f.wantNoWrite()()
 	for code, paths := range map[api.Code][]string{
 		api.CodeNotFound: {
-			"/", "//", "/v1", "/v2/services", "/V1/services", "//v1/services", "/v1//services", "/v1/services/", "/v1/services//",
+			"/ui/missing.js", "/ui/../ui.go",
+			"//", "/v1", "/v2/services", "/V1/services", "//v1/services", "/v1//services", "/v1/services/", "/v1/services//",
 			"/v1/./services", "/v1/x/../services", "/v1/s%65rvices", "/v1/services/a/", "/v1/services/a/instances/",
-			"/v1/services//instances/a", instance1 + "/", instance1 + "/histories", "/v1/watches", "http://other.example/",
+			"/v1/services//instances/a", instance1 + "/", instance1 + "/histories", "/v1/watches", "http://other.example/v1",
 		},
 		api.CodeInvalidRequest: {
 			"/v1/services/..", "/v1/services/.", "/v1/services/%2e%2e", "/v1/services/.hidden", "/v1/services/..%2fcluster",

@@ -17,6 +17,7 @@ type Cluster struct {
 	Nodes   []*server.Node
 	Network *ProxyNetwork // carries all traffic between the nodes except gossip
 	t       testing.TB
+	configs []server.Config
 }
 
 // StartNodes starts a cluster of n nodes and waits until all are ready. If configure is not nil, it can change the
@@ -41,21 +42,35 @@ func StartNodes(t testing.TB, n int, configure func(i int, c *server.Config)) *C
 		if configure != nil {
 			configure(i, &config)
 		}
-		node, err := server.Start(t.Context(), config)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), timeout)
-			defer cancel()
-			if err := node.Close(ctx); err != nil {
-				t.Errorf("close %s: %v", name, err)
-			}
-		})
-		c.Nodes = append(c.Nodes, node)
+		c.configs, c.Nodes = append(c.configs, config), append(c.Nodes, c.start(config))
+		t.Cleanup(func() { c.close(i) })
 	}
 	c.AwaitReady()
 	return c
+}
+
+// Restart closes a node and starts it again with its data. It does not wait until the node is ready.
+func (c *Cluster) Restart(i int) {
+	c.t.Helper()
+	c.close(i)
+	c.Nodes[i] = c.start(c.configs[i])
+}
+
+func (c *Cluster) start(config server.Config) *server.Node {
+	c.t.Helper()
+	node, err := server.Start(c.t.Context(), config)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return node
+}
+
+func (c *Cluster) close(i int) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if err := c.Nodes[i].Close(ctx); err != nil {
+		c.t.Errorf("close %s: %v", c.configs[i].ID, err)
+	}
 }
 
 func newLogger(t testing.TB, path string) *slog.Logger {

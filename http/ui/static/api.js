@@ -1,0 +1,80 @@
+// Requests to the HTTP API of the node that served the page.
+
+const READ_TIMEOUT = 5_000;
+const WRITE_TIMEOUT = 20_000; // A node answers a write after 15 s at the latest.
+const WATCH_TIMEOUT = 20_000; // A watch sends a bookmark every 15 s at the latest.
+const MAX_CLOCK_ERROR = READ_TIMEOUT + 1_000; // The header Date has whole seconds, and the response may be late.
+
+let clockOffset = 0;
+
+/** Returns the time in milliseconds. It follows the clock of the node if that of the browser is clearly wrong. */
+export const now = () => Date.now() + clockOffset;
+
+/** Returns the URL of a path below /v1/. It is relative to the page, so a proxy can serve Muster under a prefix. */
+export const url = path => new URL('../v1/' + path, location.href).href;
+
+export const servicePath = name => 'services/' + encodeURIComponent(name);
+
+/** An error response, with the fields of its problem document. Other errors mean that the node did not answer. */
+export class Problem extends Error {
+  constructor(status, {detail, code, needs}) {
+    super(detail ?? `HTTP status ${status}`);
+    Object.assign(this, {code, needs, denied: status === 401 || status === 403});
+  }
+}
+
+// All requests pass through here, also the watch. So one header in this function can authorize all of them.
+async function send(path, options) {
+  const response = await fetch(url(path), options);
+  if (!response.ok) throw new Problem(response.status, await response.json().catch(() => ({})));
+  return response;
+}
+
+export async function read(path) {
+  const response = await send(path, {signal: AbortSignal.timeout(READ_TIMEOUT)});
+  const offset = Date.parse(response.headers.get('Date')) - Date.now();
+  clockOffset = Math.abs(offset) > MAX_CLOCK_ERROR ? offset : 0;
+  return response.json();
+}
+
+/** Sends a write. It resolves to a message for the user if the write failed, and otherwise to ''. */
+export async function write(method, path, body) {
+  const headers = {'Content-Type': 'application/json'};
+  try {
+    await send(path, {method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT)});
+    return '';
+  } catch (error) {
+    if (error instanceof Problem) return `That failed: ${error.message}.`;
+    return 'The node did not answer, so the change may or may not have happened. Check it on another node.';
+  }
+}
+
+/** Yields the events of a watch in lists. Each list leads from one state of the registry to a later one. */
+export async function* watch(query, signal) {
+  const end = new AbortController();
+  let timer = setTimeout(() => end.abort(), WATCH_TIMEOUT);
+  try {
+    const headers = {Accept: 'application/x-ndjson'};
+    const response = await send('watch?' + query, {headers, signal: AbortSignal.any([signal, end.signal])});
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let events = [];
+    let partialLine = '';
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      clearTimeout(timer);
+      timer = setTimeout(() => end.abort(), WATCH_TIMEOUT);
+      const lines = chunk.value.split('\n');
+      lines[0] = partialLine + lines[0];
+      partialLine = lines.pop();
+      for (const line of lines) {
+        events.push(JSON.parse(line));
+        if ('id' in events.at(-1)) {
+          yield events;
+          events = [];
+        }
+      }
+    }
+  } finally {
+    clearTimeout(timer);
+    end.abort();
+  }
+}

@@ -1,0 +1,209 @@
+// The view of the cluster: answers to an operator's questions, the nodes, and their events.
+
+import {now, write} from './api.js';
+import {button, columnHead, definitions, mark, message, time} from './components.js';
+import {h} from './dom.js';
+import {feed, feedEntry} from './feed.js';
+import {DAY, SECOND, bytes, clock, count, distinct, duration, exactClock, list, number, parseDuration, sentence}
+  from './format.js';
+import {adviceWithoutLeader, answers, quorumOf, unavailable, votersOf} from './notices.js';
+import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
+
+const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
+
+const names = nodes => list(nodes.map(node => node.id));
+const isHealthyVoter = node => node.role === 'voter' && node.health === 'healthy';
+
+/** Returns the condition of a node for its mark. */
+export function nodeCondition(node) {
+  if (nodeIsDown()) return node.id === nodeName() ? 'unhealthy' : 'unknown';
+  if (!answers(node)) return 'unhealthy';
+  return node.health === 'healthy' ? 'healthy' : 'warning';
+}
+
+export function cluster(view) {
+  const {data: c, error} = pollCluster();
+  if (!c) return unavailable('the cluster', error);
+  if (!c.id) return message(`${nodeName()} belongs to no cluster yet.`, h('p', {}, sentence(c.writes.reason)));
+  const events = poll('cluster/events', 2 * SECOND).data?.events;
+  const questions = c.leader ? questionsWithLeader(c, events) : questionsWithoutLeader(c, events);
+  return h('div', {class: 'page split'},
+    h('section', {},
+      h('h1', {}, h('span', {}, 'Can it survive another failure? '), survival(c)),
+      definitions('questions', nodeIsDown() ? [] : questions),
+      nodeTable(view, c),
+      view.failure && h('p', {class: 'error rest', role: 'alert'}, view.failure)),
+    feed(view, 'What happened', null, events ?? [], eventEntry));
+}
+
+// Questions
+
+function survival(c) {
+  const voters = votersOf(c);
+  const has = n => `No. It needs ${quorumOf(c)} of ${count(voters.length, 'node')} and has ${n}.`;
+  if (nodeIsDown()) return 'Unknown. Ask another node.';
+  if (!c.leader) {
+    const running = voters.filter(answers).length;
+    return running < quorumOf(c) ? has(running) : 'Unknown. It has no leader.';
+  }
+  if (c.failure_tolerance === 1) return 'Yes, one more node.';
+  if (c.failure_tolerance > 1) return `Yes, ${c.failure_tolerance} more nodes.`;
+  if (voters.length < 3) return `No. It has ${count(voters.length, 'voter')} and needs 3 for that.`;
+  return has(voters.filter(isHealthyVoter).length);
+}
+
+function questionsWithoutLeader(c, events) {
+  const last = events?.find(event => event.type === 'leader_elected');
+  const known = state.confirmedAt ? `at ${exactClock(state.confirmedAt)}` : 'then';
+  return [
+    ['No leader since when?', c.leader_since &&
+      [exactClock(c.leader_since), '.', last && ` The last leader was ${last.node}, in term ${last.term}.`]],
+    ['What works?', state.watching ? `Discovery, from what was known ${known}. Nothing can be written.` :
+      `Nothing on ${nodeName()}, until it has caught up with a leader.`],
+    ['What helps?', adviceWithoutLeader(c)],
+  ];
+}
+
+const questionsWithLeader = (c, events) => [
+  ['What is wrong?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
+  ['Do writes work?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
+  ['And a whole zone?', c.failure_tolerance > 0 && zoneAnswer(c)],
+  ['Do all hold the same?', c.nodes.length > 1 && stateAnswer(c)],
+  ['Is it stable?', events ? stabilityAnswer(c, events) : '…'],
+  ['Is there disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
+  ['Same version everywhere?', versionAnswer(c.nodes.filter(node => node.version))],
+];
+
+function nodeProblem({id, health, health_since: since}) {
+  const condition = `${id} is ${health}${since ? ' since ' + exactClock(since) : ''}.`;
+  return {
+    stopped: `${condition} Start it again.`,
+    unreachable: `${condition} Start it, or check its network.`,
+    catching_up: `${id} is catching up. Stop no other node until it is done.`,
+  }[health];
+}
+
+function zoneAnswer(c) {
+  const voters = c.nodes.filter(isHealthyVoter);
+  if (voters.some(node => !node.zone)) return 'Unknown. Start each node with --zone to find out.';
+  const zones = Map.groupBy(voters, node => node.zone);
+  const critical = [...zones].find(([, nodes]) => nodes.length > c.failure_tolerance);
+  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the others are no majority.`];
+  return zones.size === voters.length ? 'Yes. Each node is in a zone of its own.' : 'Yes. A majority always remains.';
+}
+
+function stateAnswer(c) {
+  const check = c.state_check;
+  if (!check) return 'Not compared yet. The nodes compare their states every 10 s.';
+  const when = `compared ${duration(now() - Date.parse(check.time))} ago at entry ${number(check.index)}.`;
+  const missing = votersOf(c).filter(node => !check.nodes.includes(node.id));
+  return missing.length ? ['Not confirmed for ', names(missing), `, ${when}`] : `Yes, ${when}`;
+}
+
+function stabilityAnswer(c, events) {
+  const elections = events.filter(event => event.type === 'leader_elected' && now() - Date.parse(event.time) < DAY);
+  const lost = elections.filter(event => event.cause === 'lost').length;
+  return [
+    lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
+    `${c.leader} leads${c.leader_since ? ' since ' + clock(c.leader_since) : ''}, term ${c.term}. `,
+    `${count(elections.length, 'election')} in 24 hours`, lost > 0 && `, ${lost} after the loss of a leader`, '.',
+  ];
+}
+
+function diskAnswer(nodes) {
+  const spare = node => (node.disk_free ?? 0) - (node.disk_reserve ?? 0);
+  const [least] = nodes.toSorted((a, b) => spare(a) - spare(b));
+  return least && `${spare(least) > 0 ? 'Yes' : 'No'}. ${least.id} has the least, ${bytes(least.disk_free)}. ` +
+    `Below ${bytes(least.disk_reserve)} it takes no new writes.`;
+}
+
+function versionAnswer(nodes) {
+  const versions = distinct(nodes.map(node => node.version));
+  if (versions.length < 2) return 'Yes.';
+  const users = version => [version, ' on ', names(nodes.filter(node => node.version === version)), '. '];
+  return ['No. ', versions.map(users), 'New features wait for the last upgrade.'];
+}
+
+// Nodes
+
+function nodeTable(view, c) {
+  const newest = Math.max(...c.nodes.map(node => node.applied_index));
+  const applied = index => [number(index), index < newest && h('span', {}, ` ${number(newest - index)} behind`)];
+  const rows = {
+    'Role': node => role(view, c, node),
+    'If it fails': node => effectOfFailure(c, node),
+    'Applied': node => answers(node) && applied(node.applied_index),
+    'Last heard': lastHeard,
+    'Disk free': node => node.disk_size && [bytes(node.disk_free), ' ', h('span', {}, `of ${bytes(node.disk_size)}`)],
+    'Started': node => node.started_at && time(node.started_at, exactClock),
+    'Version': node => node.version,
+    'Zone': node => node.zone ?? h('span', {}, 'none'),
+    'Address': node => h('code', {}, node.http?.replace('http://', '')),
+  };
+  const head = node => columnHead(h('div', {class: 'name'}, mark(nodeCondition(node)), h('b', {}, node.id)));
+  return h('table', {class: 'nodes', 'aria-label': 'Nodes'},
+    h('thead', {}, h('tr', {}, h('td'), c.nodes.map(head))),
+    h('tbody', {}, Object.entries(rows).map(([label, cell]) =>
+      h('tr', {}, h('th', {scope: 'row'}, label), c.nodes.map(node => h('td', {'data-node': node.id}, cell(node)))))));
+}
+
+function role(view, c, node) {
+  async function transfer() {
+    if (view.transferredTerm === c.term) return; // A double click must not transfer twice.
+    view.transferredTerm = c.term;
+    view.failure = await write('POST', 'cluster/leadership', {});
+    if (view.failure) view.transferredTerm = null;
+  }
+  if (nodeCondition(node) === 'unhealthy') return node.health === 'stopped' ? 'stopped' : 'does not answer';
+  if (node.role !== 'voter') return 'follower without a vote';
+  if (node.state !== 'leader') return node.state;
+  const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.rights.operator;
+  const label = view.transferredTerm === c.term ? 'Handing over…' : 'Hand leadership over';
+  return ['leader ', possible && button(label, transfer, {class: 'quiet', id: 'transfer'})];
+}
+
+function effectOfFailure(c, node) {
+  if (nodeIsDown()) return '';
+  if (!answers(node)) return 'It may have. Start it, or check its network.';
+  if (!c.leader) return 'Discovery on it ends too.';
+  if (!isHealthyVoter(node)) return 'Its clients move to other nodes.';
+  if (!c.failure_tolerance) return 'Writes fail until a node is back.';
+  if (node.state === 'leader') return 'Another node leads after about a second. Writes wait, reads go on.';
+  return 'Its clients move to other nodes.' + (c.failure_tolerance === 1 ? ' No other may fail then.' : '');
+}
+
+function lastHeard(node) {
+  if (node.id === nodeName()) return 'sent you this page';
+  if (node.state === 'leader') return 'just now';
+  if (!node.last_contact) return node.health_since && `${duration(now() - Date.parse(node.health_since))} ago`;
+  const ms = parseDuration(node.last_contact);
+  return `${ms < SECOND ? Math.round(ms) + ' ms' : duration(ms)} ago`;
+}
+
+// Events
+
+const EVENTS = {
+  leader_elected: ['healthy', 'became the leader'],
+  node_started: ['healthy', 'started'],
+  node_stopped: ['maintenance', 'stopped'],
+  node_unreachable: ['unhealthy', 'became unreachable'],
+  node_reachable: ['healthy', 'is reachable again'],
+  node_joined: ['healthy', 'joined the cluster'],
+  became_voter: ['healthy', 'became a voter'],
+  node_removed: ['absent', 'was removed'],
+  restored: ['warning', 'A snapshot was restored'],
+};
+
+function eventEntry(event) {
+  const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];
+  const cause = {
+    handed_over: `${event.previous_leader} handed over`,
+    lost: `the leader ${event.previous_leader} was lost`,
+    after_crash: 'after a crash',
+    operator: 'by an operator',
+  }[event.cause];
+  return feedEntry(time(event.time, exactClock), condition, [event.node, ' ', what],
+    [cause, event.reason].filter(Boolean).join(': '),
+    event.last_seen && `last seen at ${exactClock(event.last_seen)}`,
+    event.version && `version ${event.version}`);
+}

@@ -1,0 +1,100 @@
+// Works out what is wrong with instances, services and machines.
+
+import {memoize} from './dom.js';
+import {compareNames, distinct, subject} from './format.js';
+import {state} from './state.js';
+
+/** The conditions of an instance, the worst first. */
+export const CONDITIONS = ['unhealthy', 'unknown', 'warning', 'maintenance', 'healthy'];
+
+export function conditionOf(instance) {
+  if (instance.maintenance.enabled) return 'maintenance';
+  const warns = instance.status === 'healthy' && instance.checks?.some(check => check.status === 'warning');
+  return warns ? 'warning' : instance.status;
+}
+
+/** Reports whether discovery returns the instance. */
+export const isAvailable = instance => instance.status === 'healthy' && !instance.maintenance.enabled;
+
+export const ids = instances => instances.map(instance => instance.id);
+
+/** Returns since when an instance has its condition. A warning does not change the status, so its check has the time. */
+export function conditionSince(instance) {
+  if (conditionOf(instance) !== 'warning') return instance.since;
+  return Math.max(instance.since, Date.parse(instance.checks.find(check => check.status === 'warning').changed_at));
+}
+
+export const earliest = instances => instances.reduce((time, i) => Math.min(time, conditionSince(i)), Infinity);
+
+/** Sorts the instances of a service by condition and zone. Its group is down, partly, maintenance or healthy. */
+export const summarize = memoize(service => {
+  const all = [...service.instances.values()];
+  const {unhealthy = [], unknown = [], warning = [], maintenance = []} = Object.groupBy(all, conditionOf);
+  const preserved = warning.filter(instance => instance.checks.some(check => check.preserved));
+  const available = all.filter(isAvailable);
+  const zones = [...Map.groupBy(all, instance => instance.zone ?? '')].sort(([a], [b]) => compareNames(a, b));
+  const changed = all.reduce((time, instance) => Math.max(time, conditionSince(instance)), 0);
+
+  let group = 'healthy';
+  if (!available.length) group = 'down';
+  else if (unhealthy.length || unknown.length || preserved.length) group = 'partly';
+  else if (maintenance.length) group = 'maintenance';
+  return {name: service.name, all, available, unhealthy, unknown, maintenance, preserved, zones, changed, group};
+});
+
+export const summarizeAll = () => [...state.services.values()].map(summarize);
+
+// Why an instance is unhealthy, for one instance and for several.
+const FAILURES = {
+  silent: ['gives no answer', 'give no answer'],
+  refused: ['refuses connections', 'refuse connections'],
+  check: ['fails a health check', 'fail a health check'],
+  expired: ['sends no heartbeat', 'send no heartbeat'],
+  reported: ['is reported as unhealthy', 'are reported as unhealthy'],
+};
+
+function failureOf(instance) {
+  const check = instance.checks?.find(check => check.status === 'unhealthy');
+  if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
+  if (/^no (answer|route)/.test(check.output)) return FAILURES.silent;
+  return check.output === 'connection refused' ? FAILURES.refused : FAILURES.check;
+}
+
+export const isSilent = instance => failureOf(instance) === FAILURES.silent;
+
+/** Groups unhealthy instances by their failure. `place` is " at ADDRESS" or " in ZONE" if all of a group share it. */
+export const failures = unhealthy =>
+  [...Map.groupBy(unhealthy, failureOf)].map(([verbs, instances]) => ({verbs, instances, place: placeOf(instances)}));
+
+export function placeOf(instances) {
+  const shared = field => instances.every(instance => instance[field] === instances[0][field]) && instances[0][field];
+  if (shared('address')) return ' at ' + shared('address');
+  return shared('zone') ? ' in ' + shared('zone') : '';
+}
+
+/** Says in a few words what is wrong with a service. */
+export const problemsOf = memoize(({unhealthy, unknown, preserved, maintenance}) => {
+  const parts = failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place);
+  if (preserved.length) parts.push(subject(ids(preserved), 'silent, but kept'));
+  if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));
+  if (maintenance.length) {
+    const reason = !parts.length && maintenance.length === 1 && maintenance[0].maintenance.reason;
+    parts.push(subject(ids(maintenance), 'in maintenance') + (reason ? ': ' + reason : ''));
+  }
+  return parts.join(', ');
+});
+
+/**
+ * Finds addresses or zones with instances of several services, none of which works. The field is 'address' or 'zone'.
+ * It returns a map from each to its failed instances, the largest first.
+ */
+export function outages(summaries, field) {
+  const failed = new Set(summaries.flatMap(summary => [...summary.unhealthy, ...summary.preserved]));
+  const places = Map.groupBy(failed, instance => instance[field]);
+  places.delete(undefined);
+  for (const {available} of summaries) {
+    for (const instance of available) if (!failed.has(instance)) places.delete(instance[field]);
+  }
+  const shared = [...places].filter(([, instances]) => distinct(instances.map(i => i.service)).length > 1);
+  return new Map(shared.sort(([, a], [, b]) => b.length - a.length));
+}

@@ -1,0 +1,125 @@
+// Starts the page, chooses the view from the URL, and draws it with the bar above and the footer below.
+
+import {servicePath, url} from './api.js';
+import {callGraph} from './calls.js';
+import {cluster, nodeCondition} from './cluster.js';
+import {button, copyable, href, mark} from './components.js';
+import {$, h, patch, redraw} from './dom.js';
+import {SECOND, exactClock} from './format.js';
+import {handleKeys, showHelp} from './keyboard.js';
+import {notReady, notice} from './notices.js';
+import {overview} from './overview.js';
+import {service} from './service.js';
+import {OUTPUT_INTERVAL, isLive, pollCluster, refreshOutputs, state, thisNode, user, watchServices} from './state.js';
+
+// What the user did in each view, by its address: search, open rows, scroll position, focus. Going back restores it.
+const views = new Map();
+let current;
+
+function pathOfURL() {
+  try {
+    const path = location.hash.split('/').slice(1).filter(Boolean).map(decodeURIComponent);
+    if (['services', 'calls', 'cluster'].includes(path[0])) return path;
+  } catch {
+    // The URL has a malformed escape.
+  }
+  return ['services'];
+}
+
+// Returns the content of a view, and the path of the API that has its data.
+function route(view, [section, name, next]) {
+  const ready = state.services && !state.watchError?.denied;
+  if (section === 'cluster') return [cluster(view), 'cluster'];
+  if (!ready) return [notReady(), 'cluster/self'];
+  if (section === 'calls') return [callGraph(view, name, next), 'calls'];
+  if (name) return [service(view, name), servicePath(name) + '?status=any'];
+  return [overview(view), 'services'];
+}
+
+function topBar(section) {
+  const nodes = pollCluster().data?.nodes.map(nodeCondition) ?? [];
+  const health = `${nodes.filter(condition => condition === 'healthy').length} of ${nodes.length} nodes healthy`;
+  const tab = (name, ...label) => h('a', {href: href(name), 'aria-current': name === section && 'page'}, label);
+  return [
+    h('a', {class: 'brand', href: href('services')}, 'Muster'),
+    h('nav', {'aria-label': 'Main'},
+      tab('services', 'Services'),
+      tab('calls', 'Calls'),
+      tab('cluster', 'Cluster',
+        h('span', {id: 'nodes', role: 'img', 'aria-label': health, title: health}, nodes.map(mark)))),
+    h('p', {id: 'fresh'}, thisNode() && freshness()),
+    button('?', showHelp, {id: 'show-help', 'aria-label': 'Keys and marks'}),
+  ];
+}
+
+function freshness() {
+  const live = state.watching && isLive();
+  let text = 'No data';
+  if (live) text = 'Live';
+  else if (state.services) text = state.confirmedAt ? `As of ${exactClock(state.confirmedAt)}` : 'Age unknown';
+  const readOnly = user()?.rights.write.length === 0;
+  return [
+    h('b', {class: !live && 'old'}, text),
+    h('span', {}, ` from ${thisNode().id}`, readOnly && ', you may look but not change'),
+  ];
+}
+
+function draw() {
+  const path = pathOfURL();
+  const address = href(...path);
+  if (!views.has(address)) views.set(address, {search: '', scrollY: 0});
+  const previous = current;
+  const focused = document.activeElement;
+  if (previous) Object.assign(previous, {scrollY, focusedRow: focused.dataset.step});
+  current = views.get(address);
+
+  const [content, apiPath] = route(current, path);
+  patch($('header'), topBar(path[0]));
+  patch($('#notice'), notice(path[0]));
+  patch($('#main'), h('div', {key: address}, content));
+  patch($('#curl'), h('span', {}, 'This page as a call'), copyable(`curl '${url(apiPath)}'`));
+
+  const answer = [$('#notice h2'), $('h1')].map(heading => heading?.textContent.trim()).filter(Boolean).join(' ');
+  patch($('#announcement'), answer);
+  document.title = answer ? `${answer} · Muster` : 'Muster';
+
+  const navigated = previous && previous !== current;
+  if (navigated) scrollTo(0, current.scrollY);
+  if (navigated || document.activeElement !== focused) {
+    const row = $(`[data-step="${CSS.escape(current.focusedRow ?? address)}"]`);
+    (row ?? $('#main')).focus({preventScroll: true});
+  }
+}
+
+let frame;
+
+function onRedraw({detail: focus}) {
+  cancelAnimationFrame(frame);
+  if (focus) {
+    draw();
+    $(focus)?.focus();
+  } else {
+    frame = requestAnimationFrame(draw);
+  }
+}
+
+let watching;
+
+// Browsers open six connections to a host at most. If hidden tabs kept their watches, the sixth tab would block all.
+function watchWhileVisible() {
+  watching?.abort();
+  document.title = 'Muster';
+  if (document.hidden) return;
+  watching = new AbortController();
+  watchServices(watching.signal);
+  draw();
+}
+
+history.scrollRestoration = 'manual';
+addEventListener('redraw', onRedraw);
+addEventListener('hashchange', draw);
+document.addEventListener('visibilitychange', watchWhileVisible);
+setInterval(redraw, SECOND);
+setInterval(refreshOutputs, OUTPUT_INTERVAL);
+handleKeys();
+watchWhileVisible();

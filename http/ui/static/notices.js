@@ -1,0 +1,111 @@
+// What the page says when its data is old or missing: what happened, what still works, and what to do.
+
+import {now} from './api.js';
+import {command, href, link, mark, message} from './components.js';
+import {h} from './dom.js';
+import {duration, exactClock, list, number, sentence} from './format.js';
+import {hasNoLeader, isLive, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
+
+/** Reports whether a node of the cluster has answered the node that serves the page. */
+export const answers = node => node.state !== 'unknown';
+
+const otherNodes = () => pollCluster().data?.nodes.filter(node => node.id !== nodeName()) ?? [];
+
+// Links to the same view on other nodes. The content security policy does not let the page ask them itself.
+const openOn = nodes => nodes.filter(node => /^https?:\/\//.test(node.http))
+  .map(node => h('a', {class: 'button', href: `${node.http}/ui/${location.hash}`}, `Open on ${node.id}`));
+
+const banner = (what, effect, advice, actions) => h('section', {class: 'notice', 'aria-label': 'Notice'},
+  mark('warning'),
+  h('div', {}, h('h2', {}, what), h('p', {}, effect), h('p', {}, advice)),
+  h('div', {class: 'actions'}, actions));
+
+function shownState() {
+  if (!state.confirmedAt) return 'What you see may be old.';
+  return `You see the state of ${exactClock(state.confirmedAt)}, which is ${duration(now() - state.confirmedAt)} old.`;
+}
+
+/** The notice above a view, or null if all is well. The view of the cluster explains problems of the cluster itself. */
+export function notice(viewName) {
+  const cluster = pollCluster().data;
+  if (nodeIsDown()) {
+    return banner(`${nodeName()} does not answer.`, state.services && `${shownState()} What changed since is missing here.`,
+      'The page goes on by itself when the node is back. Other nodes may work.', openOn(otherNodes()));
+  }
+  if (!state.services || !cluster || viewName === 'cluster') return null;
+  const seeCluster = h('a', {class: 'button', href: href('cluster')}, 'See the cluster');
+  if (hasNoLeader()) {
+    return banner(`The cluster has no leader${cluster.leader_since ? ' since ' + exactClock(cluster.leader_since) : ''}.`,
+      `${shownState()} Discovery goes on from it. Registrations, heartbeats and switches fail.`,
+      adviceWithoutLeader(cluster), seeCluster);
+  }
+  if (!isLive()) {
+    const reason = cluster.writes.reason ?? state.watchError?.message;
+    return banner(`${nodeName()} sends no new data.`, `${shownState()} What changed since is missing here.`,
+      [reason && sentence(reason) + ' ', 'The other nodes may know more.'], openOn(otherNodes()));
+  }
+  if (!cluster.writes.available) {
+    return banner(`Writes through ${nodeName()} fail.`, 'Discovery goes on.', sentence(cluster.writes.reason), seeCluster);
+  }
+  const silent = cluster.nodes.filter(node => node.role === 'voter' && !answers(node) && node.health !== 'healthy');
+  if (silent.length && !cluster.failure_tolerance) {
+    return banner(doNotAnswer(silent), 'Everything works, but the cluster does not survive another failure.',
+      'Start what is stopped, or check the network.', seeCluster);
+  }
+  return null;
+}
+
+const doNotAnswer = nodes => `${list(nodes.map(node => node.id)).join('')} ${nodes.length > 1 ? 'do' : 'does'} not answer.`;
+
+export const votersOf = cluster => cluster.nodes.filter(node => node.role === 'voter');
+export const quorumOf = cluster => Math.floor(votersOf(cluster).length / 2) + 1;
+
+export function adviceWithoutLeader(cluster) {
+  const silent = votersOf(cluster).filter(node => !answers(node));
+  const needed = quorumOf(cluster) - votersOf(cluster).filter(answers).length;
+  if (needed <= 0 || !silent.length) return sentence(cluster.writes.reason ?? 'an election is in progress');
+  return `${doNotAnswer(silent)} With ${needed} more running, the nodes elect a leader by themselves. ` +
+    `If the others do run, ${nodeName()} is cut off from them: open the dashboard there.`;
+}
+
+/** The page of a node that has not sent the services yet. */
+export function notReady() {
+  const error = state.watchError;
+  if (error?.denied) return noPermission('the services', error.needs ?? 'read on services');
+  if (!error || nodeIsDown()) return null;
+  const {applied_index: applied, target_index: target} = thisNode() ?? {};
+  const healthy = otherNodes().filter(node => answers(node) && node.health === 'healthy');
+  const elsewhere = healthy.length > 0 &&
+    [h('p', {}, 'The other nodes are ready:'), h('p', {class: 'actions'}, openOn(healthy))];
+  const reason = pollCluster().data?.writes.reason;
+  if (target > applied) {
+    return message(`${nodeName()} is catching up.`,
+      h('p', {}, `It has applied ${number(applied)} of ${number(target)} entries. What it has is old, so it shows nothing ` +
+        'until it is done. Don’t restart it.'),
+      h('progress', {max: target, value: applied, 'aria-label': 'Entries applied'}),
+      reason && h('p', {}, sentence(reason)),
+      elsewhere);
+  }
+  return message(`${nodeName()} is not ready.`,
+    h('p', {}, sentence(reason ?? error.message)),
+    h('p', {}, 'What it has may be old, so it shows nothing until it has caught up with a leader. ',
+      link('See the cluster', href('cluster')), '.'),
+    elsewhere);
+}
+
+/** The page of a view whose only request has not succeeded yet. */
+export function unavailable(what, error) {
+  if (!error || nodeIsDown()) return null;
+  if (error.denied) return noPermission(what, error.needs ?? `read on ${what}`);
+  return message(`${nodeName()} can’t show ${what}.`, h('p', {}, sentence(error.message)));
+}
+
+export function noPermission(what, needs) {
+  const {name = 'anonymous', rights} = user() ?? {};
+  const readable = rights?.read.filter(pattern => pattern !== '*') ?? [];
+  return message(`You may not see ${what}.`,
+    h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' That name may read ', list(readable), '.']),
+    h('p', {}, 'The operators of this cluster can give you access. Send them this line:'),
+    command(`${name} needs ${needs}`),
+    h('p', {}, link('Back to the services you may see', href('services'))));
+}

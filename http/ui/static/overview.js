@@ -1,0 +1,208 @@
+// The view of all services.
+
+import {now, url} from './api.js';
+import {
+  age, button, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
+  serviceLink, strip,
+} from './components.js';
+import {earliest, outages, problemsOf, summarize, summarizeAll} from './diagnosis.js';
+import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
+import {overviewFeed} from './feed.js';
+import {HOUR, MINUTE, clock, compareNames, count, list, number} from './format.js';
+import {calls, historyOfAll, isLive, state} from './state.js';
+
+const MAX_ROWS = 100; // of the table, until the user asks for more
+const MAX_HEALTHY = 200; // likewise, of the list of healthy services
+
+const GROUPS = {down: 'Down', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
+
+const byName = (a, b) => compareNames(a.name, b.name);
+const byShare = (a, b) => a.available.length / a.all.length - b.available.length / b.all.length;
+const byGroup = (a, b) => Object.keys(GROUPS).indexOf(a.group) - Object.keys(GROUPS).indexOf(b.group);
+
+const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
+const callerCount = summary => callersByService(calls()).get(summary.name)?.length ?? 0;
+
+const latestByService = memoize(transitions => new Map(transitions.toReversed().map(t => [t.service, t])));
+const latestTransitions = () => latestByService(historyOfAll().transitions);
+const changedAt = summary => Math.max(summary.changed, latestTransitions().get(summary.name)?.time ?? 0);
+
+const COLUMNS = [
+  {label: 'Service', compare: byName},
+  {label: 'Available', className: 'num', compare: (a, b) => a.available.length - b.available.length},
+  {label: 'Instances by zone', compare: byShare},
+  {label: 'What is wrong', compare: (a, b) => byGroup(a, b) || compareNames(problemsOf(a), problemsOf(b))},
+  {label: 'Callers', className: 'num wide', compare: (a, b) => callerCount(b) - callerCount(a)},
+  {label: 'Changed', className: 'num', compare: (a, b) => changedAt(b) - changedAt(a)},
+];
+
+export function overview(view) {
+  const all = summarizeAll().sort(byName);
+  const history = historyOfAll();
+  if (!all.length && !history.transitions.length) return firstSteps();
+
+  const groups = Object.fromEntries(Object.keys(GROUPS).map(group => [group, all.filter(s => s.group === group)]));
+  const failedMachines = outages(all, 'address');
+  const words = searchWords(view);
+  const filtered = Boolean(words.length || view.group);
+  const grouped = !filtered && !view.column;
+  const rows = grouped ? all.filter(s => s.group !== 'healthy') : (groups[view.group] ?? all).filter(s => matches(s, words));
+  rows.sort((a, b) => view.column ? view.column.compare(a, b) * view.direction : byGroup(a, b) || byShare(a, b));
+
+  return h('div', {class: 'page split'},
+    h('section', {},
+      h('h1', {}, headline(all, groups)),
+      h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines)),
+      h('div', {class: 'tools'},
+        searchField(view, 'Find services', 'Name, tag, instance or address'),
+        tabs(view, all, groups),
+        h('span', {class: 'count', role: 'status'}, filtered && count(rows.length, 'service'))),
+      table(view, rows, grouped),
+      filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
+        'No service matches. The search looks at names, tags, versions, zones, instance ids and addresses.'),
+      grouped && groups.healthy.length > 0 && healthyList(view, groups.healthy)),
+    overviewFeed(view, history, failedMachines));
+}
+
+const matches = (summary, words) => words.every(word =>
+  summary.name.toLowerCase().includes(word) || summary.all.some(instance => searchText(instance).includes(word)));
+
+// The last transitions of services that lost all instances to expired leases. The registry no longer lists them.
+const expiredServices = () => [...latestTransitions().values()]
+  .filter(t => t.cause.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
+
+function headline(all, {down, partly}) {
+  const names = [...down.map(s => s.name), ...expiredServices().map(t => t.service)];
+  const parts = [];
+  if (names.length > 3) parts.push(`${number(names.length)} services are down. `);
+  else if (names.length) parts.push(list(names.map(serviceLink)), names.length === 1 ? ' is down. ' : ' are down. ');
+  if (partly.length) {
+    const words = names.length ? ['more has', 'more have'] : ['service has', 'services have'];
+    parts.push(`${count(partly.length, ...words)} lost instances.`);
+  }
+  if (parts.length) return parts;
+  if (!all.length) return 'Nothing is registered now.';
+  if (all.length === 1) return [serviceLink(all[0].name), isLive() ? ' is healthy.' : ' was healthy.'];
+  return `All ${number(all.length)} services ${isLive() ? 'are' : 'were'} healthy.`;
+}
+
+function whereToLook(view, all, {down, partly}, failedMachines) {
+  function outage([place, instances], preposition, kind) {
+    function show() {
+      view.search = place;
+      redrawAndFocus('#search');
+    }
+    return [
+      `All ${number(instances.length)} instances ${preposition} `, button(place, show, {class: 'inline'}),
+      ` have failed, the first at ${clock(earliest(instances))}. Look at that ${kind} first.`,
+    ];
+  }
+  const [zone] = outages(all, 'zone');
+  const [machine] = failedMachines;
+  if (zone && zone[1].length > (machine?.[1].length ?? 0)) return outage(zone, 'in', 'zone');
+  if (machine) return outage(machine, 'at', 'machine');
+
+  const [expired] = expiredServices();
+  if (expired) {
+    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}: no heartbeat.`];
+  }
+  const [worst] = [...down, ...partly].sort(byShare);
+  if (worst) {
+    const failed = [...worst.unhealthy, ...worst.preserved, ...worst.unknown];
+    const since = earliest(failed.length ? failed : worst.maintenance);
+    return ['Look at ', serviceLink(worst.name), ` first. Since ${clock(since)}: ${problemsOf(worst)}.`];
+  }
+  const total = field => all.reduce((n, summary) => n + summary[field].length, 0);
+  const maintenance = total('maintenance') ? `, ${number(total('maintenance'))} in maintenance` : '';
+  return `${count(total('available'), 'instance')} available${maintenance}.`;
+}
+
+function tabs(view, all, groups) {
+  const tab = (group, label, services) => button([label, ' ', h('span', {}, number(services.length))],
+    () => view.group = group, {'aria-pressed': String(view.group === group)});
+  return h('div', {class: 'tabs', role: 'group', 'aria-label': 'Show'},
+    tab(undefined, 'All', all),
+    Object.entries(GROUPS).map(([group, label]) => tab(group, label, groups[group])));
+}
+
+function table(view, rows, grouped) {
+  const limit = view.maxRows ?? MAX_ROWS;
+  // While the table is in use, its rows keep their place and heading, and new rows go to the end.
+  const held = view.headings && view.searched === view.search && isInUse('.services');
+  if (!held) Object.assign(view, {headings: new Map(), searched: view.search});
+  for (const {name, group} of rows.slice(0, limit)) {
+    if (!view.headings.has(name)) view.headings.set(name, grouped && (held ? 'New' : GROUPS[group]));
+  }
+  const shown = [...view.headings.keys()].filter(name => state.services.has(name));
+  if (!shown.length) return null;
+  const sections = Map.groupBy(shown.map(name => summarize(state.services.get(name))), s => view.headings.get(s.name));
+  const size = heading => rows.filter(s => GROUPS[s.group] === heading).length;
+
+  return [
+    h('table', {class: 'services', 'aria-label': 'Services'},
+      h('thead', {}, h('tr', {}, COLUMNS.map(column => sortableHead(view, column)))),
+      [...sections].map(([heading, summaries]) => h('tbody', {key: heading},
+        heading && groupRow(heading, heading !== 'New' && number(size(heading))),
+        summaries.map(row)))),
+    rows.length > limit && h('p', {key: 'rest', class: 'rest'},
+      button(`Show more of ${number(rows.length)}`, () => view.maxRows = limit + MAX_ROWS)),
+  ];
+}
+
+// Clicks sort by the column, then in reverse, then by trouble again.
+function sortableHead(view, column) {
+  const sorted = view.column === column;
+  const [order, arrow] = view.direction > 0 ? ['ascending', ' ↓'] : ['descending', ' ↑'];
+  function sort() {
+    if (!sorted) Object.assign(view, {column, direction: 1});
+    else if (view.direction > 0) view.direction = -1;
+    else view.column = null;
+    view.headings = null;
+  }
+  return h('th', {scope: 'col', class: column.className, 'aria-sort': sorted && order},
+    button([column.label, sorted && arrow], sort, {}));
+}
+
+const marksCell = memoize(summary => h('td', {}, strip(summary)));
+
+function row(summary) {
+  const target = href('services', summary.name);
+  const changed = changedAt(summary);
+  function onclick(event) {
+    if (!event.target.closest('a') && getSelection().isCollapsed) location.hash = target;
+  }
+  const className = summary.group + (now() - changed < MINUTE ? ' fresh' : '');
+  return h('tr', {key: summary.name, class: className, 'data-go': true, onclick},
+    h('th', {scope: 'row'}, rowLink(summary.name, target)),
+    h('td', {class: 'num available'}, h('b', {}, number(summary.available.length)), ` of ${number(summary.all.length)}`),
+    marksCell(summary),
+    h('td', {class: 'why'}, problemsOf(summary)),
+    h('td', {class: 'num wide'}, callerCount(summary) || ''),
+    h('td', {class: 'num when'}, age(changed)));
+}
+
+const healthyItem = memoize(summary => h('li', {key: summary.name},
+  rowLink(summary.name, href('services', summary.name)),
+  h('span', {class: 'sr-only'}, `, ${count(summary.all.length, 'instance')}`),
+  strip(summary, 6)));
+
+function healthyList(view, services) {
+  const shown = view.allHealthy ? services : services.slice(0, MAX_HEALTHY);
+  return h('section', {class: 'healthy-list'},
+    h('h2', {}, 'Healthy ', h('span', {}, number(services.length))),
+    h('ul', {}, shown.map(healthyItem)),
+    shown.length < services.length &&
+      h('p', {class: 'rest'}, button(`Show all ${number(services.length)}`, () => view.allHealthy = true)));
+}
+
+function firstSteps() {
+  const node = url('..').replace(/\/$/, '');
+  return message('Nothing is registered yet.',
+    h('p', {}, 'Run any program through Muster. It is registered while it runs and gone when it ends:'),
+    command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
+    h('p', {}, 'Or register over HTTP:'),
+    command(`curl -X PUT ${url('services/hello/instances/h1')} -d '{"address": "127.0.0.1", "port": 8000}'`),
+    h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It shows up here within a second.'),
+    h('h2', {}, 'How to read what you will see'),
+    legend());
+}

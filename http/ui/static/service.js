@@ -1,0 +1,321 @@
+// The view of one service: its instances by zone, their last hour, and the switch for maintenance.
+
+import {now, servicePath, write} from './api.js';
+import {
+  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark,
+  searchField, searchText, searchWords, serviceLink,
+} from './components.js';
+import {
+  CONDITIONS, conditionOf, conditionSince, earliest, failures, ids, isAvailable, isSilent, outages, placeOf,
+  summarize, summarizeAll,
+} from './diagnosis.js';
+import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
+import {serviceFeed} from './feed.js';
+import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, subject}
+  from './format.js';
+import {noPermission} from './notices.js';
+import {calls, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
+
+const SEARCH_ABOVE = 30; // instances
+const LARGE_ABOVE = 100; // instances; a large service lists only the first ones in trouble
+const TROUBLE_ROWS = 5; // of each zone of a large service
+const MORE_ROWS = 100; // for each click
+
+export function service(view, name) {
+  const watchers = poll(servicePath(name) + '/watchers', 5 * SECOND);
+  if (!may('read', name) || watchers.error?.denied) {
+    return noPermission(name, watchers.error?.needs ?? `read on service ${name}`);
+  }
+  const history = historyOf(name);
+  const summary = state.services.has(name) && summarize(state.services.get(name));
+  return h('div', {class: 'page split'},
+    h('section', {},
+      h('h1', {}, summary ? headline(summary) : `There is no service “${name}”.`),
+      h('p', {class: 'lead'},
+        summary ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+      h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
+      summary && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},
+        searchField(view, 'Find instances', `One of ${number(summary.all.length)}: id or address`)),
+      summary && table(view, summary, history)),
+    serviceFeed(view, history));
+}
+
+// The answer in words
+
+function headline({name, all, available}) {
+  const share = available.length === all.length && all.length > 1 ? 'all' : `${number(available.length)} of`;
+  return [name, ' ', h('span', {class: !available.length && 'none'}, `${share} ${count(all.length, 'instance')} available`)];
+}
+
+const callersOf = name => calls().filter(call => call.to === name).map(call => call.from);
+
+function explanation({name, available, unhealthy, unknown, preserved, maintenance, changed}) {
+  const sentences = [];
+  const silentZones = new Set(preserved.map(instance => instance.zone));
+  const takenOut = new Set(unhealthy.filter(instance => silentZones.has(instance.zone) && isSilent(instance)));
+  if (preserved.length) {
+    const silent = [...preserved, ...takenOut];
+    sentences.push(`${count(silent.length, 'instance')}${placeOf(silent)} fell silent at once.`,
+      'That looks like a broken network, not like crashes,',
+      `so Muster took out ${number(takenOut.size)} and keeps ${number(preserved.length)}. Look at the network first.`);
+  }
+  for (const {verbs: [one, many], instances, place} of failures(unhealthy.filter(instance => !takenOut.has(instance)))) {
+    const what = subject(ids(instances), `${place} ${one}`.trim(), `instances${place} ${many}`);
+    sentences.push(`${what} since ${exactClock(earliest(instances))}.`);
+  }
+  const machines = outages(summarizeAll(), 'address');
+  const machine = unhealthy.find(instance => machines.has(instance.address))?.address;
+  if (machine) sentences.push(`Nothing else works at ${machine} either: look at that machine.`);
+  if (unknown.length) sentences.push(`${subject(ids(unknown), 'has', 'instances have')} an unknown status.`);
+  if (maintenance.length) {
+    const reason = maintenance.length === 1 && maintenance[0].maintenance.reason;
+    sentences.push(`${subject(ids(maintenance), 'is', 'instances are')} in maintenance${reason ? ': ' + reason : ''}.`);
+  }
+  if (!available.length) {
+    const callers = list(callersOf(name)).join('');
+    sentences.push(`Bring an instance back, or start another. Until then every call${callers && ' from ' + callers} fails.`);
+  }
+  return sentences.join(' ') || `No instance has changed its status since ${exactClock(changed)}.`;
+}
+
+function relations(name) {
+  const links = names => list(names.map(other => state.services.has(other) ? serviceLink(other) : other));
+  const callers = callersOf(name);
+  const callees = calls().filter(call => call.from === name).map(call => call.to);
+  return [
+    callers.length ? ['Called by ', links(callers), '. '] : 'No client reports calls to it. ',
+    callees.length > 0 && ['Calls ', links(callees), '. '],
+    callers.length + callees.length > 0 && [link('See the calls', href('calls', name)), '. '],
+  ];
+}
+
+function watcherList(view, watchers) {
+  const total = watchers.reduce((n, watcher) => n + watcher.count, 0);
+  if (!total) return 'No client watches it.';
+  return [
+    button(`${count(total, 'client watches', 'clients watch')} it`, () => view.showWatchers = !view.showWatchers,
+      {class: 'quiet', 'aria-expanded': String(Boolean(view.showWatchers))}),
+    view.showWatchers && [': ', list(watchers.map(w => `${w.name} (${number(w.count)} on ${w.node})`), 50)],
+    '.',
+  ];
+}
+
+// The table
+
+const severity = instance => CONDITIONS.indexOf(conditionOf(instance));
+const byTrouble = (a, b) => severity(a) - severity(b) || compareNames(a.id, b.id);
+
+const zonesByTrouble = memoize(({zones}) => zones
+  .map(([zone, instances]) => [zone, instances.toSorted(byTrouble)])
+  .sort(([, [a]], [, [b]]) => severity(a) - severity(b)));
+
+const totalWeight = memoize(({available}) => available.reduce((sum, instance) => sum + instance.weight, 0));
+
+const usualVersion = memoize(({all}) =>
+  [...Map.groupBy(all, instance => instance.metadata?.version)].sort(([, a], [, b]) => b.length - a.length)[0][0]);
+
+const byInstance = memoize(transitions => Map.groupBy(transitions, t => t.id));
+
+// Returns the zones with the instances to show. While the table is in use, rows keep their place and new ones go last.
+function arrange(view, summary) {
+  const held = view.order && view.searched === view.search && (view.form || isInUse('.instances'));
+  if (!held) Object.assign(view, {order: new Map(), searched: view.search});
+  view.limits ??= new Map();
+  const words = searchWords(view);
+  const current = state.services.get(summary.name).instances;
+  const zones = new Map();
+  for (const [zone, all] of zonesByTrouble(summary)) {
+    const found = all.filter(instance => words.every(word => searchText(instance).includes(word)));
+    let limit = LARGE_ABOVE;
+    if (summary.all.length > LARGE_ABOVE && !words.length) {
+      limit = Math.min(TROUBLE_ROWS, found.filter(instance => conditionOf(instance) !== 'healthy').length);
+    }
+    const order = new Set([...view.order.get(zone) ?? [], ...ids(found.slice(0, view.limits.get(zone) ?? limit))]);
+    view.order.set(zone, order);
+    const shown = [...order].map(id => current.get(id)).filter(instance => instance && (instance.zone ?? '') === zone);
+    if (found.length) zones.set(zone, {zone, all, shown, hidden: found.filter(instance => !order.has(instance.id))});
+  }
+  return [...view.order.keys()].map(zone => zones.get(zone)).filter(Boolean);
+}
+
+function table(view, summary, history) {
+  const zones = arrange(view, summary);
+  if (!zones.length) return h('p', {class: 'rest count'}, 'No instance matches.');
+  const axis = timeAxis(summary, history);
+  return h('table', {class: 'instances', 'aria-label': 'Instances'},
+    h('thead', {}, h('tr', {},
+      columnHead('Instance'), columnHead(axisLabels(axis), 'hour'), columnHead('Now'),
+      columnHead('Weight', 'num'), columnHead('Lease', 'num lease'), columnHead('Maintenance', 'num'))),
+    zones.map(zone => h('tbody', {key: zone.zone},
+      (zone.zone || summary.zones.length > 1) && groupRow(zone.zone || 'No zone', availability(zone.all)),
+      zone.shown.map(instance => [
+        row(view, summary, instance, timeline(axis, instance, history)),
+        view.form?.id === instance.id && wideRow('confirm', maintenanceForm(view, summary, instance)),
+        view.failure?.id === instance.id && wideRow('error', h('p', {role: 'alert'}, view.failure.message)),
+        view.opened === instance.id && wideRow('details', details(instance)),
+      ]),
+      zone.hidden.length > 0 && wideRow('rest', showMore(view, zone)))));
+}
+
+const wideRow = (className, content) => h('tr', {key: '.' + className, class: className}, h('td', {colspan: 6}, content));
+
+function showMore(view, {zone, shown, hidden}) {
+  const trouble = hidden.filter(instance => conditionOf(instance) !== 'healthy').length;
+  const left = trouble || hidden.length;
+  const more = Math.min(MORE_ROWS, left);
+  const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more in trouble' : 'healthy ones'}`;
+  return button(label, () => view.limits.set(zone, shown.length + more));
+}
+
+function row(view, summary, instance, hour) {
+  const {id, lease, weight} = instance;
+  const condition = conditionOf(instance);
+  const version = instance.metadata?.version;
+  const share = Math.round(100 * weight / totalWeight(summary)) || '<1';
+  const opened = view.opened === id;
+  return h('tr', {key: id, class: condition},
+    h('th', {scope: 'row'}, h('div', {class: 'name'}, mark(condition), h('div', {},
+      button(id, () => view.opened = !opened && id, {class: 'inline', 'data-step': id, 'aria-expanded': String(opened)}),
+      version && version !== usualVersion(summary) && h('span', {class: 'version'}, ' ' + version),
+      h('code', {}, hostPort(instance))))),
+    h('td', {class: 'hour'}, hour),
+    h('td', {class: 'now'},
+      h('b', {}, CONDITION_WORDS[condition]), ' ', h('span', {}, age(conditionSince(instance))),
+      h('span', {class: 'output'}, evidence(instance))),
+    h('td', {class: 'num two-lines'}, weight, h('span', {}, isAvailable(instance) ? `${share}% share` : 'no share')),
+    h('td', {class: 'num two-lines lease'},
+      lease ? duration(parseDuration(lease.ttl)) : h('span', {}, 'none'),
+      instance.expired && h('span', {}, expiry(lease))),
+    h('td', {class: 'num'}, maintenanceSwitch(view, instance)));
+}
+
+function expiry({expired_at: expiredAt, deregister_after: delay}) {
+  return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
+}
+
+function evidence({maintenance, expired, lease, reported, checks = []}) {
+  if (maintenance.enabled) return maintenance.reason;
+  const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
+  const outputOf = check => check.preserved ? 'no answer, but kept available' : check.output ?? check.status;
+  const results = [...Map.groupBy(worstFirst, outputOf)]
+    .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
+  return [expired && `no heartbeat for ${lease.ttl}`, reported?.output, ...results].filter(Boolean).join('; ');
+}
+
+function details({service, id, tags, metadata = {}, lease, reported, maintenance, checks = []}) {
+  const removal = lease?.deregister_after ? `removed ${lease.deregister_after} after it expires` : 'never removed by itself';
+  const describe = check => `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ` +
+    `${count(check.fall, 'failure')}. Now ${check.status}${check.output ? ': ' + check.output : ''}`;
+  return definitions(null, [
+    ['Tags', tags?.join(', ')],
+    ...Object.entries(metadata),
+    ['Lease', lease && `${lease.ttl}; ${removal}`],
+    ['Reported', reported && [reported.status, reported.output && ': ' + reported.output]],
+    ['Maintenance', maintenance.reason],
+    ...checks.map(check => [`Check ${check.name}`, describe(check)]),
+    ['History', h('code', {}, `muster why ${service} ${id}`)],
+  ]);
+}
+
+// The timeline
+
+// The timeline shows an hour. For a younger service it shows the shortest of these spans that covers its history.
+const SPANS = [20 * SECOND, MINUTE, 4 * MINUTE, 20 * MINUTE];
+
+function timeAxis(summary, history) {
+  const first = Math.min(earliest(summary.all), history.transitions.at(-1)?.time ?? 0);
+  const span = SPANS.find(span => now() - first < span) ?? HOUR;
+  const step = span / 100; // Shorter periods would be invisible.
+  const end = Math.ceil(now() / step) * step;
+  const begin = end - span;
+  const interval = span > MINUTE ? span / 4 : span / 2;
+  const ticks = [];
+  for (let tick = Math.ceil(begin / interval) * interval; tick < end; tick += interval) ticks.push(tick);
+  return {begin, end, span, step, ticks, x: time => ((time - begin) / span * 100).toFixed(2) + '%'};
+}
+
+function axisLabels({begin, end, span, step, ticks, x}) {
+  const [label, margin] = span > MINUTE ? [clock, 8 * step] : [exactClock, 13 * step];
+  return [
+    h('span', {class: 'sr-only'}, `Last ${duration(span)}`),
+    h('svg', {width: '100%', height: 20, 'aria-hidden': 'true'},
+      ticks.filter(tick => tick > begin + margin && tick < end - margin)
+        .map(tick => h('text', {x: x(tick), y: 14, 'text-anchor': 'middle'}, label(tick)))),
+  ];
+}
+
+// Returns the known periods of an instance as [from, until, condition], the oldest first.
+function periods(instance, history, end) {
+  const transitions = byInstance(history.transitions).get(instance.id) ?? [];
+  const past = transitions.map((t, n) => [transitions[n + 1]?.time ?? history.completeSince, t.time, t.from]);
+  const since = conditionSince(instance);
+  return [...past.reverse(), [instance.since, since, 'healthy'], [since, end, conditionOf(instance)]];
+}
+
+function timeline({begin, end, step, ticks, x}, instance, history) {
+  const bars = periods(instance, history, end)
+    .filter(([from, until, condition]) => until > Math.max(from, begin) && condition !== 'absent')
+    .map(([from, until, condition]) => {
+      const left = Math.min(Math.max(from, begin), end - step);
+      const width = x(begin + Math.max(until - left, step));
+      const height = {healthy: 2, warning: 4}[condition] ?? 8;
+      return h('rect', {class: 'r-' + condition, x: x(left), y: -height / 2, width, height});
+    });
+  return h('svg', {class: 'timeline', width: '100%', height: '100%', 'aria-hidden': 'true'},
+    ticks.map(tick => h('line', {class: 'grid', x1: x(tick), x2: x(tick), y1: 0, y2: '100%'})),
+    h('svg', {y: '50%', overflow: 'visible'}, bars));
+}
+
+// Maintenance
+
+// Resolves to true if the write succeeded. The switch moves only when the watch reports the change.
+async function setMaintenance(view, {service, id}, maintenance) {
+  const path = `${servicePath(service)}/instances/${encodeURIComponent(id)}/maintenance`;
+  const message = await write('PUT', path, maintenance);
+  view.failure = message ? {id, message} : null;
+  redraw();
+  return !message;
+}
+
+function maintenanceSwitch(view, instance) {
+  function toggle() {
+    if (instance.maintenance.enabled) return setMaintenance(view, instance, {enabled: false});
+    view.form = {id: instance.id};
+    redrawAndFocus('#reason');
+  }
+  return button(h('i'), toggle, {
+    class: 'switch', role: 'switch', 'aria-checked': String(instance.maintenance.enabled),
+    'aria-label': `Maintenance of ${instance.id}`,
+    disabled: hasNoLeader() || nodeIsDown() || !may('write', instance.service),
+  });
+}
+
+function maintenanceForm(view, summary, instance) {
+  function close() {
+    view.form = view.failure = null;
+    redrawAndFocus(`[aria-label="Maintenance of ${CSS.escape(instance.id)}"]`);
+  }
+  async function onsubmit(event) {
+    event.preventDefault();
+    if (await setMaintenance(view, instance, {enabled: true, reason: event.target.elements.reason.value})) close();
+  }
+  function onkeydown(event) {
+    if (event.key === 'Escape') close();
+  }
+  return h('form', {key: instance.id, onsubmit, onkeydown},
+    h('label', {for: 'reason'}, `Why take ${instance.id} out?`),
+    h('input', {id: 'reason', placeholder: 'kernel update, back by 04:00', maxlength: 200, 'aria-describedby': 'effect'}),
+    h('button', {class: 'button main'}, `Take out ${instance.id}`),
+    button('Leave it in', close, {class: 'button'}),
+    h('p', {id: 'effect'}, effectOfMaintenance(summary, instance), ' The process itself is not stopped.'));
+}
+
+function effectOfMaintenance({name, available}, instance) {
+  const others = available.filter(other => other !== instance);
+  if (!isAvailable(instance)) return 'It gets no calls now, and will get none when it is healthy again.';
+  if (!others.length) return `It is the last one available: callers of ${name} would fail.`;
+  if (instance.zone && !others.some(other => other.zone === instance.zone)) {
+    return `No other instance in ${instance.zone} is available. Calls go to other zones.`;
+  }
+  return `${count(others.length, 'other stays', 'others stay')} available.`;
+}

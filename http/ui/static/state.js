@@ -1,0 +1,190 @@
+// What the page knows. One watch keeps services and transitions up to date. Everything else is polled.
+
+import {now, read, watch} from './api.js';
+import {redraw} from './dom.js';
+import {MINUTE, SECOND, parseDuration} from './format.js';
+
+const MAX_TRANSITIONS = 5000; // in a history
+const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
+export const OUTPUT_INTERVAL = 10 * SECOND; // between two calls of refreshOutputs
+
+export const state = {
+  services: null, // by name; null before the first answer. A changed service is a new object {name, instances}.
+  watching: false,
+  watchError: null,
+  confirmedAt: 0, // when the services were last known to be up to date
+};
+
+// Polling
+
+const polls = new Map();
+
+/**
+ * Returns {data, error} for a path of the API, and reads the path again in the background if the interval has passed.
+ * After an error, data is the last good answer. The page is drawn every second, so it polls exactly what it shows.
+ */
+export function poll(path, interval, onData) {
+  if (!polls.has(path)) polls.set(path, {due: 0});
+  const entry = polls.get(path);
+  if (performance.now() >= entry.due) refresh(entry, path, interval, onData);
+  return entry;
+}
+
+async function refresh(entry, path, interval, onData) {
+  entry.due = Infinity;
+  try {
+    Object.assign(entry, {data: await read(path), error: null});
+    onData?.(entry.data);
+  } catch (error) {
+    entry.error = error;
+  }
+  entry.due = performance.now() + (entry.error ? SECOND : interval);
+  redraw();
+}
+
+const pollSelf = () => poll('cluster/self', SECOND / 2, noteAge);
+
+export const thisNode = () => pollSelf().data;
+export const nodeName = () => thisNode()?.id ?? 'The node';
+export const nodeIsDown = () => Boolean(pollSelf().error && !pollSelf().error.denied);
+export const pollCluster = () => poll('cluster', SECOND);
+export const pollCalls = () => poll('calls', 5 * SECOND);
+export const calls = () => pollCalls().data?.calls ?? [];
+export const user = () => poll('me', MINUTE).data;
+
+// Freshness
+
+function noteAge(node) {
+  if (state.watching) state.confirmedAt = Math.max(0, now() - parseDuration(node.age));
+}
+
+export const hasNoLeader = () => Boolean(pollCluster().data && !pollCluster().data.leader);
+
+export const isLive = () =>
+  !state.watchError && !nodeIsDown() && !hasNoLeader() && parseDuration(thisNode()?.age) < MAX_LIVE_AGE;
+
+/** Reports whether the user has the right 'read' or 'write' on a service. The node enforces rights, not the page. */
+export function may(right, service) {
+  const matches = pattern => pattern.endsWith('*') ? service.startsWith(pattern.slice(0, -1)) : pattern === service;
+  return user()?.rights[right].some(matches) ?? true;
+}
+
+// Transitions
+
+/** The latest transitions of one service, or of all if the service is ''. It is loaded once, and the watch adds to it. */
+class History {
+  transitions = []; // newest first, with times in milliseconds
+  completeSince = Infinity; // older transitions may be missing
+  loaded = false;
+  #index = 0; // of the state that was loaded
+  #request = {due: 0};
+
+  constructor(service) {
+    this.service = service;
+  }
+
+  /** Loads the history if that is still to do. The watch must run first, or transitions in between would be lost. */
+  load() {
+    if (!state.watching || performance.now() < this.#request.due) return this;
+    const filter = this.service && '&service=' + encodeURIComponent(this.service);
+    refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}${filter}`, Infinity, answer => {
+      this.loaded = true;
+      this.#index = answer.index;
+      this.completeSince = Date.parse(answer.complete_since) || 0;
+      this.#set([...this.transitions.filter(t => t.index > answer.index), ...answer.transitions.map(parseTime)]);
+    });
+    return this;
+  }
+
+  reload() {
+    this.#request = {due: 0};
+  }
+
+  add(transitions) {
+    const added = transitions.filter(t => t.index > this.#index && (!this.service || t.service === this.service));
+    if (added.length) this.#set([...added.map(parseTime), ...this.transitions]);
+  }
+
+  #set(transitions) {
+    this.transitions = transitions.slice(0, MAX_TRANSITIONS);
+    if (transitions.length >= MAX_TRANSITIONS) this.completeSince = this.transitions.at(-1).time;
+  }
+}
+
+const parseTime = transition => ({...transition, time: Date.parse(transition.time)});
+
+const histories = {all: new History(''), one: null};
+
+export const historyOfAll = () => histories.all.load();
+
+export function historyOf(service) {
+  if (histories.one?.service !== service) histories.one = new History(service);
+  return histories.one.load();
+}
+
+// The watch
+
+/** Watches all services until the signal aborts. After an error it starts again with a full copy. */
+export async function watchServices(signal) {
+  while (!signal.aborted) {
+    let failure = new Error('the node has ended the watch');
+    state.watching = false;
+    try {
+      for await (const events of watch('all=true&transitions=true', signal)) {
+        events.forEach(apply);
+        Object.assign(state, {watching: true, watchError: null});
+        if (!state.confirmedAt && thisNode()) noteAge(thisNode());
+        redraw();
+      }
+    } catch (error) {
+      failure = error;
+    }
+    if (signal.aborted) return;
+    Object.assign(state, {watching: false, watchError: failure});
+    redraw();
+    await new Promise(resolve => setTimeout(resolve, SECOND * (0.5 + Math.random())));
+  }
+}
+
+/** Reads the unhealthy instances again, because a watch sends nothing if only the output of a check has changed. */
+export async function refreshOutputs() {
+  if (document.hidden || !state.watching) return;
+  try {
+    for await (const events of watch('all=true&status=unhealthy', AbortSignal.timeout(OUTPUT_INTERVAL))) {
+      for (const {data} of events) {
+        const known = state.services.get(data.service)?.instances;
+        const sameVersion = instance => known.get(instance.id)?.modify_index === instance.modify_index;
+        if (known) setService(data.service, known, data.instances.filter(sameVersion), []);
+      }
+      return;
+    }
+  } catch {
+    // The main watch reports problems of the node.
+  }
+}
+
+function apply({event, data}) {
+  switch (event) {
+    case 'reset':
+      state.services = new Map();
+      Object.values(histories).forEach(history => history?.reload());
+      break;
+    case 'snapshot':
+      setService(data.service, new Map(), data.instances, []);
+      break;
+    case 'delta':
+      setService(data.service, state.services.get(data.service)?.instances ?? new Map(), data.upserted, data.removed);
+      break;
+    case 'transitions':
+      Object.values(histories).forEach(history => history?.add(data.transitions));
+      if (data.more) Object.values(histories).forEach(history => history?.reload());
+      break;
+  }
+}
+
+function setService(name, instances, upserted, removed) {
+  for (const id of removed) instances.delete(id);
+  for (const instance of upserted) instances.set(instance.id, {...instance, since: Date.parse(instance.status_since)});
+  if (instances.size) state.services.set(name, {name, instances});
+  else state.services.delete(name);
+}

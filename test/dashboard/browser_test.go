@@ -1,0 +1,174 @@
+//go:build !race
+
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+
+	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/internal/testutil"
+)
+
+const timeout = time.Minute
+
+func TestMain(m *testing.M) { testcluster.RunTests(m) }
+
+// browser is one tab of Chromium. Exceptions and violations of the content security policy fail the test.
+type browser struct {
+	t   testing.TB
+	ctx context.Context //nolint:containedctx // chromedp identifies the tab by it
+}
+
+func findChromium(t testing.TB) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a browser")
+	}
+	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path
+		}
+	}
+	if os.Getenv("CI") != "" {
+		t.Fatal("chromium is not installed")
+	}
+	t.Skip("chromium is not installed")
+	return ""
+}
+
+func newBrowser(t testing.TB) *browser {
+	t.Helper()
+	ctx, stop := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.ExecPath(findChromium(t)),
+		chromedp.DisableGPU,
+		chromedp.WSURLReadTimeout(timeout),
+		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
+		chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.*"),
+	)...)
+	ctx, closeTab := chromedp.NewContext(ctx)
+	messages := chromedp.Console(ctx)
+	var console sync.WaitGroup
+	console.Go(func() {
+		for m, err := range messages {
+			// The browser also logs failed requests, which the tests cause.
+			if err == nil && m.Source != "network" && (m.IsException() || m.Type == "error") {
+				t.Errorf("the page logged %s (%s:%d)", m.Text, m.URL, m.Line+1)
+			}
+		}
+	})
+	t.Cleanup(func() {
+		closeTab()
+		stop()
+		console.Wait()
+	})
+	b := &browser{t, ctx}
+	b.resize(desktop)
+	return b
+}
+
+func run[T any](b *browser, action chromedp.Action[T]) T {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, timeout)
+	defer cancel()
+	result, err := chromedp.Run(ctx, action)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return result
+}
+
+// eval returns the value of a JavaScript expression, which may be a promise.
+func eval[T any](b *browser, format string, args ...any) T {
+	b.t.Helper()
+	return run(b, chromedp.Evaluate[T](fmt.Sprintf(format, args...), chromedp.EvalAwaitPromise))
+}
+
+// open loads the dashboard of the node with a base URL.
+func (b *browser) open(node string) { b.t.Helper(); run(b, chromedp.Navigate(node)) }
+
+// show changes the view without a reload.
+func (b *browser) show(view string) { b.t.Helper(); eval[string](b, "location.hash = %q", "#/"+view) }
+
+func (b *browser) press(keys string) { b.t.Helper(); run(b, chromedp.KeyEvent(keys)) }
+
+func (b *browser) click(selector string) {
+	b.t.Helper()
+	b.await(selector, "")
+	eval[bool](b, "document.querySelector(%q).click(), true", selector)
+}
+
+// await waits until a selector matches elements, and their text matches a regular expression.
+func (b *browser) await(selector, pattern string) {
+	b.t.Helper()
+	const script = `new Promise(requestAnimationFrame).then(() => {
+		const found = [...document.querySelectorAll(%q)];
+		return {Found: found.length > 0, Text: found.map(e => e.innerText).join(' ').replace(/\s+/g, ' ').trim()};
+	})`
+	type result struct {
+		Found bool
+		Text  string
+	}
+	want := regexp.MustCompile(pattern)
+	testutil.Eventually(b.t, timeout, func() error {
+		if got := eval[result](b, script, selector); !got.Found || !want.MatchString(got.Text) {
+			return fmt.Errorf("%s is %+v, want %q", selector, got, pattern)
+		}
+		return nil
+	})
+}
+
+type screen struct{ width, height int64 }
+
+var desktop, phone = screen{1440, 900}, screen{390, 844}
+
+func (b *browser) resize(s screen) { b.t.Helper(); run(b, chromedp.EmulateViewport(s.width, s.height)) }
+
+func (b *browser) setColorScheme(scheme string) {
+	b.t.Helper()
+	features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}
+	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// inspect checks what holds for every view, on a phone and on a desktop. If MUSTER_SCREENSHOTS names a directory, it saves
+// screenshots there.
+func (b *browser) inspect(name string) {
+	b.t.Helper()
+	const problems = `[
+		document.documentElement.scrollWidth > innerWidth && 'the page is wider than the screen',
+		document.querySelectorAll('h1').length !== 1 && 'the page needs exactly one h1',
+		document.body.innerText.match(/.*(undefined|NaN|Invalid Date|\[object).*/)?.[0],
+		...[...document.querySelectorAll('a, button, input')]
+			.filter(e => !e.textContent && !e.ariaLabel && !e.labels?.length).map(e => 'no label: ' + e.outerHTML),
+	].filter(Boolean)`
+	for _, variant := range []struct {
+		suffix, scheme string
+		screen         screen
+	}{{"-phone-light", "light", phone}, {"-dark", "dark", desktop}, {"-light", "light", desktop}} {
+		b.resize(variant.screen)
+		b.setColorScheme(variant.scheme)
+		for _, problem := range eval[[]string](b, problems) {
+			b.t.Errorf("%s%s: %s", name, variant.suffix, problem)
+		}
+		if dir := os.Getenv("MUSTER_SCREENSHOTS"); dir != "" {
+			path := filepath.Join(dir, name+variant.suffix+".png")
+			if err := os.WriteFile(path, run(b, chromedp.CaptureScreenshot()), 0o600); err != nil {
+				b.t.Fatal(err)
+			}
+		}
+	}
+}

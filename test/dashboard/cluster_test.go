@@ -1,0 +1,96 @@
+//go:build !race
+
+package dashboard
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/internal/testutil"
+)
+
+func TestFailuresOfNodesAreShown(t *testing.T) {
+	b := newBrowser(t)
+	c := startCluster(t)
+	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	registerShop(t, n2.HTTP)
+	b.open(n2.HTTP + "/ui/#/cluster")
+	b.await("h1", `Yes, one more node\.$`)
+	b.click("#transfer")
+	b.await(".feed", `became the leader n\d handed over`)
+	b.await(".questions", `Each node is in a zone of its own\. Do all hold the same\? Yes`)
+	b.inspect("cluster")
+
+	n3.Kill()
+	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
+	b.await(".questions", "n3 is unreachable")
+	b.inspect("state-node-down")
+	b.show("services")
+	b.await("#notice", `^n3 does not answer\. Everything works`)
+
+	n1.Kill()
+	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not answer`)
+	b.await("#fresh", `^As of \d\d:\d\d:\d\d from n2$`)
+	b.inspect("state-no-leader")
+	b.show("services/web")
+	b.await(".switch:disabled", "")
+	b.show("cluster")
+	b.await("h1", `No\. It needs 2 of 3 nodes and has 1\.$`)
+	b.inspect("state-no-leader-cluster")
+
+	n2.Kill()
+	b.await("#notice", `^n2 does not answer\..*Open on n1 Open on n3$`)
+	b.await("h1", "Unknown")
+	b.show("services")
+	b.inspect("state-disconnected")
+
+	// The page catches up with what it has missed.
+	n1.Start()
+	n3.Start()
+	c.AwaitReady()
+	register(t, n1.HTTP, instances("latecomer", 1)...)
+	n2.Start()
+	b.await(".healthy-list", "latecomer")
+	b.await(".feed", "latecomer l1 registered")
+	b.await("#fresh", "^Live from n2$")
+}
+
+func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
+	b := newBrowser(t)
+	c := testcluster.StartNodes(t, 3, nil)
+	leader := c.Leader()
+	follower := (leader + 1) % 3
+	register(t, c.URL(leader), instances("payments", 3)...)
+	b.open(c.URL(follower))
+	b.await("h1", "^payments is healthy")
+	b.await("#fresh", "^Live")
+
+	c.Network.Isolate(c.Nodes[follower].PeerAddr(), c.Nodes[leader].PeerAddr())
+	register(t, c.URL(leader), instances("web", 3)...)
+	b.await("#notice", `sends no new data\. You see the state of .*Open on n\d Open on n\d$`)
+	b.await("h1", "^payments was healthy")
+	b.inspect("state-stale")
+
+	c.Restart(follower)
+	b.open(c.URL(follower))
+	b.await("main", `^n\d is catching up\. It has applied \d+ of \d+ entries.*Open on`)
+	b.inspect("state-not-ready")
+
+	c.Network.Heal()
+	b.await("h1", "^All 2 services are healthy")
+}
+
+func TestNodeWithoutClusterSaysWhy(t *testing.T) {
+	b := newBrowser(t)
+	p := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3").Nodes[0]
+	p.Start()
+	testutil.Eventually(t, timeout, func() error {
+		_, err := testcluster.NodeStatus(t.Context(), p.HTTP)
+		return err
+	})
+	b.open(p.HTTP)
+	b.await("main", `^n1 is not ready\..*1 of the 3 expected voters`)
+	b.inspect("state-no-cluster")
+	b.show("cluster")
+	b.await("h1", `^n1 belongs to no cluster yet\.$`)
+}

@@ -1,0 +1,203 @@
+//go:build !race
+
+package dashboard
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/musterhq/muster/registry"
+)
+
+func TestServicesChangeWithoutReload(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	b.open(node)
+	b.await("h1", `^Nothing is registered yet\.$`)
+	b.await("#fresh", "^Live from n1$")
+	b.inspect("state-empty")
+
+	const name = "team/payments"
+	register(t, node, instances(name, 2)...)
+	b.await("h1", `^team/payments is healthy\.$`)
+	markup := `<img src=x onerror="alert(1)">` + strings.Repeat("W", 200)
+	report(t, node, name, "t1", registry.Unhealthy, markup)
+	b.await("h1", `^1 service has lost instances\.$`)
+	b.await(".partly", "1 of 2.* t1 is reported as unhealthy")
+	b.await("#feed-title", "^1 instance lost in 30 minutes$")
+	b.await("#announcement", "lost instances")
+
+	b.click(".partly a")
+	b.await(".unhealthy .output", `^<img src=x`)
+	b.inspect("state-long-text")
+	report(t, node, name, "t1", registry.Unhealthy, "another reason") // causes no event
+	b.await(".unhealthy .output", "^another reason$")
+	send(t, http.MethodDelete, instanceURL(node, name, "t1"), "")
+	b.await("h1", "1 of 1 instance available")
+	b.await(".feed li:first-child", `t1 no longer registered deregistered by 127\.0\.0\.1`)
+
+	// A service whose last lease has expired disappears from the registry. The page must not look healthy then.
+	last := instances(name, 2)[1]
+	last.Lease = &registry.Lease{
+		TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(registry.MinDeregisterAfter),
+	}
+	register(t, node, last)
+	b.await("h1", "^There is no service")
+	b.show("services")
+	b.await("h1", `^team/payments is down\.$`)
+}
+
+func TestOutageIsExplained(t *testing.T) {
+	b := newBrowser(t)
+	node := startCluster(t).Nodes[1].HTTP
+	fail := registerShop(t, node)
+	b.open(node)
+	b.await("h1", `^All 48 services are healthy\.$`)
+	b.inspect("state-all-healthy")
+	b.show("calls")
+	b.await("h1", "^No calls were reported")
+
+	reportShopCalls(t, node)
+	fail()
+	send(t, http.MethodPut, instanceURL(node, "payments", "p9")+"/maintenance", `{"enabled": true, "reason": "kernel update"}`)
+	send(t, http.MethodPut, instanceURL(node, "timetable", "t2")+"/maintenance", `{"enabled": true, "reason": "schema change"}`)
+
+	b.await("h1", `^checkout fails 0\.9% of the calls it gets\. Of its own, all to refunds and 2\.1% to payments fail\.$`)
+	b.inspect("calls")
+	b.press("j" + kb.ArrowRight + kb.ArrowRight)
+	b.await(":focus", "^ledger$")
+	b.press(kb.Enter)
+	b.await(".focus h2", "^payments$")
+
+	b.show("services")
+	b.await("h1", `^refunds is down\. 5 more have lost instances\.$`)
+	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Look at that machine first\.$`)
+	b.await(".services", "[23] silent, but kept")
+	b.await(".feed", `7 instances failed all at 127\.2\.0\.31`)
+	b.inspect("overview")
+	b.click(".lead button")
+	b.await(".tools .count", "^5 services$")
+
+	b.show("services/payments")
+	b.await("h1", "^payments 6 of 9 instances available$")
+	b.await(".lead", `^2 instances at 127\.2\.0\.31 refuse connections since .* p9 is in maintenance: kernel update\.$`)
+	b.await(".instances [data-step]", "^p5 p8 p2 p3 p9 p6 p1 p4 p7$")
+	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
+	b.await(".feed", "p5, p8 unhealthy")
+	b.inspect("service")
+
+	b.show("services/refunds")
+	b.await(".lead", `Until then every call from admin and checkout fails\.$`)
+	b.await(".feed", "r1, r2 unhealthy")
+	b.inspect("state-all-unhealthy")
+
+	b.show("services/gate-scanner")
+	b.await(".lead", "fell silent at once. That looks like a broken network")
+	b.await(".feed", "fell silent")
+	b.inspect("state-kept")
+}
+
+func TestKeyboard(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, slices.Concat(instances("ledger", 2), instances("payments", 3), instances("web", 1))...)
+	b.open(node)
+	b.await("h1", "^All 3 services")
+
+	b.press("/pay")
+	b.await(".services [data-step]", "^payments$")
+	b.press(kb.Escape + "jjjk" + kb.Enter)
+	b.await("h1", "^payments all 3 instances available$")
+	b.press("j" + kb.Enter)
+	b.await(".details", "muster why payments p1")
+
+	b.press(kb.Tab + kb.Enter)
+	b.await(".confirm", "No other instance in eu-1a is available")
+	b.press("kernel")
+	report(t, node, "payments", "p3", registry.Unhealthy, "") // must not disturb the input
+	b.await("h1", "2 of 3")
+	b.press(" update")
+	b.inspect("state-maintenance")
+	b.press(kb.Enter)
+	b.await(".maintenance .output", "^kernel update$")
+	b.await(".switch[aria-checked=true]:focus", "")
+	b.await(".instances [data-step]", "^p1 p2 p3$")
+	b.press(kb.Enter)
+	b.await(".feed li:first-child", "p1 healthy back from maintenance")
+
+	eval[bool](b, "history.back(), true")
+	b.await(".services :focus", "^payments$")
+
+	// Rows keep their place while the focus is in the table.
+	report(t, node, "web", "w1", registry.Unhealthy, "")
+	b.await(".services [data-step]", "^payments web$")
+	b.press(kb.Escape)
+	b.await(".services [data-step]", "^web payments$")
+
+	b.press("?")
+	b.await("dialog[open]", "Single letters")
+	b.inspect("help")
+	b.click("#single")
+	b.press(kb.Escape + "j" + kb.ArrowDown)
+	b.await(":focus", "^web$")
+}
+
+func TestLargeServiceListsOnlyTrouble(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	units := instances("units", 10_000)
+	for n := range 27 {
+		units[len(units)-1-7*n].Lease = &registry.Lease{
+			TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Hour),
+		}
+	}
+	register(t, node, units...)
+	b.open(node + "/ui/#/services/units")
+	b.await("h1", "^units 9,973 of 10,000 instances available$")
+	b.await(".instances [data-step]", `^(u\d+ ?){15}$`)
+	b.await(".feed", "27 instances unhealthy")
+	b.inspect("state-10000-instances")
+	b.click(".rest button")
+	b.await(".instances [data-step]", `^(u\d+ ?){19}$`)
+	b.press("/u4711")
+	b.await(".instances [data-step]", "^u4711$")
+}
+
+// Nodes have no access control yet. A proxy refuses some requests here, and serves the node under a prefix.
+func TestNoPermission(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, slices.Concat(instances("fares", 2), instances("payments", 2))...)
+	target, err := url.Parse(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer := func(status int, body string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, status) }
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
+	mux.Handle("GET /muster/v1/me", answer(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("PUT /", answer(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
+	proxy := httptest.NewServer(mux)
+	defer proxy.Close()
+	defer proxy.Config.Close() // ends the watch
+
+	b.open(proxy.URL + "/muster/ui#/services/payments")
+	b.await("main", `^You may not see payments\..*ana needs read on service payments`)
+	b.inspect("state-no-permission")
+
+	b.show("services/fares")
+	b.click(".switch")
+	b.press(kb.Enter)
+	b.await("[role=alert]", "the token has expired")
+	b.await("h1", "all 2 instances available")
+}
