@@ -33,7 +33,8 @@ const (
 func (m *Member) runAutopilot(ctx context.Context) {
 	d := &autopilotDelegate{member: m, remove: func(id raft.ServerID) { m.removeReplaced(ctx, id) }}
 	await := func(f raft.Future) error { return m.await(ctx, f) }
-	pilot := autopilot.New(autopilotRaft{m.raft, m, await}, d,
+	lock := func() error { return m.lockServers(ctx) }
+	pilot := autopilot.New(autopilotRaft{m.raft, m, await, lock}, d,
 		autopilot.WithUpdateInterval(m.config.timing.checkInterval),
 		autopilot.WithReconcileInterval(m.config.timing.checkInterval),
 		autopilot.WithPromoter(&promoter{member: m}),
@@ -50,16 +51,21 @@ type autopilotRaft struct {
 	*raft.Raft
 	member *Member
 	await  func(raft.Future) error
+	lock   func() error // see [Member.lockServers]
 }
 
 // AddVoter promotes a nonvoter. The decision may be two checks old, so it must not add a server that was removed since.
 func (r autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	servers, index := r.member.configuration()
+	if err := r.lock(); err != nil {
+		return indexFuture{err: err}
+	}
+	defer r.member.unlockServers()
+	servers := r.member.servers()
 	s, ok := serverIn(servers, id)
 	if !ok || s.Suffrage == raft.Voter {
 		return indexFuture{err: fmt.Errorf("server %s is no longer a nonvoter", id)}
 	}
-	change := r.Raft.AddVoter(id, s.Address, index, enqueueTimeout)
+	change := r.Raft.AddVoter(id, s.Address, 0, enqueueTimeout)
 	if err := r.await(change); err != nil {
 		return indexFuture{err: err}
 	}
@@ -69,12 +75,16 @@ func (r autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64
 
 // DemoteVoter takes the vote of an unreachable voter away. Autopilot may call it twice for one decision.
 func (r autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	servers, index := r.member.configuration()
+	if err := r.lock(); err != nil {
+		return indexFuture{err: err}
+	}
+	defer r.member.unlockServers()
+	servers := r.member.servers()
 	if s, ok := serverIn(servers, id); !ok || s.Suffrage != raft.Voter || r.member.answers(id) {
-		return indexFuture{index: index}
+		return indexFuture{}
 	}
 	silent, _ := r.member.silentFor(id)
-	change := r.Raft.DemoteVoter(id, index, enqueueTimeout)
+	change := r.Raft.DemoteVoter(id, 0, enqueueTimeout)
 	if err := r.await(change); err != nil {
 		return indexFuture{err: err}
 	}
@@ -379,14 +389,18 @@ func (m *Member) isReplaced(s raft.Server) bool {
 
 // removeReplaced removes a server, if it still counts as replaced.
 func (m *Member) removeReplaced(ctx context.Context, id raft.ServerID) {
-	servers, index := m.configuration()
+	if m.lockServers(ctx) != nil {
+		return
+	}
+	defer m.unlockServers()
+	servers := m.servers()
 	s, ok := serverIn(servers, id)
 	if !ok || !m.isReplaced(s) {
 		return
 	}
 	m.removals.add(id, store.CauseAutomatic, "another node has its name")
 	log := m.config.Log.With("node", serverOf(s).Name, "raft_id", id)
-	if err := m.removeServer(ctx, id, index); err != nil {
+	if err := m.removeServer(ctx, id); err != nil {
 		log.Warn("a node that was replaced could not be removed yet", "error", err)
 		return
 	}
@@ -417,7 +431,11 @@ func (m *Member) updateAddresses(ctx context.Context) {
 
 // updateAddress writes one change that has been stable for long enough.
 func (m *Member) updateAddress(ctx context.Context, changes map[raft.ServerID]addressChange) {
-	servers, index := m.configuration()
+	if m.lockServers(ctx) != nil {
+		return
+	}
+	defer m.unlockServers()
+	servers := m.servers()
 	for _, s := range servers {
 		to, ok := m.newAddress(servers, s)
 		if !ok {
@@ -431,7 +449,7 @@ func (m *Member) updateAddress(ctx context.Context, changes map[raft.ServerID]ad
 			continue
 		}
 		// For a voter, AddNonvoter only changes the address.
-		if err := m.await(ctx, m.raft.AddNonvoter(s.ID, to.address(), index, enqueueTimeout)); err != nil {
+		if err := m.await(ctx, m.raft.AddNonvoter(s.ID, to.address(), 0, enqueueTimeout)); err != nil {
 			m.config.Log.Debug("the new address of a node could not be stored yet", "node", to.Name, "error", err)
 			return
 		}

@@ -394,7 +394,8 @@ func TestAutopilotCanOnlyPromoteServers(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	leader := c.leader()
-	r := autopilotRaft{leader.raft, leader.Member, func(f raft.Future) error { return f.Error() }}
+	lock := func() error { return leader.lockServers(t.Context()) }
+	r := autopilotRaft{leader.raft, leader.Member, func(f raft.Future) error { return f.Error() }, lock}
 	if r.RemoveServer(raft.ServerID(leader.RaftID()), 0, 0).Error() == nil {
 		t.Error("autopilot can remove a server")
 	}

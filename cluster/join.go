@@ -346,8 +346,10 @@ func (m *Member) handleJoin(ctx context.Context, b []byte) ([]byte, error) {
 	if err := json.Unmarshal(b, &node); err != nil {
 		return nil, err
 	}
-	m.joinMu.Lock() // so that two new nodes can't take the same name
-	defer m.joinMu.Unlock()
+	if err := m.lockServers(ctx); err != nil {
+		return nil, err
+	}
+	defer m.unlockServers()
 	if !m.IsLeader() || m.ClusterID() == "" {
 		return nil, ErrNotLeader
 	}

@@ -39,7 +39,8 @@ type Member struct {
 	gate         transferGate
 	transferring chan struct{} // has a value during a transfer of the leadership
 
-	joinMu       sync.Mutex               // held while a node joins
+	changingServers chan struct{} // see lockServers
+
 	rounds       *coalescer[confirmation] // for the reads on this node
 	leaderRounds *coalescer[confirmation] // for all nodes that ask this leader
 
@@ -62,7 +63,7 @@ func New(ctx context.Context, c Config) (_ *Member, err error) {
 		return nil, err
 	}
 	m := &Member{
-		config: c.withDefaults(), transferring: make(chan struct{}, 1),
+		config: c.withDefaults(), transferring: make(chan struct{}, 1), changingServers: make(chan struct{}, 1),
 		cancel: func() {}, raftStopped: make(chan struct{}), failed: make(chan error, 1),
 	}
 	defer func() {

@@ -50,10 +50,14 @@ func (m *Member) handleRemove(ctx context.Context, b []byte) ([]byte, error) {
 	if err := json.Unmarshal(b, &request); err != nil {
 		return nil, err
 	}
+	if err := m.lockServers(ctx); err != nil {
+		return nil, err
+	}
+	defer m.unlockServers()
 	if !m.IsLeader() {
 		return nil, ErrNotLeader
 	}
-	servers, index := m.configuration()
+	servers := m.servers()
 	s, ok := serverIn(servers, raft.ServerID(request.RaftID))
 	if !ok {
 		return nil, unknownNodeError(request.RaftID)
@@ -68,7 +72,7 @@ func (m *Member) handleRemove(ctx context.Context, b []byte) ([]byte, error) {
 		return nil, ErrNotLeader // so that the caller asks the new leader
 	}
 	m.removals.add(s.ID, store.CauseOperator, "")
-	if err := m.removeServer(ctx, s.ID, index); err != nil {
+	if err := m.removeServer(ctx, s.ID); err != nil {
 		return nil, err
 	}
 	m.config.Log.Info("a node was removed by request", "node", m.nameOf(request.RaftID), "raft_id", s.ID, "forced", request.Force)
@@ -100,16 +104,14 @@ func (m *Member) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	return nil
 }
 
-// removeServer removes a server from the configuration, if that is still the one at an index.
-func (m *Member) removeServer(ctx context.Context, id raft.ServerID, index uint64) error {
-	err := m.await(ctx, m.raft.RemoveServer(id, index, enqueueTimeout))
+// removeServer removes a server from the configuration. The caller must hold [Member.lockServers].
+func (m *Member) removeServer(ctx context.Context, id raft.ServerID) error {
+	err := m.await(ctx, m.raft.RemoveServer(id, 0, enqueueTimeout))
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, ctx.Err()):
 		return fault.Unknown(fmt.Errorf("%w while the removal was being replicated", fault.ErrTimeout))
-	case strings.HasPrefix(err.Error(), "configuration changed since"): // Raft has no error variable for it.
-		return fmt.Errorf("%w: the members of the cluster changed at the same time; try again", fault.ErrConflict)
 	default:
 		return appendError(err)
 	}
@@ -215,13 +217,14 @@ func (m *Member) askIsMember(ctx context.Context, leader string) (isMember bool,
 	return isMember, json.Unmarshal(answer, &isMember)
 }
 
-// handleIsMember answers only if the configuration is committed and a majority confirms this leader afterwards, so that
+// handleIsMember answers only while no change is in progress, and if a majority confirms this leader afterwards, so that
 // there can't be a newer configuration.
 func (m *Member) handleIsMember(ctx context.Context, raftID []byte) ([]byte, error) {
-	servers, index := m.configuration()
-	if m.raft.CommitIndex() < index {
-		return nil, errors.New("the members of the cluster are changing")
+	if err := m.lockServers(ctx); err != nil {
+		return nil, err
 	}
+	defer m.unlockServers()
+	servers := m.servers()
 	if _, err := m.leaderRounds.ask(ctx); err != nil {
 		return nil, ErrNotLeader
 	}

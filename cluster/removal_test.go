@@ -150,3 +150,23 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 	}
 	leader.commit("two are left")
 }
+
+// Each of the two removals alone keeps the quorum. Both together would leave the leader with a dead voter.
+func TestConcurrentRemovalsKeepTheQuorum(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 4, fastMembership, stableLeader)
+	leader := c.leader()
+	others := c.others(leader)
+	others[2].stop()
+	results := make(chan error)
+	for _, n := range others[:2] {
+		go func() {
+			_, err := leader.handleRemove(testContext(t), fmt.Appendf(nil, `{"raft_id": %q}`, n.RaftID()))
+			results <- err
+		}()
+	}
+	if err := errors.Join(<-results, <-results); !errors.Is(err, fault.ErrConflict) || len(leader.voters()) != 3 {
+		t.Fatalf("%d voters are left, want 3 and a conflict: %v", len(leader.voters()), err)
+	}
+	leader.commit("two of three voters run")
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/store/diskspace"
 )
 
@@ -64,20 +65,30 @@ func serverIn(servers []raft.Server, id raft.ServerID) (raft.Server, bool) {
 	return servers[i], true
 }
 
-// configuration returns the servers of the latest configuration, committed or not, and its index. Raft refuses a change that
-// names the index if there was another change since.
-func (m *Member) configuration() (servers []raft.Server, index uint64) {
+// servers returns the servers of the latest configuration, committed or not.
+func (m *Member) servers() []raft.Server {
 	future := m.raft.GetConfiguration() // does not block
 	if future.Error() != nil {
-		return nil, 0
+		return nil
 	}
-	return future.Configuration().Servers, future.Index()
+	return future.Configuration().Servers
 }
 
-func (m *Member) servers() []raft.Server {
-	servers, _ := m.configuration()
-	return servers
+// lockServers blocks other changes of the configuration until [Member.unlockServers]. Hold the lock from the decision
+// for a change until its commit. Otherwise a promotion could add a server again that was just removed.
+//
+// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.7.3 always returns the
+// index 0, which disables the condition.
+func (m *Member) lockServers(ctx context.Context) error {
+	select {
+	case m.changingServers <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
+	}
 }
+
+func (m *Member) unlockServers() { <-m.changingServers }
 
 func (m *Member) voters() []raft.Server {
 	return slices.DeleteFunc(slices.Clone(m.servers()), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
