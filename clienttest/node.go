@@ -149,7 +149,7 @@ func (n *node) InitCluster(context.Context, bool) (api.InitClusterResponse, erro
 
 func (n *node) Transfer(context.Context, string) (string, error) { return "", errUnsupported }
 
-func (n *node) Remove(context.Context, string, bool) (api.RemoveNodeResponse, error) {
+func (n *node) Remove(context.Context, codec.Client, string, bool) (api.RemoveNodeResponse, error) {
 	return api.RemoveNodeResponse{}, errUnsupported
 }
 

@@ -242,7 +242,7 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 	c.commitOn(rest, "two of three")
 
 	removed := dead[0]
-	if _, err := rest[0].RemoveNode(testContext(t), removed.config.Name, false); err != nil {
+	if _, err := rest[0].RemoveNode(testContext(t), removed.config.Name, false, ""); err != nil {
 		t.Fatal(err)
 	}
 	old := c.leaderOf(rest...)

@@ -113,6 +113,15 @@ func (m *Member) RecordStop(ctx context.Context) {
 	}
 }
 
+// hasStopped reports whether a node has recorded its stop, and has not started since.
+func (m *Member) hasStopped(id raft.ServerID) bool {
+	if m.config.Events == nil {
+		return false
+	}
+	last, _ := m.config.Events.ClusterEvents().Latest(string(id), store.NodeStarted, store.NodeStopped)
+	return last.Type == store.NodeStopped
+}
+
 // observation is what a leader knows of the cluster.
 type observation struct {
 	term     uint64
@@ -130,6 +139,8 @@ type observedServer struct {
 
 	// Since when the server has not answered, and since when it has been healthy. One of them is zero, or both.
 	silentSince, healthySince time.Time
+
+	lastAnswer time.Time // zero if the server has not answered this leader yet
 }
 
 // removals has the reasons why this node has removed servers.
@@ -166,7 +177,7 @@ func (m *Member) observe() observation {
 	for _, s := range m.servers() {
 		server := observedServer{id: s.ID, name: m.nameOf(string(s.ID)), voter: s.Suffrage == raft.Voter}
 		last, answered := m.contact.lastStatus(s.ID)
-		server.run = last.Run
+		server.run, server.lastAnswer = last.Run, last.at
 		if !answered {
 			last.at = m.contact.begun()
 		}
@@ -200,9 +211,10 @@ func (o observation) missingEvents(recorded store.ClusterEvents) (missing []stor
 		}
 		seen[e.RaftID] = true
 		if last, _ := recorded.Latest(e.RaftID, store.NodeJoined, store.NodeRemoved); last.Type == store.NodeJoined {
+			named, _ := recorded.Latest(e.RaftID, store.NodeJoined, store.NodeStarted) // A start may change the name.
 			why := o.removals.get(e.RaftID)
 			missing = append(missing, store.ClusterEvent{
-				Type: store.NodeRemoved, Node: e.Node, RaftID: e.RaftID, Cause: why.cause, Reason: why.reason,
+				Type: store.NodeRemoved, Node: named.Node, RaftID: e.RaftID, Cause: why.cause, Reason: why.reason,
 			})
 		}
 	}
@@ -231,17 +243,20 @@ func (s observedServer) missingEvents(recorded store.ClusterEvents, forming bool
 	}
 
 	joined, _ := recorded.Latest(id, store.NodeJoined, store.NodeRemoved)
-	promoted, _ := recorded.Latest(id, store.BecameVoter)
-	isVoter := joined.Cause == store.CauseFormed || promoted.Index >= joined.Index
+	vote, _ := recorded.Latest(id, store.NodeJoined, store.BecameVoter, store.LostVote)
+	isVoter := vote.Cause == store.CauseFormed || vote.Type == store.BecameVoter
 	if joined.Type != store.NodeJoined {
 		joined = store.ClusterEvent{Type: store.NodeJoined}
-		if isVoter = forming; forming {
+		if isVoter = forming && s.voter; isVoter {
 			joined.Cause = store.CauseFormed
 		}
 		add(joined)
 	}
 	if s.voter && !isVoter {
 		add(store.ClusterEvent{Type: store.BecameVoter})
+	}
+	if !s.voter && isVoter {
+		add(store.ClusterEvent{Type: store.LostVote})
 	}
 
 	started, _ := recorded.Latest(id, store.NodeStarted)
@@ -252,7 +267,7 @@ func (s observedServer) missingEvents(recorded store.ClusterEvents, forming bool
 	last, _ := recorded.Latest(id, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
 	switch {
 	case !s.silentSince.IsZero() && last.Type != store.NodeStopped && last.Type != store.NodeUnreachable:
-		add(store.ClusterEvent{Type: store.NodeUnreachable, LastSeen: s.silentSince.UTC()})
+		add(store.ClusterEvent{Type: store.NodeUnreachable, LastSeen: s.lastAnswer.UTC()})
 	case !s.healthySince.IsZero() && last.Type == store.NodeUnreachable:
 		add(store.ClusterEvent{Type: store.NodeReachable})
 	}

@@ -65,6 +65,9 @@ func TestMissingEvents(t *testing.T) {
 	e.want("leader_elected n2 lost")
 	e.server("n1").silentSince = at
 	e.want("node_unreachable n1")
+	if event, _ := e.recorded.Latest("n1", store.NodeUnreachable); !event.LastSeen.IsZero() {
+		t.Errorf("n1 has never answered this leader, but was last seen at %s", event.LastSeen)
+	}
 	e.elect("n3")
 	e.handover = handover{Term: e.term - 1, Reason: "the node is stopping"}
 	e.want("leader_elected n3 handed_over")
@@ -90,9 +93,16 @@ func TestMissingEvents(t *testing.T) {
 	e.want("node_joined n4")
 	e.server("n4").voter = true
 	e.want("became_voter n4")
+	e.server("n3").voter, e.server("n4").voter = false, false
+	e.want("lost_vote n3", "lost_vote n4")
+	e.server("n3").voter = true
+	e.want("became_voter n3")
+	e.server("n3").run.StartedAt = at.Add(3)
+	e.server("n3").name = "renamed"
+	e.want("node_started renamed first_start")
 	e.removals.add("n3", store.CauseOperator, "")
-	e.servers = slices.DeleteFunc(e.servers, func(s observedServer) bool { return s.name == "n3" || s.name == "n4" })
-	e.want("node_removed n3 operator", "node_removed n4")
+	e.servers = slices.DeleteFunc(e.servers, func(s observedServer) bool { return s.id == "n3" || s.id == "n4" })
+	e.want("node_removed renamed operator", "node_removed n4")
 	e.servers = append(e.servers, observedServer{id: "n4", name: "n4", voter: true})
 	e.want("node_joined n4", "became_voter n4")
 }

@@ -65,7 +65,6 @@ type gossipNode struct {
 	nodeMeta
 	RaftID     string
 	GossipAddr string
-	hasStopped bool // gracefully
 }
 
 // gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
@@ -224,14 +223,7 @@ func (e gossipEvents) NotifyJoin(n *memberlist.Node)   { e.update(n) }
 func (e gossipEvents) NotifyUpdate(n *memberlist.Node) { e.update(n) }
 
 // NotifyLeave keeps the node: it will probably come back at the same address.
-func (e gossipEvents) NotifyLeave(m *memberlist.Node) {
-	e.g.mu.Lock()
-	defer e.g.mu.Unlock()
-	if n, ok := e.g.known[m.Name]; ok {
-		n.hasStopped = m.State == memberlist.StateLeft
-		e.g.known[m.Name] = n
-	}
-}
+func (gossipEvents) NotifyLeave(*memberlist.Node) {}
 
 func (e gossipEvents) update(m *memberlist.Node) {
 	n := gossipNode{RaftID: m.Name, GossipAddr: m.Address()}

@@ -156,7 +156,7 @@ func (m *Member) watchLeadership(ctx context.Context) {
 			}
 			switch id, change := unreachable.update(o); change {
 			case becameUnreachable:
-				if n, _ := m.gossip.node(string(id)); n.hasStopped {
+				if m.hasStopped(id) {
 					m.config.Log.Info("a node has stopped", "node", m.nameOf(string(id)))
 				} else {
 					m.config.Log.Warn("a node does not answer", "node", m.nameOf(string(id)))

@@ -28,7 +28,7 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 			waitForAlive(t, []*gossip{n.gossip}, len(c.nodes))
 		}
 	}
-	if _, err := c.leader().RemoveNode(testContext(t), "n4", false); err != nil {
+	if _, err := c.leader().RemoveNode(testContext(t), "n4", false, ""); err != nil {
 		t.Fatal(err)
 	}
 	c.nodes = c.nodes[:3]

@@ -65,7 +65,7 @@ func TestRecoverARemovedNode(t *testing.T) {
 	c := startCluster(t, 3, fastMembership)
 	left := c.others(c.leader())[0]
 	name := left.config.Name
-	if _, err := c.leader().RemoveNode(testContext(t), name, false); err != nil {
+	if _, err := c.leader().RemoveNode(testContext(t), name, false, ""); err != nil {
 		t.Fatal(err)
 	}
 	left.waitForRemoval()

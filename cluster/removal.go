@@ -26,18 +26,19 @@ const quorumCheckTimeout = 2 * time.Second
 type removeRequest struct {
 	RaftID string `json:"raft_id"`
 	Force  bool   `json:"force,omitempty"`
+	Reason string `json:"reason,omitempty"`
 }
 
 // RemoveNode removes a node from the cluster for good, given by the name that [Member.Nodes] shows or by its Raft id. It can
 // be called on any node. If the node is the leader, it first transfers its leadership.
 //
 // The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if several nodes have the name or the other voters would have
-// no quorum. The parameter force skips the check of the quorum.
-func (m *Member) RemoveNode(ctx context.Context, node string, force bool) (removed Node, err error) {
+// no quorum. The parameter force skips the check of the quorum. The reason is recorded in the event of the removal.
+func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason string) (removed Node, err error) {
 	if removed, err = m.findNode(ctx, node); err != nil {
 		return Node{}, err
 	}
-	request, err := json.Marshal(removeRequest{removed.RaftID, force})
+	request, err := json.Marshal(removeRequest{removed.RaftID, force, reason})
 	if err != nil {
 		return Node{}, err
 	}
@@ -71,7 +72,7 @@ func (m *Member) handleRemove(ctx context.Context, b []byte) ([]byte, error) {
 		}
 		return nil, ErrNotLeader // so that the caller asks the new leader
 	}
-	m.removals.add(s.ID, store.CauseOperator, "")
+	m.removals.add(s.ID, store.CauseOperator, request.Reason)
 	if err := m.removeServer(ctx, s.ID); err != nil {
 		return nil, err
 	}

@@ -16,12 +16,12 @@ func TestRemoveFollower(t *testing.T) {
 	c := startCluster(t, 3, fastMembership, stableLeader)
 	leader := c.leader()
 	gone, other := c.others(leader)[0], c.others(leader)[1]
-	removed, err := other.RemoveNode(testContext(t), gone.config.Name, false)
+	removed, err := other.RemoveNode(testContext(t), gone.config.Name, false, "")
 	if err != nil || removed.RaftID != gone.RaftID() {
 		t.Fatalf("removed %+v, error %v", removed, err)
 	}
 	c.waitForServers([]*testNode{leader, other}, leader.config.Name+":voter", other.config.Name+":voter")
-	if _, err := other.RemoveNode(testContext(t), gone.config.Name, false); !errors.Is(err, fault.ErrNodeNotFound) {
+	if _, err := other.RemoveNode(testContext(t), gone.config.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
 		t.Errorf("a second time: %v", err)
 	}
 	term := leader.Term()
@@ -70,7 +70,7 @@ func TestNodeLearnsAfterARestartThatItWasRemoved(t *testing.T) {
 	leader := c.leader()
 	gone := c.others(leader)[0]
 	gone.stop()
-	if _, err := leader.RemoveNode(testContext(t), gone.RaftID(), false); err != nil {
+	if _, err := leader.RemoveNode(testContext(t), gone.RaftID(), false, ""); err != nil {
 		t.Fatal(err)
 	}
 	term := leader.Term()
@@ -86,7 +86,7 @@ func TestRemoveLeader(t *testing.T) {
 	c := startCluster(t, 3, fastMembership)
 	old := c.leader()
 	others := c.others(old)
-	if _, err := others[0].RemoveNode(testContext(t), old.config.Name, false); err != nil {
+	if _, err := others[0].RemoveNode(testContext(t), old.config.Name, false, ""); err != nil {
 		t.Fatal(err)
 	}
 	c.waitForServers(others, others[0].config.Name+":voter", others[1].config.Name+":voter")
@@ -104,7 +104,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 	aName, bName := b.config.Name, a.config.Name
 	for _, ambiguous := range []string{aName, b.RaftID()} {
 		a.restartAs(ambiguous)
-		_, removal := leader.RemoveNode(testContext(t), ambiguous, false)
+		_, removal := leader.RemoveNode(testContext(t), ambiguous, false, "")
 		_, transfer := leader.TransferLeadership(testContext(t), ambiguous)
 		for _, err := range []error{removal, transfer} {
 			if !errors.Is(err, fault.ErrConflict) ||
@@ -127,7 +127,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 	if _, err := b.TransferLeadership(testContext(t), bName); err != nil || !b.IsLeader() {
 		t.Errorf("the leadership went to another node than %s: %v", bName, err)
 	}
-	removed, err := b.RemoveNode(testContext(t), aName, false)
+	removed, err := b.RemoveNode(testContext(t), aName, false, "")
 	if err != nil || removed.RaftID != a.RaftID() || removed.Name != aName {
 		t.Errorf("the removal of %s (%s) has removed %+v: %v", aName, a.RaftID(), removed, err)
 	}
@@ -140,12 +140,12 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 	dead, live := c.others(leader)[0], c.others(leader)[1]
 	dead.stop()
 	for _, n := range []*testNode{live, leader} {
-		_, err := live.RemoveNode(testContext(t), n.config.Name, false)
+		_, err := live.RemoveNode(testContext(t), n.config.Name, false, "")
 		if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "lose its quorum") {
 			t.Errorf("%s was removed: %v", n.config.Name, err)
 		}
 	}
-	if _, err := live.RemoveNode(testContext(t), dead.config.Name, false); err != nil {
+	if _, err := live.RemoveNode(testContext(t), dead.config.Name, false, ""); err != nil {
 		t.Errorf("the dead node can't be removed: %v", err)
 	}
 	leader.commit("two are left")

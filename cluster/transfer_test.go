@@ -324,7 +324,7 @@ func TestOnlyVoterCannotBeReplaced(t *testing.T) {
 	if _, err := c.leader().TransferLeadership(testContext(t), ""); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("error %v", err)
 	}
-	if _, err := c.leader().RemoveNode(testContext(t), "n1", true); !errors.Is(err, fault.ErrConflict) {
+	if _, err := c.leader().RemoveNode(testContext(t), "n1", true, ""); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("the only voter was removed: %v", err)
 	}
 }

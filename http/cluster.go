@@ -31,7 +31,10 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	since := p.time(api.ParamSince)
+	since, until := p.time(api.ParamSince), p.time(api.ParamUntil)
+	if !until.IsZero() && until.Before(since) {
+		p.fail(api.ParamUntil, "is before %s", api.ParamSince)
+	}
 	limit, limited := p.index(api.ParamLimit)
 	if limited && limit == 0 {
 		p.fail(api.ParamLimit, "must be at least 1")
@@ -44,7 +47,9 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 		if event.Time.Before(since) || limited && uint64(len(list.Events)) == limit {
 			break
 		}
-		list.Events = append(list.Events, event)
+		if until.IsZero() || !event.Time.After(until) {
+			list.Events = append(list.Events, event)
+		}
 	}
 	return w.writeJSON(nethttp.StatusOK, list)
 }
@@ -122,7 +127,7 @@ func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	w.extendDeadline(writeTimeout)
 	ctx, cancel := context.WithTimeout(r.Context(), writeTimeout)
 	defer cancel()
-	removed, err := h.node.Remove(ctx, name, force)
+	removed, err := h.node.Remove(ctx, clientOf(r), name, force)
 	if err != nil {
 		return writeError(ctx, err)
 	}

@@ -42,7 +42,11 @@ func TestClusterEvents(t *testing.T) {
 			t.Errorf("%q returned %d events, want %d: %+v", query, len(got.Events), want, got.Events)
 		}
 	}
-	for _, query := range []string{"since=yesterday", "since=-1h", "limit=0", "limit=x", "until=1h"} {
+	got := decode[api.ClusterEventList](f.get("/v1/cluster/events?until=90m&limit=1").wantStatus(200))
+	if len(got.Events) != 1 || !got.Events[0].Time.Equal(now.Add(-2*time.Hour)) {
+		t.Errorf("until returned %+v", got.Events)
+	}
+	for _, query := range []string{"since=yesterday", "since=-1h", "limit=0", "limit=x", "until=2h&since=1h"} {
 		f.get("/v1/cluster/events?"+query).wantProblem(api.CodeInvalidRequest, strings.Split(query, "=")[0])
 	}
 }

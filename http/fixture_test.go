@@ -249,7 +249,7 @@ func (n *fakeNode) Transfer(_ context.Context, to string) (string, error) {
 	return n.id, n.clusterErr
 }
 
-func (n *fakeNode) Remove(_ context.Context, node string, force bool) (api.RemoveNodeResponse, error) {
+func (n *fakeNode) Remove(_ context.Context, _ codec.Client, node string, force bool) (api.RemoveNodeResponse, error) {
 	n.membershipCalls = append(n.membershipCalls, fmt.Sprintf("remove %q, force %t", node, force))
 	return api.RemoveNodeResponse{ID: node, RaftID: "R-" + node}, n.clusterErr
 }

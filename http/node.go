@@ -78,7 +78,7 @@ type Node interface {
 	Transfer(ctx context.Context, to string) (leader string, err error)
 
 	// Remove removes a node from the cluster. Without force, it refuses if the cluster would lose its quorum.
-	Remove(ctx context.Context, node string, force bool) (api.RemoveNodeResponse, error)
+	Remove(ctx context.Context, by codec.Client, node string, force bool) (api.RemoveNodeResponse, error)
 
 	// ID returns the name of the node.
 	ID() string

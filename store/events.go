@@ -22,10 +22,11 @@ const (
 	LeaderElected   = "leader_elected"   // Cause, Reason, PreviousLeader
 	NodeStarted     = "node_started"     // Version, StartedAt, Cause; PreviousVersion and LastSeen of the previous run
 	NodeStopped     = "node_stopped"     // Version, StartedAt
-	NodeUnreachable = "node_unreachable" // LastSeen
+	NodeUnreachable = "node_unreachable" // LastSeen, if the node has answered the same leader before
 	NodeReachable   = "node_reachable"
 	NodeJoined      = "node_joined" // Cause
 	BecameVoter     = "became_voter"
+	LostVote        = "lost_vote"    // the node was unreachable for too long, or a new node takes its vote
 	NodeRemoved     = "node_removed" // Cause, Reason
 	Restored        = "restored"     // Reason; no node
 )

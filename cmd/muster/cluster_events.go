@@ -12,7 +12,7 @@ import (
 )
 
 func (p *program) clusterEvents() *cobra.Command {
-	var since string
+	var since, until string
 	var limit uint
 	cmd := &cobra.Command{
 		Use:   "events",
@@ -21,15 +21,16 @@ func (p *program) clusterEvents() *cobra.Command {
 were unreachable, joined or were removed, and restored snapshots. Every node has the list, also of nodes that are gone.
 The times are local.`,
 		Example: `  muster cluster events --since 12h
-  muster cluster events --since 02:50
+  muster cluster events --since 22:00 --until 06:00
   muster cluster events --since 2026-09-21T02:50:00Z`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			from, _ := timeRange(since, "", time.Now())
-			return send(cmd.Context(), p, api.GetClusterEvents(from, limit), showClusterEvents)
+			from, to := timeRange(since, until, time.Now())
+			return send(cmd.Context(), p, api.GetClusterEvents(from, to, limit), showClusterEvents)
 		},
 	}
 	cmd.Flags().StringVar(&since, "since", "", "only events after this time, or in this duration before now")
+	cmd.Flags().StringVar(&until, "until", "", "only events up to this time")
 	cmd.Flags().UintVar(&limit, "limit", 0, "maximum number of events; 0 shows all that are kept")
 	return cmd
 }
@@ -56,6 +57,9 @@ func showClusterEvents(w io.Writer, response api.Response[api.ClusterEventList])
 	return writeTable(w, []string{"TIME", "NODE", "EVENT"}, rows)
 }
 
+// lateStartEvent is the delay from which an event shows the time of the start. A start is recorded only when there is a leader.
+const lateStartEvent = 5 * time.Second
+
 // describeEvent describes an event without its time and node.
 func describeEvent(e api.ClusterEvent) string {
 	switch e.Type {
@@ -75,6 +79,9 @@ func describeEvent(e api.ClusterEvent) string {
 		if e.PreviousVersion != "" && e.PreviousVersion != e.Version {
 			text += " instead of " + e.PreviousVersion
 		}
+		if !e.StartedAt.IsZero() && e.Time.Sub(e.StartedAt) > lateStartEvent {
+			text += " at " + localTime(e.StartedAt)
+		}
 		switch e.Cause {
 		case store.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, localTime(e.LastSeen))
@@ -85,6 +92,9 @@ func describeEvent(e api.ClusterEvent) string {
 	case store.NodeStopped:
 		return "stopped; version " + e.Version
 	case store.NodeUnreachable:
+		if e.LastSeen.IsZero() {
+			return "is unreachable; it has not answered this leader"
+		}
 		return "is unreachable; it last answered at " + localTime(e.LastSeen)
 	case store.NodeReachable:
 		return "is reachable again"
@@ -95,6 +105,8 @@ func describeEvent(e api.ClusterEvent) string {
 		return "joined the cluster"
 	case store.BecameVoter:
 		return "became a voter"
+	case store.LostVote:
+		return "lost its vote, because it was unreachable"
 	case store.NodeRemoved:
 		switch e.Cause {
 		case store.CauseOperator:

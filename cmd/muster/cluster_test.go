@@ -107,6 +107,20 @@ func TestClusterEvents(t *testing.T) {
 		}
 	}
 	run(t, addr, "cluster events --since yesterday").wantError(exitUsage, "since")
+	run(t, addr, "cluster events --since 1h --until 2h").wantError(exitUsage, "is before since")
+}
+
+func TestDescribeEvent(t *testing.T) {
+	at := time.Date(2026, 9, 21, 2, 50, 31, 0, time.Local)
+	for want, event := range map[string]api.ClusterEvent{
+		"lost its vote":                {Type: "lost_vote"},
+		"has not answered this leader": {Type: "node_unreachable"},
+		"v1 at 2026-09-21 02:50:31":    {Type: "node_started", Version: "v1", StartedAt: at, Time: at.Add(time.Hour)},
+	} {
+		if got := describeEvent(event); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestClusterInit(t *testing.T) {

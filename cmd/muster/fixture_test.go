@@ -394,7 +394,7 @@ func (c *fakeCluster) Transfer(_ context.Context, to string) (string, error) {
 	return cmp.Or(to, "n2"), nil
 }
 
-func (c *fakeCluster) Remove(_ context.Context, node string, force bool) (api.RemoveNodeResponse, error) {
+func (c *fakeCluster) Remove(_ context.Context, _ codec.Client, node string, force bool) (api.RemoveNodeResponse, error) {
 	if node == "n1" && !force {
 		return api.RemoveNodeResponse{}, fmt.Errorf("%w: the cluster would lose its quorum", fault.ErrConflict)
 	}

@@ -56,7 +56,7 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 func timeRange(since, until string, now time.Time) (from, to string) {
 	latest := now
 	convert := func(text string) string {
-		for _, layout := range []string{"15:04", "15:04:05", "2006-01-02 15:04", "2006-01-02 15:04:05"} {
+		for _, layout := range []string{"15:04", "15:04:05", "2006-01-02", "2006-01-02 15:04", "2006-01-02 15:04:05"} {
 			at, err := time.ParseInLocation(layout, text, now.Location())
 			if err != nil {
 				continue

@@ -200,10 +200,13 @@ func GetDiagnosis() Call[Diagnosis] {
 	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, timeout: 2 * localTimeout}}
 }
 
-// GetClusterEvents returns what happened to the cluster, the newest first. With since, it returns only what happened after that
-// time; see [ParamSince]. A limit of 0 means all.
-func GetClusterEvents(since string, limit uint) Call[ClusterEventList] {
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
+// or durations before now. Zero values set no limit.
+func GetClusterEvents(since, until string, limit uint) Call[ClusterEventList] {
 	query := url.Values{}
+	if until != "" {
+		query.Set(ParamUntil, until)
+	}
 	if limit > 0 {
 		query.Set(ParamLimit, strconv.FormatUint(uint64(limit), 10))
 	}

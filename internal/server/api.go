@@ -129,11 +129,11 @@ func (n *Node) Transfer(ctx context.Context, to string) (leader string, err erro
 }
 
 // Remove removes a node from the cluster; see [cluster.Member.RemoveNode].
-func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemoveNodeResponse, error) {
+func (n *Node) Remove(ctx context.Context, by codec.Client, node string, force bool) (api.RemoveNodeResponse, error) {
 	if err := n.member.Removed(); err != nil {
 		return api.RemoveNodeResponse{}, err
 	}
-	removed, err := n.member.RemoveNode(ctx, node, force)
+	removed, err := n.member.RemoveNode(ctx, node, force, "requested by "+by.UserAgent+" "+by.Address)
 	return api.RemoveNodeResponse{ID: removed.Name, RaftID: removed.RaftID}, err
 }
 
@@ -259,7 +259,7 @@ func nodeHealth(node cluster.Node, health *cluster.Health, events store.ClusterE
 	case last.Type == store.NodeStopped && !answers:
 		return api.NodeStopped, last.Time
 	case last.Type == store.NodeUnreachable:
-		return api.NodeUnreachable, last.LastSeen
+		return api.NodeUnreachable, cmp.Or(last.LastSeen, last.Time)
 	case answers:
 		return api.NodeCatchingUp, time.Time{}
 	case node.LastContact != nil:

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store"
 )
@@ -132,4 +133,21 @@ func TestSecondStartKnowsTheFirst(t *testing.T) {
 	if r.PreviousStopped || r.PreviousVersion != "v2" || n.run.StartedAt.Sub(r.PreviousSeen) > time.Second {
 		t.Errorf("after a crash, the next run knows %+v", r)
 	}
+}
+
+func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
+	leader, followers := leaderOf(t, startTestCluster(t))
+	name := followers[0].conf.ID
+	awaitEvent(t, leader, "node_started "+name)
+	followers[0].stop()
+	testutil.Eventually(t, testTimeout, func() error {
+		if log := leader.log.String() + followers[1].log.String(); !strings.Contains(log, "a node has stopped") {
+			return fmt.Errorf("the stop is not in the log:\n%s", log)
+		}
+		return nil
+	})
+	if _, err := followers[1].Remove(t.Context(), codec.Client{UserAgent: "curl", Address: "10.0.0.9"}, name, false); err != nil {
+		t.Fatal(err)
+	}
+	awaitEvent(t, leader, "node_removed "+name+" operator requested by curl 10.0.0.9")
 }

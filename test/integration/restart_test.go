@@ -74,7 +74,7 @@ func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 	await := func(asked, about *testcluster.Process, want ...string) {
 		t.Helper()
 		waitFor(t, func(ctx context.Context) error {
-			response, err := call(ctx, asked.HTTP, api.GetClusterEvents("", 0))
+			response, err := call(ctx, asked.HTTP, api.GetClusterEvents("", "", 0))
 			if err != nil {
 				return err
 			}
