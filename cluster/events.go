@@ -352,7 +352,7 @@ const callHealth = "health"
 // Health returns what the leader knows about the health of the cluster. The error is [fault.ErrNoLeader] if there is no
 // leader.
 func (m *Member) Health(ctx context.Context) (h Health, err error) {
-	if leader, _ := m.Leader(); leader == "" {
+	if m.LeaderName() == "" {
 		return h, fault.ErrNoLeader
 	}
 	answer, err := m.CallLeaderIdempotent(ctx, callHealth, nil)

@@ -46,6 +46,9 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 	if got := cutOff.LeaderName(); got != leader.config.Name {
 		t.Errorf("the leader is said to be %q", got)
 	}
+	if _, err := cutOff.Health(testContext(t)); err != nil {
+		t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
+	}
 	cutOff.logs.waitFor(t, "can't reach the leader "+leader.config.Name)
 	if lines := cutOff.logs.lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
 		t.Errorf("the node speaks of an election: %s", lines)

@@ -22,7 +22,7 @@ func clusterSummary(c api.Cluster) string {
 	var first string
 	switch {
 	case !c.Writes.Available && c.ID != "" && c.Leader == "":
-		first = fmt.Sprintf("The cluster has had no leader since %s. Writes fail: %s.", localTime(c.LeaderSince), c.Writes.Reason)
+		first = fmt.Sprintf("This node has had no leader since %s. Writes fail: %s.", localTime(c.LeaderSince), c.Writes.Reason)
 	case !c.Writes.Available:
 		first = fmt.Sprintf("Writes through this node fail: %s.", c.Writes.Reason)
 	case c.FailureTolerance == 1:
@@ -52,6 +52,9 @@ func nodeProblem(n api.Node, writes bool) string {
 	case api.NodeStopped:
 		return condition + ". Start it again."
 	case api.NodeUnreachable:
+		if n.GossipState == "alive" {
+			return fmt.Sprintf("%s. If it runs, check the firewall and its peer address %s. Otherwise start it.", condition, n.Peer)
+		}
 		if !writes {
 			return condition + ". Start it, or check its network."
 		}

@@ -29,6 +29,7 @@ func TestClusterSummary(t *testing.T) {
 	down := api.Node{ID: "n3", Role: "voter", Health: api.NodeUnreachable, HealthSince: since}
 	stopped := api.Node{ID: "n4", Role: "nonvoter", Health: api.NodeStopped, HealthSince: since}
 	behind := api.Node{ID: "n5", Role: "voter", Health: api.NodeCatchingUp}
+	blocked := api.Node{ID: "n6", Health: api.NodeUnreachable, GossipState: "alive", Peer: "10.0.0.6:7301"}
 	works := api.Writes{Available: true}
 	for _, test := range []struct {
 		cluster api.Cluster
@@ -55,12 +56,17 @@ func TestClusterSummary(t *testing.T) {
 				"n5 is catching up. Do not stop another node until it is done.",
 		},
 		{
+			api.Cluster{Writes: works, Nodes: []api.Node{healthy, blocked}},
+			"The cluster works, but does not survive another failure.\n" +
+				"n6 is unreachable. If it runs, check the firewall and its peer address 10.0.0.6:7301. Otherwise start it.",
+		},
+		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy}},
 			"The cluster works, but does not survive the failure of a node: it has 1 voter, and needs 3 for that.",
 		},
 		{
 			api.Cluster{ID: "C1", Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since, Nodes: []api.Node{down}},
-			"The cluster has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be reached: start n3.\n" +
+			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be reached: start n3.\n" +
 				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check its network.",
 		},
 		{

@@ -239,8 +239,7 @@ func (n *Node) health(ctx context.Context) *cluster.Health {
 
 // leaderSince returns since when the cluster has its leader, or since when this node knows none.
 func (n *Node) leaderSince(events store.ClusterEvents) time.Time {
-	leader, _ := n.member.Leader()
-	if last, ok := events.Latest("", store.LeaderElected); ok && last.RaftID == leader && last.Term == n.member.Term() {
+	if last, ok := events.Latest("", store.LeaderElected); ok && n.member.LeaderName() != "" && last.Term == n.member.Term() {
 		return last.Time
 	}
 	return n.member.LeaderSince().UTC()
