@@ -56,7 +56,8 @@ func (m *Member) tryBootstrap(ctx context.Context, nodes []gossipNode) error {
 	sortByID(voters)
 	voters = voters[:m.config.BootstrapExpect]
 	if voters[0].RaftID != m.RaftID() {
-		return waitingError{fmt.Errorf("node %q at %s will form the cluster", voters[0].Name, voters[0].PeerAddr)}
+		return waitingError{fmt.Errorf("node %q at %s will form the cluster: if this persists, ask that node for the reason",
+			voters[0].Name, voters[0].PeerAddr)}
 	}
 	_, err := m.formCluster(ctx, voters, false)
 	return err
@@ -151,6 +152,10 @@ func (m *Member) callVoters(ctx context.Context, call string, vote bootstrapVote
 		if errors.Is(err, ErrNotLeader) { // the answer to calls that are meant for another node
 			return refusef("node %q can't be part of a new cluster: it is stopping, or another node answers at its peer address %s; "+
 				"if this persists, correct --peer-addr or --advertise-peer of that node", s.Name, s.PeerAddr)
+		}
+		if errors.Is(err, ErrUnreachable) {
+			return refusef("node %q can't be part of a new cluster: %w; if that node runs, check the firewall, and its --peer-addr "+
+				"or --advertise-peer", s.Name, err)
 		}
 		if err != nil {
 			return refusef("node %q can't be part of a new cluster: %w", s.Name, err)

@@ -407,3 +407,27 @@ func TestMissingVotersAreExplained(t *testing.T) {
 		}
 	}
 }
+
+func TestWrongPeerAddressIsExplained(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	n := c.add("n2", func(c *Config) { c.AdvertisePeer = "127.0.0.1:1" }).start().waitForCluster()
+	n.waitForReason("can't connect to 127.0.0.1:1; check the firewall, and --peer-addr or --advertise-peer")
+	err := c.nodes[0].callVoters(testContext(t), callCanVote, bootstrapVote{Servers: []Server{n.self()}})
+	if err == nil || !strings.Contains(err.Error(), "--advertise-peer") {
+		t.Errorf("a voter that can't be reached: %v", err)
+	}
+}
+
+func TestMemberWarnsAboutItsLoopbackAddress(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	n := c.leader()
+	// The address is not a loopback address, but connections to it stay on this machine.
+	other := Server{RaftID: "R2", Name: "n2", PeerAddr: "0.0.0.0:1"}
+	if err := n.raft.AddNonvoter("R2", other.address(), 0, 0).Error(); err != nil {
+		t.Fatal(err)
+	}
+	n.stop()
+	n.start().logs.waitFor(t, "this node has a loopback address")
+}

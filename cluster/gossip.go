@@ -120,11 +120,11 @@ func openGossip(c Config, raftID string, local nodeMeta, hear func(clusterID, fr
 	config.TCPTimeout = gossipTimeout
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(c.GossipAddr); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("--gossip-addr: %w", err)
 	}
 	if c.AdvertiseGossip != "" {
 		if config.AdvertiseAddr, config.AdvertisePort, err = resolveAddress(c.AdvertiseGossip); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("--advertise-gossip: %w", err)
 		}
 	}
 	if g.list, err = memberlist.Create(config); err != nil {

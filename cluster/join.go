@@ -25,6 +25,9 @@ const (
 	// joinWarningDelay is how long a node may be alone or without a cluster before it logs a warning.
 	joinWarningDelay = 5 * time.Second
 
+	// reasonWarningDelay is how long a node must wait for the same reason before it logs the reason.
+	reasonWarningDelay = 3 * time.Second
+
 	// firstJoinWait is how long a new node waits for the answers of all join addresses before it decides which cluster to join.
 	firstJoinWait = time.Second
 
@@ -155,13 +158,45 @@ func (m *Member) awaitFirstJoin(ctx context.Context) {
 // waitingError is why a node has no cluster yet although nothing is wrong, for example because other nodes have not started.
 type waitingError struct{ error }
 
+// reasonFilter selects the reasons for having no cluster that are worth a warning.
+type reasonFilter struct {
+	start, changed  time.Time
+	current, logged string
+}
+
+// shouldLog returns true once for a reason. A [waitingError] must last, because a node has several while a cluster forms.
+func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
+	if reason.Error() != f.current {
+		f.current, f.changed = reason.Error(), now
+	}
+	_, waiting := errors.AsType[waitingError](reason)
+	lasts := now.Sub(f.start) >= joinWarningDelay && now.Sub(f.changed) >= reasonWarningDelay
+	if f.current == f.logged || waiting && !lasts {
+		return false
+	}
+	f.logged = f.current
+	return true
+}
+
+// warnLoopback warns if a member of a cluster on several machines was started again without its addresses.
+func (m *Member) warnLoopback() {
+	own, _ := netip.ParseAddrPort(m.PeerAddr())
+	for _, s := range m.servers() {
+		other, err := netip.ParseAddrPort(serverOf(s).PeerAddr)
+		if err == nil && own.Addr().IsLoopback() && !other.Addr().IsLoopback() && string(s.ID) != m.RaftID() {
+			m.config.Log.Warn("this node has a loopback address, which the nodes on other machines can't reach: "+
+				"set --peer-addr, --gossip-addr and --join", "peer", own, "other_node", m.labelOf(string(s.ID)))
+			return
+		}
+	}
+}
+
 // findCluster joins a cluster, or forms a new one with other nodes. It returns when the node is a member.
 func (m *Member) findCluster(ctx context.Context) {
 	m.awaitFirstJoin(ctx)
 	tick := time.NewTicker(joinInterval)
 	defer tick.Stop()
-	start := time.Now()
-	logged := ""
+	reasons := reasonFilter{start: time.Now()}
 	for m.ClusterID() == "" {
 		m.findMu.Lock()
 		err := m.tryFindCluster(ctx)
@@ -169,10 +204,7 @@ func (m *Member) findCluster(ctx context.Context) {
 		if err != nil {
 			m.notFound.Store(&err)
 		}
-		_, waiting := errors.AsType[waitingError](err)
-		warn := err != nil && ctx.Err() == nil && (!waiting || time.Since(start) >= joinWarningDelay)
-		if warn && err.Error() != logged {
-			logged = err.Error()
+		if err != nil && ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
 			m.config.Log.Warn("this node has no cluster yet and keeps trying", "reason", err)
 		}
 		select {
@@ -221,7 +253,8 @@ func (m *Member) clusterNotFound(heard []string) error {
 // waitsFor returns why this node has no servers yet, and what can be done about it.
 func (m *Member) waitsFor() string {
 	if id := m.ClusterID(); id != "" {
-		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader", id)
+		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: if this persists, the leader can't "+
+			"connect to %s; check the firewall, and --peer-addr or --advertise-peer", id, m.PeerAddr())
 	}
 	reason := "this node has no cluster yet: "
 	if err := m.notFound.Load(); err != nil {

@@ -132,6 +132,7 @@ func (m *Member) Start() error {
 	if err := m.startRaft(); err != nil {
 		return err
 	}
+	m.warnLoopback()
 	var ctx context.Context
 	ctx, m.cancel = context.WithCancel(context.Background())
 	m.wait.Go(func() {

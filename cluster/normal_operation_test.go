@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // Operators must not learn to ignore warnings.
@@ -40,5 +42,34 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 				t.Errorf("%s: %s", n.config.Name, line)
 			}
 		}
+	}
+}
+
+func TestOnlyLastingReasonsForWaitingAreLogged(t *testing.T) {
+	t.Parallel()
+	f := reasonFilter{start: time.Now()}
+	alone, voted := waitingError{errors.New("alone")}, waitingError{errors.New("voted")}
+	for _, step := range []struct {
+		second int
+		reason error
+		want   bool
+	}{
+		{0, alone, false}, {5, alone, true}, {6, alone, false},
+		{60, voted, false}, {61, voted, false}, {63, voted, true}, {64, errors.New("refused"), true},
+	} {
+		if got := f.shouldLog(step.reason, f.start.Add(time.Duration(step.second)*time.Second)); got != step.want {
+			t.Errorf("%+v: got %t", step, got)
+		}
+	}
+}
+
+func TestWaitForTheClusterDoesNotCountAsFailingWrites(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t, "n1").open()
+	started := time.Now().Add(-time.Hour)
+	w := routeWatcher{member: n.Member, failing: started}
+	w.log(leaderView{noWrites: errors.New("no leader")})
+	if !w.failing.After(started) {
+		t.Error("the first election will be logged as an outage")
 	}
 }

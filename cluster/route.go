@@ -152,6 +152,7 @@ func (w *routeWatcher) log(view leaderView) {
 	}
 	switch {
 	case w.member.ClusterID() == "": // findCluster logs why.
+		w.failing = time.Now() // The wait for the first leader begins when there is a cluster.
 	case text == "" && w.logged != "":
 		w.logged = ""
 		log.Info("requests reach the leader again", "leader", w.member.nameOf(view.leader))

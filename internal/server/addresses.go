@@ -99,10 +99,10 @@ func (a nodeAddress) ip() (netip.Addr, bool) {
 	if a.advertised == "" {
 		return ipOf(a.bound)
 	}
-	if a.resolved {
+	host, _, _ := net.SplitHostPort(a.advertised)
+	if a.resolved || host == "localhost" {
 		return ipOf(a.advertised)
 	}
-	host, _, _ := net.SplitHostPort(a.advertised)
 	ip, err := netip.ParseAddr(host)
 	return ip, err == nil
 }

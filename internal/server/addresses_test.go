@@ -26,6 +26,9 @@ func TestCheckAddresses(t *testing.T) {
 		"advertised loopback": {Config{
 			HTTPAddr: http, PeerAddr: "0.0.0.0:7301", AdvertisePeer: "127.0.0.1:7301", GossipAddr: gossip,
 		}, "set --advertise-peer"},
+		"advertised localhost": {Config{
+			HTTPAddr: http, PeerAddr: peer, AdvertisePeer: "localhost:7301", GossipAddr: gossip,
+		}, "set --advertise-peer"},
 		"advertised name of gossip": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: "0.0.0.0:7302", AdvertiseGossip: "localhost:7302",
 		}, "set --advertise-gossip"},
