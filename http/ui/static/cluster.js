@@ -190,6 +190,7 @@ const EVENTS = {
   node_reachable: ['healthy', 'is reachable again'],
   node_joined: ['healthy', 'joined the cluster'],
   became_voter: ['healthy', 'became a voter'],
+  lost_vote: ['warning', 'lost its vote'],
   node_removed: ['absent', 'was removed'],
   restored: ['warning', 'A snapshot was restored'],
 };
