@@ -6,16 +6,23 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // Operators must not learn to ignore warnings.
 func TestNormalOperationLogsNoWarnings(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1, fastMembership)
+	longLease := func(c *Config) { // A leader that loses its lease on a busy machine rightly logs a warning.
+		fastMembership(c)
+		c.RaftMultiplier = 4
+		c.TuneRaft = func(r *raft.Config) { r.LeaderLeaseTimeout = r.HeartbeatTimeout }
+	}
+	c := startCluster(t, 1, longLease)
 	c.nodes[0].keepPorts()
 	servers := []string{"n1:voter"}
 	for _, name := range []string{"n2", "n3", "n4"} {
-		c.add(name, fastMembership).start().waitForCluster().keepPorts()
+		c.add(name, longLease).start().waitForCluster().keepPorts()
 		servers = append(servers, name+":voter")
 		c.waitForServers(c.nodes, servers...)
 	}

@@ -159,10 +159,19 @@ func callMany(t testing.TB, client healthpb.HealthClient, goroutines, calls int)
 // waitForServers makes calls until each of the servers has responded, so there is a connection to each.
 func waitForServers(t testing.TB, client healthpb.HealthClient, servers ...*server) {
 	t.Helper()
-	deadline := time.Now().Add(10 * time.Second)
+	start := time.Now()
 	for seen := map[string]bool{}; ; {
-		address, _ := call(t.Context(), client, grpc.WaitForReady(true))
-		seen[address] = true
+		// If the first call to a server was slow, adaptive avoids it until the others are busy. So add load each second.
+		addresses := make(chan string, 1<<int(time.Since(start).Seconds()))
+		for range cap(addresses) {
+			go func() {
+				address, _ := call(t.Context(), client, grpc.WaitForReady(true))
+				addresses <- address
+			}()
+		}
+		for range cap(addresses) {
+			seen[<-addresses] = true
+		}
 		missing := 0
 		for _, s := range servers {
 			if !seen[s.address] {
@@ -172,7 +181,7 @@ func waitForServers(t testing.TB, client healthpb.HealthClient, servers ...*serv
 		if missing == 0 {
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(start) > 10*time.Second {
 			t.Fatalf("%d of %d instances got no call within 10 s", missing, len(servers))
 		}
 	}
