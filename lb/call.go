@@ -209,6 +209,9 @@ func (c *Call) count(o *Outcome, p progress) {
 		e.waitingSince.Store(int64(now))
 	case TimedOut, Expired:
 		r = e.classifyTimeout(r, p, now)
+		if p > ended {
+			e.reportedAt.Store(0) // The last load report would hide that the instance hangs.
+		}
 	}
 	failures := e.countFailures(r, o.Err)
 	if s.strategy.measures {

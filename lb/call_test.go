@@ -262,3 +262,26 @@ func TestErrorsNameTheLastFailure(t *testing.T) {
 		}
 	})
 }
+
+// TestHungInstanceIsAvoidedDespiteItsLoadReport: the deadlines are too short to count as failures.
+func TestHungInstanceIsAvoidedDespiteItsLoadReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(2))
+		latencies := map[string]time.Duration{"i0000": time.Millisecond, "i0001": 2 * time.Millisecond}
+		lost := 0
+		for n := range 200 {
+			call := acquire(t, s)
+			if id := call.Instance().ID; id == "i0000" && n >= 100 {
+				lost++
+				time.Sleep(200 * time.Millisecond)
+				call.Done(lb.Outcome{Result: lb.Expired})
+			} else {
+				time.Sleep(latencies[id])
+				call.Done(lb.Outcome{Load: lb.Load{Latency: latencies[id]}})
+			}
+		}
+		if lost > 2 {
+			t.Errorf("%d calls went to the hung instance", lost)
+		}
+	})
+}
