@@ -140,9 +140,10 @@ func (c *call) try() result {
 	if err != nil {
 		return result{err: err}
 	}
-	if share := c.share(); share > 0 && t.sending != nil {
+	// A request that must not be sent twice gives up its wait for a connection, but only if a retry can follow.
+	if share := c.share(); share > 0 && t.sending != nil && c.round+1 < maxRounds {
 		timer := time.AfterFunc(share, func() {
-			if !t.sending.sent() { // After that, no other instance may get the request.
+			if !t.sending.sent() && c.spendBudget() {
 				t.cancel(errNotConnected)
 			}
 		})
@@ -189,7 +190,7 @@ func (c *call) prepareRetry(r *result) bool {
 			return false
 		}
 	}
-	if !c.spendBudget() {
+	if spent := errors.Is(r.err, errNotConnected); !spent && !c.spendBudget() {
 		c.budgetExhausted = true
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -339,6 +340,36 @@ func TestTriesShareTheDeadline(t *testing.T) {
 		if n.Load() != 7 {
 			t.Errorf("%d tries, want one for the POST and two for each GET", n.Load())
 		}
+	})
+	for name, budget := range map[string]Budget{"with budget": {}, "without budget": {Share: -1, Floor: -1}} {
+		inVirtualTime(t, "POST with a slow connection "+name, func(t *testing.T, s *testService, p *protocol) {
+			var n counter
+			base := s.serveInMemory(p, n.respond(200))
+			dial, ready := base.DialContext, time.Now().Add(900*time.Millisecond)
+			base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+				time.Sleep(time.Until(ready))
+				return dial(ctx, network, address)
+			}
+			c := s.client(WithBase(base), WithBudget(budget))
+			c.Timeout = time.Second
+			r, err := post(t, c, newStreamBody("ten"))
+			checkResponse(t, r, err, 200, "200 ten")
+			if n.Load() != 1 {
+				t.Errorf("the POST arrived %d times", n.Load())
+			}
+		})
+	}
+	inVirtualTime(t, "second try meets the first", func(t *testing.T, s *testService, p *protocol) {
+		var running atomic.Bool
+		charge := func(w http.ResponseWriter, _ *http.Request) {
+			if running.Swap(true) {
+				w.WriteHeader(http.StatusConflict)
+			} else {
+				time.Sleep(900 * time.Millisecond)
+			}
+		}
+		r, err := post(t, client(s, s.serveInMemory(p, charge, charge)), nil, "Idempotency-Key", "1")
+		checkResponse(t, r, err, 200, "")
 	})
 	inVirtualTime(t, "POST without a connection", func(t *testing.T, s *testService, p *protocol) {
 		c := client(s, s.serveInMemory(p, nil, new(counter).respond(200)))

@@ -102,10 +102,11 @@ func (d *Dialer) dialInstance(ctx context.Context, network, address string) (*ne
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	c, err := d.dialer.DialContext(ctx, network, address)
+	elapsed := time.Since(start) // The dial can notice the deadline before ctx does.
 	switch {
 	case err == nil:
 		return c.(*net.TCPConn), lb.Success, nil
-	case ctx.Err() != nil && time.Since(start) < lb.FairTime:
+	case (ctx.Err() != nil || elapsed >= limit) && elapsed < lb.FairTime:
 		return nil, lb.Neutral, err // The caller had too little time to judge the instance.
 	default:
 		return nil, lb.Failure, err

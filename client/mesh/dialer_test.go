@@ -180,3 +180,19 @@ func TestDialerErrors(t *testing.T) {
 		t.Errorf("after Close: %v", err)
 	}
 }
+
+// lateContext has passed its deadline, but its timer has not fired yet.
+type lateContext struct{ context.Context }
+
+func (lateContext) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
+
+func TestShortDeadlineOfADialOpensNoBreaker(t *testing.T) {
+	s := newTestService(t)
+	s.serveName()
+	d := s.dialer(lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}))
+	dial(t, d, "payments")
+	if _, err := d.DialContext(lateContext{t.Context()}, "tcp", "payments"); err == nil {
+		t.Fatal("connected after the deadline")
+	}
+	dial(t, d, "payments")
+}

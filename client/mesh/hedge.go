@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -76,7 +77,11 @@ func (c *call) hedge() result {
 		select {
 		case r := <-results:
 			running--
-			if r.err == nil && !isRetryable(r.response) {
+			if r.err == nil && r.response.StatusCode == http.StatusConflict && running > 0 && r.try != tries[0] {
+				// Servers respond like this while they work on an earlier try with the same idempotency key. Wait for that try.
+				r.try.bufferBody(r.response)
+				shareUsed = nil
+			} else if r.err == nil && !isRetryable(r.response) {
 				last.discard()
 				cancelOthers(tries, r.try, running, results)
 				return r
