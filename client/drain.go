@@ -162,7 +162,7 @@ func (r *Registration) deregistered(index uint64) {
 		return
 	}
 	r.done = true
-	if r.group.byName[r.name] == r {
+	if r.group.byName[r.name] == r && r.status.State != Superseded { // A superseded instance must not be registered again.
 		delete(r.group.byName, r.name)
 	}
 	r.status.Index = cmp.Or(index, r.status.Index)

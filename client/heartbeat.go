@@ -220,6 +220,9 @@ func (l *heartbeatLoop) nextAttempt() *attempt {
 	var targets []target
 	size := 0
 	for r := range l.members {
+		if len(targets) > 0 && r.wasRegistered() != targets[0].wasRegistered() {
+			continue
+		}
 		if r.outdated == nil || now.Before(r.retryAt) || !r.tryLock() {
 			continue
 		}

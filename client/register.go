@@ -345,10 +345,12 @@ type attempt struct {
 	decided bool // guarded by registrations.mu
 }
 
+// newAttempt returns an attempt for targets of which all or none were registered before. The caller must hold the lock of
+// the registrations.
 func newAttempt(calls *api.Client, targets ...target) *attempt {
-	a := &attempt{targets: targets}
+	a, again := &attempt{targets: targets}, targets[0].wasRegistered()
 	if len(targets) == 1 {
-		call := api.Register(targets[0].document)
+		call := api.Register(targets[0].document).Again(again)
 		a.send = func(ctx context.Context, timeout time.Duration) ([]registered, error) {
 			answer, err := api.Do(ctx, calls, call.WithTimeout(timeout))
 			return []registered{{answer.Body, answer.Digest, answer.Created, answer.Index}}, err
@@ -359,7 +361,7 @@ func newAttempt(calls *api.Client, targets ...target) *attempt {
 	for n, t := range targets {
 		documents[n] = t.document
 	}
-	call := api.RegisterAll(documents...)
+	call := api.RegisterAll(documents...).Again(again)
 	a.send = func(ctx context.Context, timeout time.Duration) ([]registered, error) {
 		answer, err := api.Do(ctx, calls, call.WithTimeout(timeout))
 		if err != nil {

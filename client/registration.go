@@ -84,7 +84,7 @@ type Registration struct {
 func (r *Registration) Instance() registry.Instance {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
-	if r.digest == "" {
+	if !r.wasRegistered() {
 		return *r.document.Clone()
 	}
 	return *r.stored.Clone()
@@ -170,6 +170,9 @@ func (r *Registration) tryLock() bool {
 }
 
 func (r *Registration) unlock() { <-r.writing }
+
+// wasRegistered reports whether a registration has succeeded. The caller must hold group.mu.
+func (r *Registration) wasRegistered() bool { return r.digest != "" }
 
 // registered records a successful registration. The caller must hold group.mu.
 func (r *Registration) registered(t target, result registered) {

@@ -47,6 +47,7 @@ func expect(t *testing.T, s *clienttest.Server, exchanges []exchange) {
 
 func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 	const old = `"service": "payments", "id": "p1", "registration_id": "old"`
+	const forgotten = `"service": "payments", "id": "p1", "registration_id": "forgotten"`
 	batch := func(kind, fields string) string { return fmt.Sprintf(`{"operations": [{%q: {%s}}]}`, kind, fields) }
 	for _, lease := range []string{`null`, `{"ttl": "1h"}`} {
 		document := `"address": "127.0.0.1", "port": 80, "lease": ` + lease
@@ -54,7 +55,7 @@ func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 			{"PUT", p1, `{` + document + `, "registration_id": "a b"}`, 400, "registration_id"},
 			{"PUT", p1, `{` + document + `, "registration_id": "old"}`, 201, ""},
 			{"PUT", p1 + "/health", `{"status": "unhealthy", "registration_id": "old"}`, 200, ""},
-			{"PUT", p1, `{` + document + `, "registration_id": "new"}`, 200, `"status":"healthy"`},
+			{"PUT", p1, `{` + document + `, "registration_id": "new"}`, 200, `"reported":{"status":"unhealthy"}`},
 			{"PUT", p1, `{` + document + `}`, 200, `"modify_index":3`},
 			{"PUT", p1, `{` + document + `, "zone": "a"}`, 200, `"registration_id":"new"`},
 
@@ -64,6 +65,7 @@ func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 			{"POST", "/v1/heartbeats", `{"instances": [{` + old + `}]}`, 200, `"conflict":[{"service":"payments","id":"p1"}]`},
 			{"DELETE", p1 + "?registration_id=old", "", 409, "conflict"},
 			{"POST", "/v1/batch", batch("register", old+","+document), 409, `"position":0`},
+			{"POST", "/v1/batch?again=true", batch("register", forgotten+","+document), 409, `"position":0`},
 			{"POST", "/v1/batch", batch("deregister", old), 409, `"position":0`},
 			{"POST", "/v1/batch", batch("health", old+`, "status": "unhealthy"`), 409, `"position":0`},
 
@@ -88,6 +90,7 @@ func TestOldClientLeavesItsSuccessorAlone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			s.Deregister("payments", "p1") // The registry no longer knows the old process.
 			moved := instance("p1")
 			moved.Port++
 			if _, err := s.Client().Register(ctx, moved); err != nil {

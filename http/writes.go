@@ -87,7 +87,9 @@ func (h *handler) postInstance(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) register(w *response, r *nethttp.Request, service, id string) error {
-	if err := noParams(r); err != nil {
+	p := newParams(r)
+	again := p.flag(api.ParamAgain)
+	if err := p.err(); err != nil {
 		return err
 	}
 	condition, err := precondition(r)
@@ -106,7 +108,7 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 			return err
 		}
 	}
-	op := registry.Register{Instance: instance.Normalize(), If: condition}
+	op := registry.Register{Instance: instance.Normalize(), If: condition, Again: again}
 	if err := op.Validate(); err != nil {
 		return err
 	}
@@ -230,10 +232,12 @@ func (h *handler) update(w *response, r *nethttp.Request, op registry.Operation)
 
 // batch commits several operations in one log entry, either all or none. Errors have the position of the operation.
 func (h *handler) batch(w *response, r *nethttp.Request) error {
-	if err := cmp.Or(noParams(r), refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
+	p := newParams(r)
+	again := p.flag(api.ParamAgain)
+	if err := cmp.Or(p.err(), refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
 		return err
 	}
-	ops, err := decodeBatch(r)
+	ops, err := decodeBatch(r, again)
 	if err != nil {
 		return err
 	}
@@ -256,7 +260,7 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, api.BatchResponse{Index: outcome.Index, Results: results})
 }
 
-func decodeBatch(r *nethttp.Request) ([]registry.Operation, error) {
+func decodeBatch(r *nethttp.Request, again bool) ([]registry.Operation, error) {
 	var body struct {
 		Operations []json.RawMessage `json:"operations"` // decoded one by one, so that errors have a position
 	}
@@ -270,7 +274,7 @@ func decodeBatch(r *nethttp.Request) ([]registry.Operation, error) {
 	seen := make(map[instance]int, len(body.Operations))
 	ops := make([]registry.Operation, len(body.Operations))
 	for n, raw := range body.Operations {
-		op, err := decodeOperation(raw)
+		op, err := decodeOperation(raw, again)
 		if err != nil {
 			return nil, &registry.OperationError{Position: n, Err: err}
 		}
@@ -285,7 +289,7 @@ func decodeBatch(r *nethttp.Request) ([]registry.Operation, error) {
 	return ops, nil
 }
 
-func decodeOperation(raw []byte) (registry.Operation, error) {
+func decodeOperation(raw []byte, again bool) (registry.Operation, error) {
 	if !bytes.HasPrefix(raw, []byte("{")) {
 		return nil, invalid("operations", "must contain objects")
 	}
@@ -295,7 +299,7 @@ func decodeOperation(raw []byte) (registry.Operation, error) {
 	}
 	var ops []registry.Operation
 	if i := body.Register; i != nil {
-		ops = append(ops, registry.Register{Instance: i.Normalize()})
+		ops = append(ops, registry.Register{Instance: i.Normalize(), Again: again})
 	}
 	if d := body.Deregister; d != nil {
 		ops = append(ops, registry.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})

@@ -64,10 +64,14 @@ func (p Precondition) check(old *Instance, service, id string) error {
 // the results of checks with the same definition. But the report and the results are dropped if the address or the port has
 // changed, or if the lease has expired: they describe another process.
 //
-// Another [Instance.RegistrationID] is a change too, and drops the report. A registration without an ID keeps the current one.
+// Another [Instance.RegistrationID] is a change too. A registration without an ID keeps the current one.
 type Register struct {
 	Instance Instance // normalized; the registry keeps what it points to
 	If       Precondition
+
+	// Again means that the process has registered the instance before. So it is not a new process, and the operation fails
+	// with [ErrSuperseded] if the instance has another registration ID.
+	Again bool
 }
 
 // Target returns the instance to register.
@@ -81,7 +85,7 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 		return nil, err
 	}
 	i := r.Instance
-	if err := i.succeed(old); err != nil {
+	if err := i.setRegistrationIDs(old, r.Again); err != nil {
 		return nil, err
 	}
 	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
@@ -99,7 +103,7 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 		i.CreateIndex, i.Maintenance = old.CreateIndex, old.Maintenance
 	}
 	sameEndpoint := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
-	if sameEndpoint && !old.Supersedes(i.RegistrationID) {
+	if sameEndpoint {
 		i.Reported = old.Reported
 	}
 	for n := range i.Checks {
@@ -119,12 +123,12 @@ func (r Register) next(old *Instance, index uint64) (*Instance, error) {
 // maxSuperseded limits [Instance.Superseded]. A few are enough, because a process stops after its next heartbeat.
 const maxSuperseded = 4
 
-// succeed sets the registration IDs of an instance that replaces old, which may be nil.
-func (i *Instance) succeed(old *Instance) error {
+// setRegistrationIDs sets the registration IDs of an instance that replaces old, which may be nil.
+func (i *Instance) setRegistrationIDs(old *Instance, again bool) error {
 	switch {
 	case old == nil:
 		i.Superseded = nil
-	case slices.Contains(old.Superseded, i.RegistrationID):
+	case slices.Contains(old.Superseded, i.RegistrationID), again && old.Supersedes(i.RegistrationID):
 		return superseded(old)
 	case old.Supersedes(i.RegistrationID):
 		i.Superseded = append([]string{old.RegistrationID}, old.Superseded[:min(len(old.Superseded), maxSuperseded-1)]...)

@@ -220,14 +220,18 @@ func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step
 // reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
 // would take all instances of an overloaded service out of discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
-	for open := true; pause.For(ctx, portInterval); {
+	const closed = "the port refuses connections"
+	for open, reported := true, false; pause.For(ctx, portInterval); {
+		if !reported && r.Instance().Reported.Output == closed {
+			open = false // An earlier process has reported it, and has ended without a deregistration.
+		}
 		// The client repeats a report that has failed.
 		switch err := tryPort(ctx, instance); {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
-			open = false
-			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
+			open, reported = false, true
+			_ = r.Report(ctx, registry.Unhealthy, closed)
 		case !open && err == nil:
-			open = true
+			open, reported = true, true
 			_ = r.Report(ctx, registry.Healthy, "")
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,6 +22,14 @@ func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
 	defer s.Close()
 	addr, address := s.URL, strings.TrimPrefix(unusedAddress(t), "http://")
 	_, port, _ := net.SplitHostPort(address)
+	number, _ := strconv.Atoi(port)
+	killed, err := s.Client().Register(t.Context(), registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: number})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := killed.Report(t.Context(), registry.Unhealthy, "the port refuses connections"); err != nil {
+		t.Fatal(err)
+	}
 	exit := filepath.Join(t.TempDir(), "exit")
 	c := start(t, addr, "run web --port "+port+" --id w1 -- sh -c",
 		`echo started; while [ ! -e "$0" ]; do sleep 0.05; done; exit 7`, exit)

@@ -49,6 +49,14 @@ func (c Call[T]) WithKey(key string) Call[T] {
 	return c
 }
 
+// Again returns a registration with [ParamAgain], if again is true.
+func (c Call[T]) Again(again bool) Call[T] {
+	if again {
+		c.query = url.Values{ParamAgain: {"true"}}
+	}
+	return c
+}
+
 // withShortTimeout leaves at least half of the time until the deadline of ctx for other nodes. It does not change a
 // drain, which has to wait for other clients.
 func (c Call[T]) withShortTimeout(ctx context.Context) Call[T] {

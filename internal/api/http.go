@@ -131,6 +131,7 @@ const (
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
+	ParamAgain          = "again"           // of a registration or a batch: the process has registered the instances before
 )
 
 // Linearizable is the only value of [ParamConsistency].

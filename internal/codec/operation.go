@@ -38,12 +38,14 @@ const (
 	operationTimedOut    protowire.Number = 12
 
 	operationRegistrationID protowire.Number = 13
+	operationAgain          protowire.Number = 14
 )
 
 // operation has the fields of all kinds of operations.
 type operation struct {
 	service, id, check  string
 	registrationID      string
+	again               bool
 	instance            *registry.Instance
 	condition           registry.Precondition
 	report              registry.Report
@@ -62,7 +64,7 @@ func AppendOperation(b []byte, op registry.Operation) []byte {
 	}
 	switch op := op.(type) {
 	case registry.Register:
-		kind, o.instance, o.condition = operationRegister, &op.Instance, op.If
+		kind, o.instance, o.condition, o.again = operationRegister, &op.Instance, op.If, op.Again
 	case registry.Deregister:
 		kind, o.condition, o.registrationID = operationDeregister, op.If, op.RegistrationID
 	case registry.ReportHealth:
@@ -104,7 +106,8 @@ func (o *operation) append(b []byte) []byte {
 	b = appendCause(b, operationCause, o.cause)
 	b = appendBool(b, operationPreserved, o.preserved)
 	b = appendBool(b, operationTimedOut, o.timedOut)
-	return appendText(b, operationRegistrationID, o.registrationID)
+	b = appendText(b, operationRegistrationID, o.registrationID)
+	return appendBool(b, operationAgain, o.again)
 }
 
 // DecodeOperation decodes what [AppendOperation] has appended.
@@ -157,6 +160,8 @@ func (o *operation) decode(f Field) error {
 		return f.bool("timed_out", &o.timedOut)
 	case operationRegistrationID:
 		return decodeText(f, "registration_id", &o.registrationID)
+	case operationAgain:
+		return f.bool("again", &o.again)
 	}
 	return nil
 }
@@ -166,7 +171,7 @@ func (o *operation) operation(kind protowire.Number) registry.Operation {
 	lease := registry.LeaseName{Service: o.service, ID: o.id, Index: o.index}
 	switch kind {
 	case operationRegister:
-		return registry.Register{Instance: *o.instance, If: o.condition}
+		return registry.Register{Instance: *o.instance, If: o.condition, Again: o.again}
 	case operationDeregister:
 		return registry.Deregister{Service: o.service, ID: o.id, If: o.condition, RegistrationID: o.registrationID}
 	case operationReportHealth:
