@@ -16,7 +16,7 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 	longLease := func(c *Config) { // A leader that loses its lease on a busy machine rightly logs a warning.
 		fastMembership(c)
 		c.RaftMultiplier = 4
-		c.TuneRaft = func(r *raft.Config) { r.LeaderLeaseTimeout = r.HeartbeatTimeout }
+		c.TuneRaft = func(r *raft.Config) { r.LeaderLeaseTimeout = r.HeartbeatTimeout * 9 / 10 }
 	}
 	c := startCluster(t, 1, longLease)
 	c.nodes[0].keepPorts()
