@@ -26,7 +26,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.await(".questions", "n3 is unreachable")
 	b.inspect("state-node-down")
 	b.show("services")
-	b.await("#notice", `^n3 does not answer\. Everything works`)
+	b.await("#notice", `^n3 does not answer\. The cluster works`)
 
 	n1.Kill()
 	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not answer`)

@@ -3,6 +3,7 @@
 package dashboard
 
 import (
+	"bytes"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
+	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -53,6 +55,64 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.await("h1", "^There is no service")
 	b.show("services")
 	b.await("h1", `^team/payments is down\.$`)
+	b.await(".down", "^team/payments 0 of 0 no instance is left")
+}
+
+func TestOldDataDoesNotLookHealthy(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	payments := instances("payments", 2)
+	register(t, node, payments[0])
+	snapshot, err := testcluster.Do(t.Context(), http.MethodGet, node+"/v1/cluster/snapshot", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	send(t, http.MethodPost, node+"/v1/heartbeats",
+		`{"calls": [{"from": "web", "to": "payments", "period": "1m", "count": 60}]}`)
+	report(t, node, "payments", "p1", registry.Unhealthy, "")
+	b.open(node + "/ui/#/calls")
+	b.await("h1", `It calls payments, which is down\.$`)
+	b.await(".calls:has(a) tbody", `0%$`) // The report has no latency.
+	b.show("calls/payments")
+	b.await("h1", `^payments is down\.$`)
+
+	register(t, node, payments[1])
+	b.show("services/payments")
+	b.await(".feed b", "^p2 healthy p1 unhealthy p1 healthy$")
+	restore, err := http.NewRequestWithContext(t.Context(), http.MethodPut, node+"/v1/cluster/snapshot",
+		bytes.NewReader(snapshot.Body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	restore.Header.Set("Content-Type", "application/octet-stream")
+	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
+		t.Fatalf("restore: %v, %s", err, r.Body)
+	}
+	b.await(".feed", "p2 no longer registered removed by the restore")
+
+	// The user returns to the tab, and the new watch gets no answer.
+	b.show("services")
+	b.await("h1", "^payments is healthy")
+	eval[bool](b, "fetch = () => new Promise(() => {}), document.dispatchEvent(new Event('visibilitychange'))")
+	b.await("h1", "^payments was healthy")
+}
+
+func TestRemovedInstanceKeepsItsRowWhileTheTableIsInUse(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	all := instances("payments", 3)
+	all[1].ID, all[1].Zone = strings.Repeat("i", 100), strings.Repeat("z", 100)
+	all[1].Address = "2001:db8:85a3:1234:5678:8a2e:370:7334"
+	register(t, node, all...)
+	b.open(node + "/ui/#/services/payments")
+	b.click("tbody:last-child .switch")
+	send(t, http.MethodDelete, instanceURL(node, "payments", "p1"), "")
+	b.await(".gone", "^p1 is no longer registered")
+	b.inspect("state-long-names")
+
+	// The form ends with its instance.
+	send(t, http.MethodDelete, instanceURL(node, "payments", all[1].ID), "")
+	b.await(".group", "^eu-1c 1 of 1 available$")
 }
 
 func TestOutageIsExplained(t *testing.T) {
@@ -63,7 +123,7 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await("h1", `^All 48 services are healthy\.$`)
 	b.inspect("state-all-healthy")
 	b.show("calls")
-	b.await("h1", "^No calls were reported")
+	b.await("h1", "^No calls of the last 5 minutes are known")
 
 	reportShopCalls(t, node)
 	fail()

@@ -52,7 +52,8 @@ export async function write(method, path, body) {
 /** Yields the events of a watch in lists. Each list leads from one state of the registry to a later one. */
 export async function* watch(query, signal) {
   const end = new AbortController();
-  let timer = setTimeout(() => end.abort(), WATCH_TIMEOUT);
+  const giveUp = () => end.abort(new Error('the watch is silent; check the network, and that no proxy buffers responses'));
+  let timer = setTimeout(giveUp, WATCH_TIMEOUT);
   try {
     const headers = {Accept: 'application/x-ndjson'};
     const response = await send('watch?' + query, {headers, signal: AbortSignal.any([signal, end.signal])});
@@ -61,7 +62,7 @@ export async function* watch(query, signal) {
     let partialLine = '';
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
       clearTimeout(timer);
-      timer = setTimeout(() => end.abort(), WATCH_TIMEOUT);
+      timer = setTimeout(giveUp, WATCH_TIMEOUT);
       const lines = chunk.value.split('\n');
       lines[0] = partialLine + lines[0];
       partialLine = lines.pop();

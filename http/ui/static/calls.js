@@ -1,7 +1,7 @@
 // The view of the calls between services, in columns: callers, one service, what it calls, and what one of those calls.
 
 import {availability, columnHead, command, href, link, message, rowLink, searchField, strip} from './components.js';
-import {summarize} from './diagnosis.js';
+import {summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize} from './dom.js';
 import {compareNames, distinct, list, number, parseDuration} from './format.js';
 import {unavailable} from './notices.js';
@@ -16,6 +16,7 @@ const ROW_HEIGHT = 32;
 const FOCUS_BOX = {top: HEAD_HEIGHT, height: 96};
 
 const isFailing = call => call.failed >= FAILING;
+const hasLatency = call => call.failed < 1 && parseDuration(call.p99) > 0;
 const worstFirst = (a, b) => b.failed - a.failed || b.rate - a.rate;
 const sum = (calls, value) => calls.reduce((total, call) => total + value(call), 0);
 const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share * 100)}%`;
@@ -24,7 +25,7 @@ const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share 
 export function callGraph(view, name, next) {
   const {data, error} = pollCalls();
   if (!data) return unavailable('the calls', error);
-  if (!data.calls.length) return noCalls();
+  if (!data.calls.length) return noCalls(data);
 
   const all = arrange(view, data.calls);
   const from = service => all.filter(call => call.from === service);
@@ -40,8 +41,7 @@ export function callGraph(view, name, next) {
     h('h1', {}, headline(name, callers, callees)),
     h('div', {class: 'tools'},
       serviceChooser(view, data.calls),
-      h('span', {class: 'count'}, 'Last 5 minutes, as the callers saw it',
-        data.missing_nodes?.length > 0 && ['. Reports to ', list(data.missing_nodes), ' are missing.'])),
+      h('span', {class: 'count'}, 'Last 5 minutes, as the callers saw it.', missingReports(data))),
     h('div', {class: 'graph'},
       column(`Callers of ${name}`, callers, 'from'),
       lines(callers, FOCUS_BOX, height, 'in'),
@@ -52,8 +52,10 @@ export function callGraph(view, name, next) {
       selected && column([link(selected.to, href('calls', selected.to)), ' calls'], further, 'to')),
     h('div', {class: 'pair'},
       ranking('Worst failures anywhere', all.filter(isFailing), 'No pair of services has 1% of failed calls or more.'),
-      ranking('Slowest calls anywhere', slowestFirst(data.calls), 'All calls fail.')));
+      ranking('Slowest calls anywhere', slowestFirst(data.calls), 'No latency is known.')));
 }
+
+const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Reports to ', list(nodes), ' are missing.'];
 
 // Returns the calls, the worst first. While a table is in use, the previous order holds.
 function arrange(view, calls) {
@@ -64,7 +66,7 @@ function arrange(view, calls) {
 }
 
 const slowestFirst = memoize(calls =>
-  calls.filter(call => call.failed < 1).sort((a, b) => parseDuration(b.p99) - parseDuration(a.p99)));
+  calls.filter(hasLatency).sort((a, b) => parseDuration(b.p99) - parseDuration(a.p99)));
 
 // Chooses the caller with the worst failures, or else the busiest service that both gets and makes calls.
 function firstService(calls) {
@@ -72,15 +74,21 @@ function firstService(calls) {
   return (calls.find(isFailing) ?? calls.find(call => called.has(call.from)) ?? calls[0]).from;
 }
 
+// Reports cover minutes and arrive late, so they can look good for a service that has just gone down.
+const isDown = name => state.services.has(name) && summaryOf(name).group === 'down';
+
 function headline(name, callers, callees) {
   const failed = sum(callers, call => call.rate * call.failed) / sum(callers, call => call.rate);
   let incoming = `${name} answers its callers.`;
-  if (!callers.length) incoming = `No client reports calls to ${name}.`;
+  if (isDown(name)) incoming = `${name} is down.`;
+  else if (!callers.length) incoming = `No calls to ${name} are known.`;
   else if (failed === 1) incoming = `${name} fails every call it gets.`;
   else if (failed >= 0.001) incoming = `${name} fails ${percent(failed)} of the calls it gets.`;
 
   const failing = callees.filter(isFailing).map(call => `${call.failed === 1 ? 'all' : percent(call.failed)} to ${call.to}`);
   if (failing.length) return [incoming, ' Of its own, ', list(failing, 3), ' fail.'];
+  const down = callees.map(call => call.to).filter(isDown);
+  if (down.length) return [incoming, ' It calls ', list(down, 3), `, which ${down.length > 1 ? 'are' : 'is'} down.`];
   return [incoming, callees.length > 0 && ' The services that it calls answer.'];
 }
 
@@ -100,7 +108,7 @@ function serviceChooser(view, calls) {
 }
 
 function focusBox(name) {
-  const summary = state.services.has(name) && summarize(state.services.get(name));
+  const summary = state.services.has(name) && summaryOf(name);
   return h('section', {key: 'focus', class: 'focus'},
     h('h2', {}, name),
     summary && strip(summary),
@@ -113,7 +121,7 @@ const figure = n => n < 0.1 ? '<0.1' : number(n < 10 ? n : Math.round(n));
 const figures = call => [
   h('td', {class: 'num'}, figure(call.rate)),
   h('td', {class: 'num failed'}, percent(call.failed)),
-  h('td', {class: 'num'}, call.failed < 1 && figure(parseDuration(call.p99))),
+  h('td', {class: 'num'}, hasLatency(call) && figure(parseDuration(call.p99))),
 ];
 
 // Lists one side of the calls, 'from' or 'to'. A click on a callee shows its calls in the next column.
@@ -123,8 +131,7 @@ function column(title, calls, side, selected) {
     const className = [isFailing(call) && 'unhealthy', call === selected && 'selected'].filter(Boolean).join(' ');
     return h('tr', {key: call[side], class: className}, h('th', {scope: 'row'}, rowLink(call[side], target)), figures(call));
   }
-  return h('section', {class: 'calls'}, h('table', {},
-    h('caption', {}, title),
+  return h('section', {class: 'calls'}, h('h2', {}, title), h('table', {},
     h('thead', {}, h('tr', {}, columnHead('Service'), figureHeads())),
     h('tbody', {}, calls.length ? calls.map(row) : emptyRow(4, 'None reported.'))));
 }
@@ -159,7 +166,9 @@ function ranking(title, calls, empty) {
     h('tbody', {}, calls.length ? calls.slice(0, RANKING_ROWS).map(row) : emptyRow(5, empty))));
 }
 
-const noCalls = () => message('No calls were reported in the last 5 minutes.',
+const noCalls = data => message('No calls of the last 5 minutes are known.',
+  h('p', {}, 'A node that stops loses the reports that it has received. Clients report again within a minute.',
+    missingReports(data)),
   h('p', {}, 'Programs report their calls by themselves if they make them through the Go SDK:'),
   command('hc := &http.Client{Transport: mesh.NewTransport(c)}'),
   h('p', {}, 'To see an example, run:'),

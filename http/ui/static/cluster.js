@@ -174,6 +174,7 @@ function effectOfFailure(c, node) {
 
 function lastHeard(node) {
   if (node.id === nodeName()) return 'sent you this page';
+  if (nodeIsDown()) return '';
   if (node.state === 'leader') return 'just now';
   if (!node.last_contact) return node.health_since && `${duration(now() - Date.parse(node.health_since))} ago`;
   const ms = parseDuration(node.last_contact);

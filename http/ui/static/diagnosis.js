@@ -27,7 +27,7 @@ export function conditionSince(instance) {
 export const earliest = instances => instances.reduce((time, i) => Math.min(time, conditionSince(i)), Infinity);
 
 /** Sorts the instances of a service by condition and zone. Its group is down, partly, maintenance or healthy. */
-export const summarize = memoize(service => {
+const summarize = memoize(service => {
   const all = [...service.instances.values()];
   const {unhealthy = [], unknown = [], warning = [], maintenance = []} = Object.groupBy(all, conditionOf);
   const preserved = warning.filter(instance => instance.checks.some(check => check.preserved));
@@ -39,8 +39,11 @@ export const summarize = memoize(service => {
   if (!available.length) group = 'down';
   else if (unhealthy.length || unknown.length || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
-  return {name: service.name, all, available, unhealthy, unknown, maintenance, preserved, zones, changed, group};
+  return {name: service.name, all, available, unhealthy, unknown, warning, maintenance, preserved, zones, changed, group};
 });
+
+/** Returns the summary of a service by name. If the service is not registered, it is down and has no instances. */
+export const summaryOf = name => summarize(state.services.get(name) ?? {name, instances: new Map()});
 
 export const summarizeAll = () => [...state.services.values()].map(summarize);
 
@@ -73,7 +76,8 @@ export function placeOf(instances) {
 }
 
 /** Says in a few words what is wrong with a service. */
-export const problemsOf = memoize(({unhealthy, unknown, preserved, maintenance}) => {
+export const problemsOf = memoize(({all, unhealthy, unknown, preserved, maintenance}) => {
+  if (!all.length) return 'no instance is left';
   const parts = failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place);
   if (preserved.length) parts.push(subject(ids(preserved), 'silent, but kept'));
   if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));

@@ -24,22 +24,31 @@ const RULES = {
 
 function describe({from, to, cause: {rule}}) {
   if (rule === 'reported') return 'reported as ' + to;
+  if (rule === 'restored' && to === 'absent') return 'removed by the restore of a snapshot';
   if (rule === 'maintenance' && to !== 'maintenance') return 'back from maintenance';
   if (rule === 'registered' && from !== 'absent') return 'registered again';
   return RULES[rule] ?? rule;
 }
 
-/** Groups transitions that have the same key and follow each other closely. All lists are newest first. */
+/**
+ * Groups transitions that have the same key and follow each other closely. All lists are newest first. The first group that
+ * names an instance has its latest transition, or an unhealthy instance could seem to have recovered.
+ */
 function group(transitions, keyOf) {
   const groups = [];
-  const oldest = new Map();
+  const lastOfKey = new Map(); // positions in groups
+  const firstOfInstance = new Map(); // likewise
   for (const transition of transitions) {
     const key = keyOf(transition);
-    if (!oldest.has(key) || oldest.get(key).at(-1).time - transition.time > MAX_GAP) {
-      oldest.set(key, []);
-      groups.push(oldest.get(key));
+    const instance = `${transition.service} ${transition.id}`;
+    let position = lastOfKey.get(key) ?? -1;
+    if (position < (firstOfInstance.get(instance) ?? 0) || groups[position].at(-1).time - transition.time > MAX_GAP) {
+      position = groups.length;
+      groups.push([]);
     }
-    oldest.get(key).push(transition);
+    groups[position].push(transition);
+    lastOfKey.set(key, position);
+    if (!firstOfInstance.has(instance)) firstOfInstance.set(instance, position);
   }
   return groups;
 }

@@ -53,7 +53,7 @@ function topBar(section) {
 }
 
 function freshness() {
-  const live = state.watching && isLive();
+  const live = isLive();
   let text = 'No data';
   if (live) text = 'Live';
   else if (state.services) text = state.confirmedAt ? `As of ${exactClock(state.confirmedAt)}` : 'Age unknown';

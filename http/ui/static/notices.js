@@ -4,7 +4,7 @@ import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
 import {h} from './dom.js';
 import {duration, exactClock, list, number, sentence} from './format.js';
-import {hasNoLeader, isLive, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
+import {hasNoLeader, isStale, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
 
 /** Reports whether a node of the cluster has answered the node that serves the page. */
 export const answers = node => node.state !== 'unknown';
@@ -39,7 +39,7 @@ export function notice(viewName) {
       `${shownState()} Discovery goes on from it. Registrations, heartbeats and switches fail.`,
       adviceWithoutLeader(cluster), seeCluster);
   }
-  if (!isLive()) {
+  if (isStale()) {
     const reason = cluster.writes.reason ?? state.watchError?.message;
     return banner(`${nodeName()} sends no new data.`, `${shownState()} What changed since is missing here.`,
       [reason && sentence(reason) + ' ', 'The other nodes may know more.'], openOn(otherNodes()));
@@ -49,7 +49,7 @@ export function notice(viewName) {
   }
   const silent = cluster.nodes.filter(node => node.role === 'voter' && !answers(node) && node.health !== 'healthy');
   if (silent.length && !cluster.failure_tolerance) {
-    return banner(doNotAnswer(silent), 'Everything works, but the cluster does not survive another failure.',
+    return banner(doNotAnswer(silent), 'The cluster works, but it does not survive another failure.',
       'Start what is stopped, or check the network.', seeCluster);
   }
   return null;

@@ -5,7 +5,7 @@ import {
   age, button, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
   serviceLink, strip,
 } from './components.js';
-import {earliest, outages, problemsOf, summarize, summarizeAll} from './diagnosis.js';
+import {earliest, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {overviewFeed} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, list, number} from './format.js';
@@ -17,7 +17,8 @@ const MAX_HEALTHY = 200; // likewise, of the list of healthy services
 const GROUPS = {down: 'Down', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
 
 const byName = (a, b) => compareNames(a.name, b.name);
-const byShare = (a, b) => a.available.length / a.all.length - b.available.length / b.all.length;
+const share = ({available, all}) => available.length / (all.length || 1);
+const byShare = (a, b) => share(a) - share(b);
 const byGroup = (a, b) => Object.keys(GROUPS).indexOf(a.group) - Object.keys(GROUPS).indexOf(b.group);
 
 const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
@@ -37,7 +38,7 @@ const COLUMNS = [
 ];
 
 export function overview(view) {
-  const all = summarizeAll().sort(byName);
+  const all = [...summarizeAll(), ...expiredServices().map(t => summaryOf(t.service))].sort(byName);
   const history = historyOfAll();
   if (!all.length && !history.transitions.length) return firstSteps();
 
@@ -72,7 +73,7 @@ const expiredServices = () => [...latestTransitions().values()]
   .filter(t => t.cause.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
 
 function headline(all, {down, partly}) {
-  const names = [...down.map(s => s.name), ...expiredServices().map(t => t.service)];
+  const names = down.map(s => s.name);
   const parts = [];
   if (names.length > 3) parts.push(`${number(names.length)} services are down. `);
   else if (names.length) parts.push(list(names.map(serviceLink)), names.length === 1 ? ' is down. ' : ' are down. ');
@@ -113,8 +114,11 @@ function whereToLook(view, all, {down, partly}, failedMachines) {
     return ['Look at ', serviceLink(worst.name), ` first. Since ${clock(since)}: ${problemsOf(worst)}.`];
   }
   const total = field => all.reduce((n, summary) => n + summary[field].length, 0);
-  const maintenance = total('maintenance') ? `, ${number(total('maintenance'))} in maintenance` : '';
-  return `${count(total('available'), 'instance')} available${maintenance}.`;
+  const part = (field, words) => total(field) > 0 && `, ${number(total(field))} ${words}`;
+  return [
+    `${count(total('available'), 'instance')} available`,
+    part('warning', 'of them with a warning'), part('maintenance', 'in maintenance'), '.',
+  ];
 }
 
 function tabs(view, all, groups) {
@@ -133,9 +137,8 @@ function table(view, rows, grouped) {
   for (const {name, group} of rows.slice(0, limit)) {
     if (!view.headings.has(name)) view.headings.set(name, grouped && (held ? 'New' : GROUPS[group]));
   }
-  const shown = [...view.headings.keys()].filter(name => state.services.has(name));
-  if (!shown.length) return null;
-  const sections = Map.groupBy(shown.map(name => summarize(state.services.get(name))), s => view.headings.get(s.name));
+  if (!view.headings.size) return null;
+  const sections = Map.groupBy([...view.headings.keys()].map(summaryOf), s => view.headings.get(s.name));
   const size = heading => rows.filter(s => GROUPS[s.group] === heading).length;
 
   return [
@@ -163,7 +166,7 @@ function sortableHead(view, column) {
     button([column.label, sorted && arrow], sort, {}));
 }
 
-const marksCell = memoize(summary => h('td', {}, strip(summary)));
+const marksCell = memoize(summary => h('td', {}, summary.all.length > 0 && strip(summary)));
 
 function row(summary) {
   const target = href('services', summary.name);
@@ -178,7 +181,7 @@ function row(summary) {
     marksCell(summary),
     h('td', {class: 'why'}, problemsOf(summary)),
     h('td', {class: 'num wide'}, callerCount(summary) || ''),
-    h('td', {class: 'num when'}, age(changed)));
+    h('td', {class: 'num when'}, changed > 0 && age(changed)));
 }
 
 const healthyItem = memoize(summary => h('li', {key: summary.name},

@@ -7,7 +7,7 @@ import {
 } from './components.js';
 import {
   CONDITIONS, conditionOf, conditionSince, earliest, failures, ids, isAvailable, isSilent, outages, placeOf,
-  summarize, summarizeAll,
+  summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
 import {serviceFeed} from './feed.js';
@@ -27,7 +27,8 @@ export function service(view, name) {
     return noPermission(name, watchers.error?.needs ?? `read on service ${name}`);
   }
   const history = historyOf(name);
-  const summary = state.services.has(name) && summarize(state.services.get(name));
+  const summary = state.services.has(name) && summaryOf(name);
+  if (!state.services.get(name)?.instances.has(view.form?.id)) view.form = null;
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, summary ? headline(summary) : `There is no service “${name}”.`),
@@ -75,7 +76,8 @@ function explanation({name, available, unhealthy, unknown, preserved, maintenanc
     const callers = list(callersOf(name)).join('');
     sentences.push(`Bring an instance back, or start another. Until then every call${callers && ' from ' + callers} fails.`);
   }
-  return sentences.join(' ') || `No instance has changed its status since ${exactClock(changed)}.`;
+  const latest = Math.max(changed, historyOf(name).transitions[0]?.time ?? 0); // The history includes removed instances.
+  return sentences.join(' ') || `The last change was at ${exactClock(latest)}.`;
 }
 
 function relations(name) {
@@ -83,7 +85,7 @@ function relations(name) {
   const callers = callersOf(name);
   const callees = calls().filter(call => call.from === name).map(call => call.to);
   return [
-    callers.length ? ['Called by ', links(callers), '. '] : 'No client reports calls to it. ',
+    callers.length ? ['Called by ', links(callers), '. '] : 'No calls to it are known. ',
     callees.length > 0 && ['Calls ', links(callees), '. '],
     callers.length + callees.length > 0 && [link('See the calls', href('calls', name)), '. '],
   ];
@@ -116,15 +118,16 @@ const usualVersion = memoize(({all}) =>
 
 const byInstance = memoize(transitions => Map.groupBy(transitions, t => t.id));
 
-// Returns the zones with the instances to show. While the table is in use, rows keep their place and new ones go last.
+// Returns the zones with the ids to show. While the table is in use, rows keep their place and new ones go last.
 function arrange(view, summary) {
   const held = view.order && view.searched === view.search && (view.form || isInUse('.instances'));
   if (!held) Object.assign(view, {order: new Map(), searched: view.search});
   view.limits ??= new Map();
   const words = searchWords(view);
-  const current = state.services.get(summary.name).instances;
-  const zones = new Map();
-  for (const [zone, all] of zonesByTrouble(summary)) {
+  const current = new Map(zonesByTrouble(summary));
+  const zones = [];
+  for (const zone of new Set([...view.order.keys(), ...current.keys()])) {
+    const all = current.get(zone) ?? [];
     const found = all.filter(instance => words.every(word => searchText(instance).includes(word)));
     let limit = LARGE_ABOVE;
     if (summary.all.length > LARGE_ABOVE && !words.length) {
@@ -132,32 +135,39 @@ function arrange(view, summary) {
     }
     const order = new Set([...view.order.get(zone) ?? [], ...ids(found.slice(0, view.limits.get(zone) ?? limit))]);
     view.order.set(zone, order);
-    const shown = [...order].map(id => current.get(id)).filter(instance => instance && (instance.zone ?? '') === zone);
-    if (found.length) zones.set(zone, {zone, all, shown, hidden: found.filter(instance => !order.has(instance.id))});
+    const hidden = found.filter(instance => !order.has(instance.id));
+    if (order.size || hidden.length) zones.push({zone, all, shown: [...order], hidden});
   }
-  return [...view.order.keys()].map(zone => zones.get(zone)).filter(Boolean);
+  return zones;
 }
 
 function table(view, summary, history) {
   const zones = arrange(view, summary);
   if (!zones.length) return h('p', {class: 'rest count'}, 'No instance matches.');
   const axis = timeAxis(summary, history);
+  function rowsOf(id, zone) {
+    const instance = state.services.get(summary.name).instances.get(id);
+    if (!instance) return wideRow('gone', `${id} is no longer registered.`, '.' + id);
+    if ((instance.zone ?? '') !== zone) return wideRow('gone', `${id} has moved to another zone.`, '.' + id);
+    return [
+      row(view, summary, instance, timeline(axis, instance, history)),
+      view.form?.id === id && wideRow('confirm', maintenanceForm(view, summary, instance)),
+      view.failure?.id === id && wideRow('error', h('p', {role: 'alert'}, view.failure.message)),
+      view.opened === id && wideRow('details', details(instance)),
+    ];
+  }
   return h('table', {class: 'instances', 'aria-label': 'Instances'},
     h('thead', {}, h('tr', {},
       columnHead('Instance'), columnHead(axisLabels(axis), 'hour'), columnHead('Now'),
       columnHead('Weight', 'num'), columnHead('Lease', 'num lease'), columnHead('Maintenance', 'num'))),
     zones.map(zone => h('tbody', {key: zone.zone},
       (zone.zone || summary.zones.length > 1) && groupRow(zone.zone || 'No zone', availability(zone.all)),
-      zone.shown.map(instance => [
-        row(view, summary, instance, timeline(axis, instance, history)),
-        view.form?.id === instance.id && wideRow('confirm', maintenanceForm(view, summary, instance)),
-        view.failure?.id === instance.id && wideRow('error', h('p', {role: 'alert'}, view.failure.message)),
-        view.opened === instance.id && wideRow('details', details(instance)),
-      ]),
+      zone.shown.map(id => rowsOf(id, zone.zone)),
       zone.hidden.length > 0 && wideRow('rest', showMore(view, zone)))));
 }
 
-const wideRow = (className, content) => h('tr', {key: '.' + className, class: className}, h('td', {colspan: 6}, content));
+const wideRow = (className, content, key = '.' + className) =>
+  h('tr', {key, class: className}, h('td', {colspan: 6}, content));
 
 function showMore(view, {zone, shown, hidden}) {
   const trouble = hidden.filter(instance => conditionOf(instance) !== 'healthy').length;

@@ -60,8 +60,11 @@ function noteAge(node) {
 
 export const hasNoLeader = () => Boolean(pollCluster().data && !pollCluster().data.leader);
 
-export const isLive = () =>
-  !state.watchError && !nodeIsDown() && !hasNoLeader() && parseDuration(thisNode()?.age) < MAX_LIVE_AGE;
+export const isStale = () =>
+  Boolean(state.watchError) || nodeIsDown() || hasNoLeader() || parseDuration(thisNode()?.age) >= MAX_LIVE_AGE;
+
+/** While the watch connects, for example after the tab was hidden, the data is neither live nor known to be stale. */
+export const isLive = () => state.watching && !isStale();
 
 /** Reports whether the user has the right 'read' or 'write' on a service. The node enforces rights, not the page. */
 export function may(right, service) {
