@@ -120,6 +120,9 @@ func mostRepeated(history store.History, numbers []uint64) (oldest uint64) {
 				count++
 			}
 		}
+		if 2*count >= len(numbers) { // No other fields can have changed more often.
+			return number
+		}
 		if count > most {
 			oldest, most = number, count
 		}
