@@ -40,14 +40,22 @@ func (c *Client) RecordCall(service string, latency time.Duration, failed bool) 
 // heartbeat or make it fail.
 func (c *Client) reportCalls(ctx context.Context) {
 	var interval time.Duration
-	var due <-chan time.Time // nil until the first call
+	var due, checkLeader <-chan time.Time // nil until the first call
+	var leader string                     // at the last report
+	reportSoon := func() {
+		if interval != firstCallReport { // Otherwise a series of reasons would postpone the report.
+			interval, due, checkLeader = firstCallReport, time.After(firstCallReport), time.Tick(firstCallReport)
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.newCallee:
-			if interval != firstCallReport { // Otherwise a series of new services would postpone the report.
-				interval, due = firstCallReport, time.After(firstCallReport)
+			reportSoon()
+		case <-checkLeader:
+			if c.calls.Leader() != leader { // Reports go to the leader, and are lost if it stops.
+				reportSoon()
 			}
 		case <-due:
 			interval = min(2*interval, traffic.ReportInterval)
@@ -58,6 +66,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 					break
 				}
 			}
+			leader = c.calls.Leader()
 		}
 	}
 }

@@ -35,7 +35,14 @@ func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
 			}
 		}
 		want("payments", 3, 6, 12, 24, 48, 60, 60)
-		want("ledger", 3)
+		want("ledger", 3, 6, 12, 24)
+
+		synctest.Wait()
+		n.mu.Lock()
+		n.leader = c.config.Addrs[0]
+		n.mu.Unlock()
+		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The answer names the new leader.
+		want("ledger", 6)
 	})
 }
 

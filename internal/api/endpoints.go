@@ -214,3 +214,10 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		regular.Stop()
 	}
 }
+
+// Leader returns the base URL of the leader according to the latest answers, or "" if it is unknown.
+func (c *Client) Leader() string {
+	c.endpoints.mu.Lock()
+	defer c.endpoints.mu.Unlock()
+	return c.endpoints.leader
+}
