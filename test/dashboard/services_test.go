@@ -121,6 +121,7 @@ func TestOutageIsExplained(t *testing.T) {
 	fail := registerShop(t, node)
 	b.open(node)
 	b.await("h1", `^All 48 services are healthy\.$`)
+	b.await(".lead", "^287 instances available")
 	b.inspect("state-all-healthy")
 	b.show("calls")
 	b.await("h1", "^No calls of the last 5 minutes are known")

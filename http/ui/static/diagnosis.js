@@ -16,6 +16,9 @@ export function conditionOf(instance) {
 /** Reports whether discovery returns the instance. */
 export const isAvailable = instance => instance.status === 'healthy' && !instance.maintenance.enabled;
 
+// A new instance that waits for its first check is no loss.
+const isStarting = instance => !instance.reported && instance.checks?.some(c => c.status === 'unknown' && !c.output);
+
 export const ids = instances => instances.map(instance => instance.id);
 
 /** Returns since when an instance has its condition. A warning does not change the status, so its check has the time. */
@@ -37,7 +40,7 @@ const summarize = memoize(service => {
 
   let group = 'healthy';
   if (!available.length) group = 'down';
-  else if (unhealthy.length || unknown.length || preserved.length) group = 'partly';
+  else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
   return {name: service.name, all, available, unhealthy, unknown, warning, maintenance, preserved, zones, changed, group};
 });

@@ -117,7 +117,7 @@ function whereToLook(view, all, {down, partly}, failedMachines) {
   const part = (field, words) => total(field) > 0 && `, ${number(total(field))} ${words}`;
   return [
     `${count(total('available'), 'instance')} available`,
-    part('warning', 'of them with a warning'), part('maintenance', 'in maintenance'), '.',
+    part('warning', 'of them with a warning'), part('unknown', 'starting'), part('maintenance', 'in maintenance'), '.',
   ];
 }
 
