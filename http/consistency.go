@@ -119,6 +119,9 @@ func (h *handler) whyBehind() string {
 	return ""
 }
 
+// leaderContactWait is how long a new leader may take to contact this node, for example after this node was paused.
+const leaderContactWait = time.Second
+
 // waitForReadIndex waits until this node has applied every write that was acknowledged before.
 func (h *handler) waitForReadIndex(w *response, r *nethttp.Request) error {
 	w.extendDeadline(queryTimeout)
@@ -128,8 +131,11 @@ func (h *handler) waitForReadIndex(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := h.node.Following(); err != nil && h.node.State().Index() < index {
-		return err // There is a leader, but its writes do not reach this node. Another node can answer at once.
+	if h.node.Following() != nil {
+		// There is a leader, but its writes do not reach this node. If that lasts, another node can answer sooner.
+		if err := h.waitForIndex(ctx, index, leaderContactWait, h.node.Following); err != nil {
+			return err
+		}
 	}
 	return h.waitForIndex(ctx, index, queryTimeout, func() error {
 		return fmt.Errorf("%w: a quorum has confirmed index %d, but this node has applied only %d after %s%s",

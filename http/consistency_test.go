@@ -334,8 +334,12 @@ func TestNodeThatMissesWritesSaysWhy(t *testing.T) {
 		f.node.readIndex = 2
 		f.get(instance1+"?consistency=linearizable").wantProblem(api.CodeNotReady, "the leader n2")
 		f.get("/v1/watch?service=payments").wantProblem(api.CodeNotReady, "the leader n2")
-		wantDuration(t, start, 0)
+		wantDuration(t, start, leaderContactWait)
 		f.get(instance1+"?min_index=2").wantProblem(api.CodeIndexNotReached, "the leader n2")
-		wantDuration(t, start, defaultWait)
+		wantDuration(t, start, leaderContactWait+defaultWait)
+
+		// A node that was paused looks the same until the first message of the new leader.
+		time.AfterFunc(leaderContactWait/2, func() { f.node.advance(2) })
+		f.get(instance1 + "?consistency=linearizable").wantStatus(200)
 	})
 }

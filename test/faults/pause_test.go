@@ -55,7 +55,7 @@ func TestPausedLeaderServesNoStaleRead(t *testing.T) {
 			shown, err := readVersion(conn)
 			p, refused := errors.AsType[*api.Problem](err)
 			switch {
-			case refused && (p.Code == api.CodeNoLeader || p.Code == api.CodeTimeout):
+			case refused && (p.Code == api.CodeNoLeader || p.Code == api.CodeNotReady || p.Code == api.CodeTimeout):
 				failed++
 			case err != nil:
 				t.Errorf("read at the old leader: %v", err)
