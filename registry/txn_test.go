@@ -354,17 +354,18 @@ func randomDocument(t *rapid.T, service, id string) registry.Instance {
 type model struct {
 	index     uint64
 	instances map[target]registry.Instance
-	services  map[string]uint64 // the index of the last change
+	services  map[string]uint64               // the index of the last change
+	retained  map[target]registry.Maintenance // of deregistered instances
 }
 
 type target struct{ service, id string }
 
 func newModel() *model {
-	return &model{instances: map[target]registry.Instance{}, services: map[string]uint64{}}
+	return &model{0, map[target]registry.Instance{}, map[string]uint64{}, map[target]registry.Maintenance{}}
 }
 
 func (m *model) clone() *model {
-	return &model{m.index, maps.Clone(m.instances), maps.Clone(m.services)}
+	return &model{m.index, maps.Clone(m.instances), maps.Clone(m.services), maps.Clone(m.retained)}
 }
 
 func (m *model) applyAll(index uint64, ops []registry.Operation) (results []registry.Result, position int, err error) {
@@ -409,7 +410,7 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 		}
 		i = withLease(i, index)
 		if !exists {
-			i.CreateIndex = index
+			i.CreateIndex, i.Maintenance = index, m.retained[target{service, id}]
 		}
 		for n, c := range i.Checks {
 			i.Checks[n].Status = registry.Unknown
@@ -427,6 +428,7 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 			return registry.Result{}, registry.ErrPreconditionFailed
 		}
 		delete(m.instances, target{service, id})
+		m.retained[target{service, id}] = old.Maintenance
 		m.services[service] = index
 		return registry.Result{Instance: &old, Changed: true}, nil
 	case registry.ReportHealth:
@@ -476,9 +478,14 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 			return unchanged(old, exists), nil
 		}
 		delete(m.instances, target{service, id})
+		m.retained[target{service, id}] = old.Maintenance
 		m.services[service] = index
 		return registry.Result{Instance: &old, Changed: true}, nil
 	case registry.SetMaintenance:
+		if !exists && !op.Maintenance.Enabled && m.retained[target{service, id}].Enabled {
+			delete(m.retained, target{service, id})
+			return registry.Result{Instance: &registry.Instance{Service: service, ID: id}}, nil
+		}
 		if !exists {
 			return registry.Result{}, registry.ErrInstanceNotFound
 		}
