@@ -166,7 +166,7 @@ func TestLeaderLogsUnreachableNodesOnce(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, func(c *Config) {
 		c.TuneRaft = func(r *raft.Config) { // no election
-			r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = time.Second, time.Second, time.Second
+			r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = 2*time.Second, 2*time.Second, 1900*time.Millisecond
 		}
 	})
 	leader := c.leader()

@@ -47,7 +47,7 @@ func (k *peerPair) call(t *testing.T, name string, request []byte) ([]byte, erro
 }
 
 func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
-	t.Parallel()
+	// Not parallel: with the race detector, large copies pause the process, and leaders of other tests lose their lease.
 	synctest.Test(t, func(t *testing.T) {
 		k := newPeerPair(t, "A", "A", map[string]Handler{
 			"double": func(_ context.Context, b []byte) ([]byte, error) { return append(b, b...), nil },
@@ -85,7 +85,7 @@ func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
 }
 
 func TestTooLargeRequestIsNotSent(t *testing.T) {
-	t.Parallel()
+	// Not parallel: with the race detector, large copies pause the process, and leaders of other tests lose their lease.
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
 		k := newPeerPair(t, "A", "A", map[string]Handler{"count": func(context.Context, []byte) ([]byte, error) {
