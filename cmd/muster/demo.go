@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/demo"
+	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/internal/pause"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
-	"github.com/musterhq/muster/internal/demo"
+	"github.com/musterhq/muster/cmd/muster/demo"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/doctor"
+	"github.com/musterhq/muster/cmd/muster/doctor"
 )
 
 func (p *program) doctor() *cobra.Command {

@@ -34,11 +34,10 @@ var allowedImports = map[string][]string{
 	"cluster":              {"registry", "store", "internal"},
 	"http":                 {"registry", "fsm", "internal"},
 	"internal":             {"registry"}, // small packages that several others share
-	"internal/demo":        {"registry", "client", "internal"},
 	"internal/server":      {"registry", "health", "store", "fsm", "cluster", "http", "internal"},
 	"internal/testcluster": {"registry", "cluster", "internal", "internal/server"},
 
-	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "internal/demo", "internal/server"},
+	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "internal/server"},
 }
 
 // publicPackages are imported by programs of users. They must not depend on serverModules.
