@@ -59,7 +59,7 @@ func build(overlay string) program {
 		programs.dir = dir
 	}
 	path := filepath.Join(programs.dir, fmt.Sprint(len(programs.built)), "muster")
-	args := []string{"build", "-o", path}
+	args := []string{"build", "-ldflags=-w", "-o", path} // Linking is faster without DWARF.
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
