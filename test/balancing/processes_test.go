@@ -132,11 +132,11 @@ func runCaller(in *json.Decoder, out *json.Encoder) error {
 	if err := in.Decode(&c); err != nil {
 		return err
 	}
-	// Retries, breakers and timeouts would hide the effect of the strategy.
+	// Retries, breakers, ejection and timeouts would hide the effect of the strategy.
 	noBreaker := breaker.DefaultConfig()
 	noBreaker.ConsecutiveFailures, noBreaker.FailureRate = 1<<30, 0
 	transport, err := mesh.New(instances(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0), mesh.WithTryTimeout(0),
-		mesh.WithBalancer(lb.WithBreaker(noBreaker)))
+		mesh.WithBalancer(lb.WithBreaker(noBreaker), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1, Deviations: -1})))
 	if err != nil {
 		return err
 	}
