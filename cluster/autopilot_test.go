@@ -262,6 +262,7 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 }
 
 func TestNewAddressIsWrittenIntoTheConfiguration(t *testing.T) {
+	needAddressChanges(t)
 	t.Parallel()
 	c := startCluster(t, 3, fastMembership)
 	moved := c.others(c.leader())[0]
@@ -287,11 +288,17 @@ func TestNewAddressIsWrittenIntoTheConfiguration(t *testing.T) {
 }
 
 // Raft v1.7.3 has a harmless data race when the address of a server changes: updateLastAppended in replication.go reads the
-// id without a lock. The race detector would blame any test that runs at that moment. So make test runs this one without it.
-func TestNewNameIsWrittenIntoTheConfiguration(t *testing.T) {
+// id without a lock. The race detector would blame any test that runs at that moment. So with the race detector, test nodes
+// never write a new address, and tests that need one run without it. The Makefile names them.
+func needAddressChanges(t *testing.T) {
+	t.Helper()
 	if raceDetector {
 		t.Skip("Raft has a data race here; make test also runs this test without the race detector")
 	}
+}
+
+func TestNewNameIsWrittenIntoTheConfiguration(t *testing.T) {
+	needAddressChanges(t)
 	t.Parallel()
 	c := startCluster(t, 3, fastMembership)
 	a, b := c.others(c.leader())[0], c.others(c.leader())[1]

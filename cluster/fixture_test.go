@@ -109,6 +109,12 @@ func newTestNode(t *testing.T, name string, change ...func(*Config)) *testNode {
 // open creates the member without starting it.
 func (n *testNode) open() *testNode {
 	n.t.Helper()
+	if raceDetector { // see needAddressChanges
+		if n.config.timing == (timing{}) {
+			n.config.timing = defaultTiming(n.config.RaftMultiplier)
+		}
+		n.config.timing.addressSettling = time.Hour
+	}
 	n.machine = newTestMachine()
 	n.config.Machine, n.config.Log = n.machine, n.logs.log()
 	var err error

@@ -61,6 +61,7 @@ func TestRecoverOneNodeOfThree(t *testing.T) {
 }
 
 func TestRecoverARemovedNode(t *testing.T) {
+	needAddressChanges(t)
 	t.Parallel()
 	c := startCluster(t, 3, fastMembership)
 	left := c.others(c.leader())[0]

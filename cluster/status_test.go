@@ -105,6 +105,7 @@ func TestAddressFallsBackToTheRaftConfiguration(t *testing.T) {
 }
 
 func TestCommandVersionRisesWhenAllNodesSupportIt(t *testing.T) {
+	needAddressChanges(t)
 	t.Parallel()
 	c := startCluster(t, 3, fastMembership, supporting(5))
 	c.waitForCommands(5)
