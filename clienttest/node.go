@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/drain"
+	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )

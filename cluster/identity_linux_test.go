@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // The power fails directly after a node has voted to form a cluster. The vote must survive, or the node could vote again.

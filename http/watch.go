@@ -18,10 +18,10 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/drain"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 const (

@@ -11,7 +11,7 @@
 //
 // Watchers follow the state, not a stream of events. A notified watcher reads the newest State and asks it what has
 // changed since the index that the watcher knows. A slow watcher therefore needs no buffer and does not block others.
-// Package registry/watch builds the events of the HTTP API in this way.
+// Package node/watch builds the events of the HTTP API in this way.
 //
 // This package does no I/O, reads no clock and starts no goroutine.
 package registry

@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/muster/demo"
-	"github.com/musterhq/muster/internal/server"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/server"
+	"github.com/musterhq/muster/server"
 )
 
 func TestDevRunsCluster(t *testing.T) {

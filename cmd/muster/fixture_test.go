@@ -22,11 +22,11 @@ import (
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/drain"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/server"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/server"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
 

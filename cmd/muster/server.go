@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/server"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
 

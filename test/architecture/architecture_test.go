@@ -23,21 +23,21 @@ const (
 // subfolders without a row of their own. Packages may always import from their own folder. Tests and examples may import
 // everything. docs/architecture.md describes the same table.
 var allowedImports = map[string][]string{
-	"registry":             {"internal"},
-	"breaker":              {},
-	"lb":                   {"registry", "breaker", "internal"},
-	"client":               {"registry", "breaker", "lb", "internal"},
-	"clienttest":           {"registry", "client", "health", "store", "fsm", "http", "internal"},
-	"health":               {"registry", "internal"},
-	"store":                {"registry", "internal"},
-	"fsm":                  {"registry", "store", "internal"},
-	"cluster":              {"registry", "store", "internal"},
-	"http":                 {"registry", "fsm", "internal"},
-	"internal":             {"registry"}, // small packages that several others share
-	"internal/server":      {"registry", "health", "store", "fsm", "cluster", "http", "internal"},
-	"internal/testcluster": {"registry", "cluster", "internal", "internal/server"},
+	"registry":         {"internal"},
+	"breaker":          {},
+	"lb":               {"registry", "breaker", "internal"},
+	"client":           {"registry", "breaker", "lb", "internal"},
+	"clienttest":       {"registry", "client", "health", "store", "fsm", "http", "internal"},
+	"health":           {"registry", "internal"},
+	"store":            {"registry", "internal"},
+	"fsm":              {"registry", "store", "internal"},
+	"cluster":          {"registry", "store", "internal"},
+	"http":             {"registry", "fsm", "internal"},
+	"internal":         {"registry"}, // small packages that several others share
+	"server":           {"registry", "health", "store", "fsm", "cluster", "http", "internal"},
+	"test/testcluster": {"registry", "cluster", "internal", "server"},
 
-	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "internal/server"},
+	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "server"},
 }
 
 // publicPackages are imported by programs of users. They must not depend on serverModules.
@@ -99,9 +99,9 @@ func TestCheckImports(t *testing.T) {
 		{"store", "store/raftlog", true},
 		{"store", "cluster", false},
 		{"client/mesh", "client", true},
-		{"client/mesh", "internal/server", false},
+		{"client/mesh", "server", false},
 		{"unknown", "store", false},
-		{"test/integration", "internal/server", true},
+		{"test/integration", "server", true},
 	} {
 		if err := checkImports(test.pkg, []string{"fmt", module + "/" + test.imports}); (err == nil) != test.allowed {
 			t.Errorf("%s imports %s: got error %v, want allowed = %v", test.pkg, test.imports, err, test.allowed)

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/pause"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/consistency"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // The tests need a network namespace. If the machine does not allow one, they are skipped.

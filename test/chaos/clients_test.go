@@ -15,9 +15,9 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/consistency"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // clients are the writers and readers of one round. All of them use the same instances.

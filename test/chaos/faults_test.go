@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // fault is injected into a healthy cluster and ended after a random time.

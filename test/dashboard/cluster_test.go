@@ -5,8 +5,8 @@ package dashboard
 import (
 	"testing"
 
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestFailuresOfNodesAreShown(t *testing.T) {

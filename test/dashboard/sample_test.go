@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 var zones = []string{"eu-1a", "eu-1b", "eu-1c"}

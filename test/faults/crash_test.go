@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // Some tests need a network namespace. If the machine does not allow one, they are skipped.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // A follower and the leader can't reach each other, and the third node reaches both. Clients of the follower can write, and

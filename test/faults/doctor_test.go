@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/doctor"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/diskspace"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // doctorFinds runs muster doctor with the address of one node. It returns an error unless exactly these checks fail. Each is

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // load writes to a cluster until it is stopped. Each writer registers one version of its instance after the other, on changing

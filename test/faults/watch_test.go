@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/consistency"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // Random nodes are killed, and watchers continue on other nodes. All watchers must have the same instances at the same index, and

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // instanceServerArgument is the first argument of a process that runs [runInstanceServer]. The addresses follow.

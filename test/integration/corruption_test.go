@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // corruptCheckpoint changes an instance in the checkpoint of a stopped node. The checksums are valid, as after an error in

@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // runningDemo is muster demo without a terminal.

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // mountSmallDisk stops a node, moves its data to a file system of 96 MiB, and starts the node again.

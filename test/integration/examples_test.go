@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/examples/spans"
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // example is a running program from the folder examples.

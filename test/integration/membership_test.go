@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // waitForMembers waits until a node shows exactly these members, such as n1:voter, and returns them by name.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 func newClient(t *testing.T, config client.Config, nodes ...*testcluster.Process) *client.Client {

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // In both versions of the program, health checks need commands of version 2. Only the newer one can read them, and

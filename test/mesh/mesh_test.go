@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/testcluster"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestMain(m *testing.M) {

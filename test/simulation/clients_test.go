@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 	"github.com/musterhq/muster/test/consistency"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/server"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/server"
 )
 
 // node is a host with the content of its disk. Its processes run one after the other.

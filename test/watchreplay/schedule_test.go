@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 // The number of schedules is MUSTER_WATCH_REPLAYS.

@@ -7,8 +7,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 // replica holds instances by service and ID. It has no empty services.

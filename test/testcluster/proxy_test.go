@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testcluster"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestProxyBlocksBothDirectionsWithoutErrors(t *testing.T) {

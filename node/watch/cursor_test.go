@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 // apply applies operations to a state, each at its own index.

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/musterhq/muster/internal/server"
+	"github.com/musterhq/muster/server"
 )
 
 // Cluster is a cluster of nodes in the test process. They use real sockets and disks.

@@ -3,8 +3,8 @@ package watch_test
 import (
 	"testing"
 
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 // last returns the last event of [watch.Cursor.Advance].

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/watch"
 )
 
 // fleet returns a state with services of 100 instances each.
