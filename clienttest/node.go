@@ -17,9 +17,10 @@ import (
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/drain"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The only node of the cluster and its only term.
@@ -52,7 +53,7 @@ var (
 
 func newNode(url string) *node {
 	n := &node{url: url, clusterID: rand.Text(), watchers: drain.NewWatchers(time.Now())}
-	n.Machine = fsm.NewMachine(store.State{Registry: registry.NewState()}, n.ClusterID)
+	n.Machine = fsm.NewMachine(store.State{Registry: catalog.NewState()}, n.ClusterID)
 	lessor := lease.NewLessor(nodeID)
 	n.Observe(lessor)
 	n.leases = lease.NewManager(n, lessor, n.decide, n.State, slog.New(slog.DiscardHandler))
@@ -86,20 +87,20 @@ func (n *node) write(w fsm.Write) (fsm.Outcome, error) {
 	}
 }
 
-func (n *node) decide(_ context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error) {
+func (n *node) decide(_ context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	outcome, err := n.write(fsm.Write{Term: term, Operations: ops})
 	return outcome.Results, err
 }
 
 // The following methods implement [http.Node], together with those of the machine.
 
-func (n *node) State() *registry.State { return n.Catalog().State() }
+func (n *node) State() *catalog.State { return n.Catalog().State() }
 
-func (n *node) Subscribe(services ...string) *registry.Subscription {
+func (n *node) Subscribe(services ...string) *catalog.Subscription {
 	return n.Catalog().Subscribe(services...)
 }
 
-func (n *node) SubscribeAll() *registry.Subscription { return n.Catalog().SubscribeAll() }
+func (n *node) SubscribeAll() *catalog.Subscription { return n.Catalog().SubscribeAll() }
 
 func (n *node) Submit(_ context.Context, w fsm.Write) (fsm.Outcome, error) { return n.write(w) }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -83,18 +84,18 @@ func (s *Server) Client() *client.Client {
 
 // Register adds an instance or replaces the one with the same service and ID. It is healthy unless it has checks.
 func (s *Server) Register(i registry.Instance) {
-	s.apply(registry.Register{Instance: i.Normalize()})
+	s.apply(operation.Register{Instance: i.Normalize()})
 }
 
 // Deregister removes an instance, which must exist.
 func (s *Server) Deregister(service, id string) {
-	s.apply(registry.Deregister{Service: service, ID: id})
+	s.apply(operation.Deregister{Service: service, ID: id})
 }
 
 // ReportHealth sets the status of an instance, or of one of its checks if check is not empty.
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
-	s.apply(registry.ReportHealth{Service: service, ID: id, Check: check, Report: report.Normalize()})
+	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report.Normalize()})
 }
 
 // Instances returns the instances of a service in every status, sorted by ID, for example to check what a program has
@@ -111,9 +112,9 @@ func (s *Server) Instances(service string) (instances []registry.Instance) {
 }
 
 // apply returns when all clients that watch the service have the change, or after maxWait.
-func (s *Server) apply(op registry.Operation) {
+func (s *Server) apply(op operation.Operation) {
 	must(op.Validate())
-	_, err := s.node.decide(context.Background(), term, []registry.Operation{op})
+	_, err := s.node.decide(context.Background(), term, []operation.Operation{op})
 	must(err)
 	service, _ := op.Target()
 	s.node.Drain(context.Background(), service, s.node.Applied(), maxWait)

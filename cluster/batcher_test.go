@@ -18,8 +18,10 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // batchLog is a log that commits entries one by one, each after a delay.
@@ -239,7 +241,7 @@ func TestProposeOnAnyNode(t *testing.T) {
 func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		machine := fsm.NewMachine(store.State{Registry: registry.NewState()}, func() string { return "cluster" })
+		machine := fsm.NewMachine(store.State{Registry: catalog.NewState()}, func() string { return "cluster" })
 		var mu sync.Mutex
 		index := uint64(0)
 		b := newBatcher(machine, "leader", func(_ context.Context, entry []byte) (any, error) {
@@ -255,8 +257,8 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 
 		register := func(port int, seen uint64) (any, error) {
 			i := registry.Instance{Service: "orders", ID: "i1", Address: "10.0.0.1", Port: port}
-			op := registry.Register{Instance: i.Normalize(), If: registry.Precondition{Match: seen}}
-			w := fsm.Write{Operations: []registry.Operation{op}}
+			op := operation.Register{Instance: i.Normalize(), If: operation.Precondition{Match: seen}}
+			w := fsm.Write{Operations: []operation.Operation{op}}
 			return b.propose(t.Context(), Command{Data: w.Command(), Keys: w.Keys(), Version: w.MinVersion()})
 		}
 		created, err := register(1000, 0)

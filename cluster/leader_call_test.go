@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -154,7 +155,7 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 	sent := map[string]error{}
 	for i, kind := range kinds {
 		wrapped := fmt.Errorf("%w: details", kind)
-		for j, err := range []error{wrapped, fault.Unknown(wrapped), &registry.OperationError{Position: i, Err: wrapped}} {
+		for j, err := range []error{wrapped, fault.Unknown(wrapped), &operation.Error{Position: i, Err: wrapped}} {
 			name := fmt.Sprintf("%d-%d", i, j)
 			sent[name] = err
 			handlers[name] = func(context.Context, []byte) ([]byte, error) { return nil, err }
@@ -173,8 +174,8 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 					t.Errorf("%q: errors.Is(%v) is %t", want, kind, errors.Is(got, kind))
 				}
 			}
-			wantOp, _ := errors.AsType[*registry.OperationError](want)
-			gotOp, _ := errors.AsType[*registry.OperationError](got)
+			wantOp, _ := errors.AsType[*operation.Error](want)
+			gotOp, _ := errors.AsType[*operation.Error](got)
 			if (wantOp == nil) != (gotOp == nil) || wantOp != nil && wantOp.Position != gotOp.Position {
 				t.Errorf("%q: operation %v, want %v", want, gotOp, wantOp)
 			}

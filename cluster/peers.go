@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // A Handler answers the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
@@ -317,14 +317,14 @@ func readAnswer(response *http.Response, address string) ([]byte, error) {
 type peerError struct {
 	Text     string   `json:"text"`
 	Code     api.Code `json:"code"`
-	Position *int     `json:"position,omitempty"` // of a [registry.OperationError]
+	Position *int     `json:"position,omitempty"` // of a [operation.Error]
 	Index    uint64   `json:"index,omitempty"`    // see [fault.IndexOf]
 	Unknown  bool     `json:"unknown,omitempty"`  // see [fault.IsUnknown]
 }
 
 func newPeerError(err error) peerError {
 	e := peerError{Text: err.Error(), Code: api.ErrorCode(err), Index: fault.IndexOf(err), Unknown: fault.IsUnknown(err)}
-	if op, ok := errors.AsType[*registry.OperationError](err); ok {
+	if op, ok := errors.AsType[*operation.Error](err); ok {
 		e.Position = &op.Position
 	}
 	return e
@@ -353,7 +353,7 @@ func (e *peerError) error() error {
 		remote.kind = e.Code.Err()
 	}
 	if e.Position != nil {
-		remote.kind = &registry.OperationError{Position: *e.Position, Err: remote.kind}
+		remote.kind = &operation.Error{Position: *e.Position, Err: remote.kind}
 	}
 	if e.Index > 0 {
 		remote.kind = fault.AtIndex(remote.kind, e.Index)

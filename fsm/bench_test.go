@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
@@ -111,10 +112,10 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 				Lease: &registry.Lease{TTL: 3e9, DeregisterAfter: 6e11},
 			}
 			index := uint64(1 + from/together)
-			begin.Operations = append(begin.Operations, registry.Register{Instance: i.Normalize()})
-			end.Operations = append(end.Operations, registry.ExpireLease{
-				LeaseName: registry.LeaseName{Service: i.Service, ID: i.ID, Index: index},
-				Cause:     registry.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1"}},
+			begin.Operations = append(begin.Operations, operation.Register{Instance: i.Normalize()})
+			end.Operations = append(end.Operations, operation.ExpireLease{
+				LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: index},
+				Cause:     operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1"}},
 			})
 		}
 		mustApply(tb, m, entryOf(uint64(1+from/together), begin))

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // CommandVersion is the newest version of commands that this program can apply. A change that older programs must not ignore
@@ -50,13 +50,13 @@ type Write struct {
 	// By is the client that requested the write, for the history. It is zero for decisions of the registry itself.
 	By codec.Client
 
-	Operations []registry.Operation
+	Operations []operation.Operation
 }
 
 // Outcome is the result of a write that was applied.
 type Outcome struct {
-	Index   uint64            // of the log entry
-	Results []registry.Result // one for each operation, in order
+	Index   uint64             // of the log entry
+	Results []operation.Result // one for each operation, in order
 }
 
 // Command returns the write as a command for the log.
@@ -196,7 +196,7 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 	w := c.writes[0]
 	for i, op := range w.Operations {
 		if err := op.Validate(); err != nil {
-			return nil, 0, &registry.OperationError{Position: i, Err: err}
+			return nil, 0, &operation.Error{Position: i, Err: err}
 		}
 	}
 	return w.Keys(), w.MinVersion(), nil

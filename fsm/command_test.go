@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -46,7 +47,7 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 	whole := entryOf(
 		1,
 		writeOf(registerOp("orders", "i1", "1")),
-		writeOf(registry.Deregister{Service: "orders", ID: "i2"}),
+		writeOf(operation.Deregister{Service: "orders", ID: "i2"}),
 	).Data
 	for at := range whole {
 		for bit := range 8 {
@@ -64,8 +65,8 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 
 func FuzzDecodeWrite(f *testing.F) {
 	f.Add(writeOf(registerOp("orders", "i1", "1")).encode())
-	f.Add(writeOf(registry.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).encode())
-	f.Add(Write{Key: "k1", Operations: []registry.Operation{registry.Deregister{Service: "a", ID: "b"}}}.encode())
+	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).encode())
+	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		w, err := decodeWrite(b)
 		if err != nil {
@@ -97,7 +98,7 @@ func TestResultRoundTrip(t *testing.T) {
 
 func TestCheckCommand(t *testing.T) {
 	m := newMachine()
-	write := writeOf(registerOp("orders", "i1", "1"), registry.Deregister{Service: "orders", ID: "i2"})
+	write := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "i2"})
 	keys, version, err := m.CheckCommand(write.Command())
 	if err != nil || !slices.Equal(keys, write.Keys()) || version != write.MinVersion() {
 		t.Errorf("a write has the keys %q and version %d, error %v", keys, version, err)
@@ -106,9 +107,9 @@ func TestCheckCommand(t *testing.T) {
 	if keys, _, err := m.CheckCommand(step.command()); err != nil || len(keys) > 0 {
 		t.Errorf("a step of a restore has the keys %q, error %v", keys, err)
 	}
-	invalid := writeOf(registerOp("orders", "i1", "1"), registry.Deregister{Service: "orders"})
+	invalid := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders"})
 	_, _, err = m.CheckCommand(invalid.Command())
-	if op, ok := errors.AsType[*registry.OperationError](err); !ok || op.Position != 1 || !errors.Is(err, registry.ErrInvalid) {
+	if op, ok := errors.AsType[*operation.Error](err); !ok || op.Position != 1 || !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("an invalid write is refused with %v", err)
 	}
 	for name, command := range map[string][]byte{

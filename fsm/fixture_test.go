@@ -15,13 +15,15 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // newMachine returns a machine with an empty state.
 func newMachine() *Machine {
-	return NewMachine(store.State{Registry: registry.NewState()}, func() string { return "test-cluster" })
+	return NewMachine(store.State{Registry: catalog.NewState()}, func() string { return "test-cluster" })
 }
 
 // writeOf returns a write without an idempotency key.
@@ -44,7 +46,7 @@ func entryOf(index uint64, writes ...Write) *raft.Log {
 }
 
 // registerOp registers an instance. Each version is another document.
-func registerOp(service, id, version string) registry.Register {
+func registerOp(service, id, version string) operation.Register {
 	i := registry.Instance{
 		Service:  service,
 		ID:       id,
@@ -52,23 +54,23 @@ func registerOp(service, id, version string) registry.Register {
 		Port:     8080,
 		Metadata: map[string]string{"version": version, "a": "b"},
 	}
-	return registry.Register{Instance: i.Normalize()}
+	return operation.Register{Instance: i.Normalize()}
 }
 
 // drawOperation draws an operation on one of a few instances.
-func drawOperation(t *rapid.T) registry.Operation {
+func drawOperation(t *rapid.T) operation.Operation {
 	service := rapid.SampledFrom([]string{"orders", "payments", "search"}).Draw(t, "service")
 	id := fmt.Sprintf("i%d", rapid.IntRange(1, 4).Draw(t, "id"))
 	process := rapid.SampledFrom([]string{"", "", "p1", "p2"}).Draw(t, "process")
 	switch rapid.IntRange(0, 5).Draw(t, "operation") {
 	case 0:
-		return registry.Deregister{Service: service, ID: id, RegistrationID: process}
+		return operation.Deregister{Service: service, ID: id, RegistrationID: process}
 	case 1:
 		status := rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy, registry.Unknown}).Draw(t, "status")
 		output := rapid.SampledFrom([]string{"", "fine", "not so fine"}).Draw(t, "output")
-		return registry.ReportHealth{Service: service, ID: id, Report: registry.Report{Status: status, Output: output}}
+		return operation.ReportHealth{Service: service, ID: id, Report: registry.Report{Status: status, Output: output}}
 	case 2:
-		return registry.SetMaintenance{
+		return operation.SetMaintenance{
 			Service:     service,
 			ID:          id,
 			Maintenance: registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled")},

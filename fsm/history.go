@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
@@ -172,7 +173,7 @@ func (x *historyIndex) newestFirst(key instanceKey) []uint64 {
 // recordTransition adds a change to the history if it changes the condition of the instance, its registration or the reason
 // of its maintenance. The caller must hold the lock of the history index.
 func (m *Machine) recordTransition(
-	history store.History, entry *raft.Log, c *command, by codec.Client, change registry.Change,
+	history store.History, entry *raft.Log, c *command, by codec.Client, change operation.Change,
 ) store.History {
 	from, to := registry.ConditionOf(change.Old), registry.ConditionOf(change.New)
 	if from == to && !change.Visible() {
@@ -197,14 +198,14 @@ func (m *Machine) recordRestore(before, next *store.State, entry *raft.Log, c *c
 	history, old, restored := before.History, before.Registry.Txn(), next.Registry.Txn()
 	for service := range before.Registry.Services() {
 		for i := range service.Instances() {
-			change := registry.Change{Old: i, New: restored.Instance(i.Service, i.ID)}
+			change := operation.Change{Old: i, New: restored.Instance(i.Service, i.ID)}
 			history = m.recordTransition(history, entry, c, c.step.by, change)
 		}
 	}
 	for service := range next.Registry.Services() {
 		for i := range service.Instances() {
 			if old.Instance(i.Service, i.ID) == nil {
-				history = m.recordTransition(history, entry, c, c.step.by, registry.Change{New: i})
+				history = m.recordTransition(history, entry, c, c.step.by, operation.Change{New: i})
 			}
 		}
 	}

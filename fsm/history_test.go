@@ -14,8 +14,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // historyLines returns the history of an instance, one line for each transition, the newest first.
@@ -31,8 +33,8 @@ func historyLines(m *Machine, service, id string) (lines []string) {
 	return lines
 }
 
-func reportOp(id, check string, status registry.Status, output string) registry.ReportHealth {
-	return registry.ReportHealth{
+func reportOp(id, check string, status registry.Status, output string) operation.ReportHealth {
+	return operation.ReportHealth{
 		Service: "orders",
 		ID:      id,
 		Check:   check,
@@ -40,8 +42,8 @@ func reportOp(id, check string, status registry.Status, output string) registry.
 	}
 }
 
-func maintainOp(id string, enabled bool, reason string) registry.SetMaintenance {
-	return registry.SetMaintenance{
+func maintainOp(id string, enabled bool, reason string) operation.SetMaintenance {
+	return operation.SetMaintenance{
 		Service:     "orders",
 		ID:          id,
 		Maintenance: registry.Maintenance{Enabled: enabled, Reason: reason},
@@ -53,11 +55,11 @@ func TestHistoryOfAnInstance(t *testing.T) {
 	register := registerOp("orders", "i1", "1")
 	register.Instance.Lease = &registry.Lease{TTL: 3e9}
 	register.Instance.Checks = []registry.Check{{Name: "http", Type: registry.CheckHTTP}}
-	lease := func(index uint64) registry.LeaseName {
-		return registry.LeaseName{Service: "orders", ID: "i1", Index: index}
+	lease := func(index uint64) operation.LeaseName {
+		return operation.LeaseName{Service: "orders", ID: "i1", Index: index}
 	}
-	late := registry.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1", "n2"}}
-	for n, op := range []registry.Operation{
+	late := operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1", "n2"}}
+	for n, op := range []operation.Operation{
 		register, // 1
 		reportOp("i1", "http", registry.Healthy, "200 OK"),
 		reportOp("i1", "http", registry.Healthy, "200 fine"), // not a transition
@@ -66,13 +68,13 @@ func TestHistoryOfAnInstance(t *testing.T) {
 		reportOp("i1", "", registry.Unhealthy, "going down"), // out of sight
 		maintainOp("i1", false, ""),
 		reportOp("i1", "", registry.Healthy, ""),
-		registry.ExpireLease{LeaseName: lease(1), Cause: late}, // another lease
-		registry.ExpireLease{LeaseName: lease(4), Cause: late}, // 10
-		registry.ReviveLease{LeaseName: lease(4), Cause: registry.Cause{SeenBy: []string{"n3"}}},
-		registry.ExpireLease{LeaseName: lease(11), Cause: late},
-		registry.DeregisterExpired{LeaseName: lease(11)},
+		operation.ExpireLease{LeaseName: lease(1), Cause: late}, // another lease
+		operation.ExpireLease{LeaseName: lease(4), Cause: late}, // 10
+		operation.ReviveLease{LeaseName: lease(4), Cause: operation.Cause{SeenBy: []string{"n3"}}},
+		operation.ExpireLease{LeaseName: lease(11), Cause: late},
+		operation.DeregisterExpired{LeaseName: lease(11)},
 		registerOp("orders", "i1", "2"),
-		registry.Deregister{Service: "orders", ID: "i1"}, // 15
+		operation.Deregister{Service: "orders", ID: "i1"}, // 15
 	} {
 		if r := mustApply(t, m, entryOf(uint64(n+1), writeOf(op)))[0]; r.err != nil {
 			t.Fatal(n, r.err)
@@ -164,7 +166,7 @@ func TestHistoryRemovesOldestTransitions(t *testing.T) {
 	mustApply(t, m, entryOf(1e6, writeOf(registerOp("service-00000", "10.0.0.0:8080", "2"))))
 	history := m.State().History
 	var stream bytes.Buffer
-	if err := writeSnapshot(&stream, store.State{Registry: registry.NewState(), History: history, Hash: history.Hash()}); err != nil {
+	if err := writeSnapshot(&stream, store.State{Registry: catalog.NewState(), History: history, Hash: history.Hash()}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Inspect(&stream); err != nil {
@@ -251,7 +253,7 @@ func TestRestoreIsInHistory(t *testing.T) {
 	}
 	backup := backupOf(t, m)
 	mustApply(t, m, entryOf(4, writeOf(registerOp("orders", "changed", "2"))))
-	mustApply(t, m, entryOf(5, writeOf(registry.Deregister{Service: "orders", ID: "removed"})))
+	mustApply(t, m, entryOf(5, writeOf(operation.Deregister{Service: "orders", ID: "removed"})))
 	mustApply(t, m, entryOf(6, writeOf(registerOp("orders", "new", "1"))))
 	steps := stepsOf("restore-1", backup, 100)
 	steps[len(steps)-1].by = codec.Client{Address: "10.0.0.7", UserAgent: "muster"}
@@ -295,7 +297,7 @@ func changesOf(m *Machine, id string) (changes []string) {
 func TestHistoryHasUpdates(t *testing.T) {
 	m := newMachine()
 	by := codec.Client{Address: "10.0.0.7", UserAgent: "deploy"}
-	for n, op := range []registry.Operation{
+	for n, op := range []operation.Operation{
 		registerOp("orders", "i1", "1"),
 		registerOp("orders", "i1", "1"), // nothing changes
 		registerOp("orders", "i1", "2"),
@@ -304,7 +306,7 @@ func TestHistoryHasUpdates(t *testing.T) {
 		maintainOp("i1", true, "deploy takes longer"),
 		registerOp("orders", "i1", "3"),
 	} {
-		mustApply(t, m, entryOf(uint64(n+1), Write{By: by, Operations: []registry.Operation{op}}))
+		mustApply(t, m, entryOf(uint64(n+1), Write{By: by, Operations: []operation.Operation{op}}))
 	}
 	want := []string{
 		"7 at 7s, term 1: maintenance to maintenance, registered",
@@ -337,7 +339,7 @@ func TestRepeatedUpdatesKeepOthers(t *testing.T) {
 	register := func(port int, load string) {
 		index++
 		i := registry.Instance{Service: "orders", ID: "i1", Address: "10.0.0.1", Port: port, Metadata: map[string]string{"load": load}}
-		mustApply(t, m, entryOf(index, writeOf(registry.Register{Instance: i.Normalize()})))
+		mustApply(t, m, entryOf(index, writeOf(operation.Register{Instance: i.Normalize()})))
 	}
 	register(1, "0")
 	register(2, "0")
@@ -385,7 +387,7 @@ func TestTransitions(t *testing.T) {
 		service, id := []string{"orders", "payments"}[index%2], fmt.Sprint("i", index%3)
 		mustApply(t, m, entryOf(index, writeOf(registerOp(service, id, fmt.Sprint(index)))))
 	}
-	mustApply(t, m, entryOf(10, writeOf(registry.Deregister{Service: "orders", ID: "i2"})))
+	mustApply(t, m, entryOf(10, writeOf(operation.Deregister{Service: "orders", ID: "i2"})))
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	for name, test := range map[string]struct {
 		query TransitionQuery

@@ -9,8 +9,10 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func recordsByKey(records store.IdempotencyRecords) map[string]*codec.IdempotencyRecord {
@@ -22,11 +24,11 @@ func recordsByKey(records store.IdempotencyRecords) map[string]*codec.Idempotenc
 }
 
 // remember keeps the result of a write with an idempotency key.
-func (t *txn) remember(entry *raft.Log, w Write, results []registry.Result, err error) {
+func (t *txn) remember(entry *raft.Log, w Write, results []operation.Result, err error) {
 	record := &codec.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: entry.Index}
 	if err != nil {
 		record.Error = codec.ErrorCodeOf(err)
-		if op, ok := errors.AsType[*registry.OperationError](err); ok {
+		if op, ok := errors.AsType[*operation.Error](err); ok {
 			record.FailedOperation = op.Position
 		}
 	}
@@ -52,7 +54,7 @@ func (t *txn) repeat(entry *raft.Log, record *codec.IdempotencyRecord, w Write) 
 		err := fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
 			record.Error.Err(), record.Key, record.Index)
 		if len(w.Operations) > 1 {
-			err = &registry.OperationError{Position: record.FailedOperation, Err: err}
+			err = &operation.Error{Position: record.FailedOperation, Err: err}
 		}
 		return fault.AtIndex(err, record.Index)
 	}
@@ -66,14 +68,14 @@ func (t *txn) repeat(entry *raft.Log, record *codec.IdempotencyRecord, w Write) 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
 // instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about it,
 // without times.
-func (t *txn) resultInstance(op registry.Operation, index uint64) *registry.Instance {
+func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Instance {
 	service, id := op.Target()
 	current := t.registry.Instance(service, id)
-	register, registers := op.(registry.Register)
+	register, registers := op.(operation.Register)
 	switch {
 	case registers && (current == nil || codec.Digest(current) != codec.Digest(&register.Instance)):
-		register.If = registry.Precondition{}
-		results, err := registry.NewState().Txn().Apply(index, register)
+		register.If = operation.Precondition{}
+		results, err := catalog.NewState().Txn().Apply(index, register)
 		if err == nil {
 			return results[0].Instance
 		}

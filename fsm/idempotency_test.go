@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
@@ -18,7 +19,7 @@ import (
 func keyed(key string, ops ...registry.Operation) Write { return Write{Key: key, Operations: ops} }
 
 // createOp registers an instance that must not exist. So the operation fails if it is applied twice.
-func createOp(service, id string) registry.Register {
+func createOp(service, id string) operation.Register {
 	op := registerOp(service, id, "1")
 	op.If.Absent = true
 	return op
@@ -41,7 +42,7 @@ func TestRepeatedWriteGetsTheSameResult(t *testing.T) {
 
 func TestRepeatedWriteGetsTheSameError(t *testing.T) {
 	m := newMachine()
-	remove := registry.Deregister{Service: "orders", ID: "i1"}
+	remove := operation.Deregister{Service: "orders", ID: "i1"}
 	first := mustApply(t, m, entryOf(1, keyed("k1", remove)))[0]
 	mustApply(t, m, entryOf(2, writeOf(createOp("orders", "i1"))))
 	again := mustApply(t, m, entryOf(3, keyed("k1", remove)))[0]
@@ -58,10 +59,10 @@ func TestRepeatedWriteGetsTheSameError(t *testing.T) {
 
 func TestRepeatedBatchErrorNamesThePosition(t *testing.T) {
 	m := newMachine()
-	w := keyed("k1", createOp("orders", "i1"), registry.Deregister{Service: "orders", ID: "missing"})
+	w := keyed("k1", createOp("orders", "i1"), operation.Deregister{Service: "orders", ID: "missing"})
 	mustApply(t, m, entryOf(1, w))
 	again := mustApply(t, m, entryOf(2, w))[0]
-	op, ok := errors.AsType[*registry.OperationError](again.err)
+	op, ok := errors.AsType[*operation.Error](again.err)
 	if !ok || op.Position != 1 {
 		t.Errorf("the error is %v", again.err)
 	}
@@ -93,7 +94,7 @@ func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
 	register, report := createOp(
 		"orders",
 		"i1",
-	), registry.ReportHealth{
+	), operation.ReportHealth{
 		Service: "orders",
 		ID:      "i1",
 		Report:  registry.Report{Status: registry.Unhealthy},
@@ -114,7 +115,7 @@ func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
 			t.Errorf("%+v", again)
 		}
 	})
-	mustApply(t, m, entryOf(6, writeOf(registry.Deregister{Service: "orders", ID: "i1"})))
+	mustApply(t, m, entryOf(6, writeOf(operation.Deregister{Service: "orders", ID: "i1"})))
 	t.Run("gone by now", func(t *testing.T) {
 		again := mustApply(t, m, entryOf(7, keyed("k1", register), keyed("k2", report)))
 		if again[0].outcome.Results[0].Instance.ModifyIndex != 1 || again[1].err != nil ||

@@ -15,15 +15,17 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch, Snapshot and Restore, one at a
 // time. All other methods are safe for concurrent use.
 type Machine struct {
 	clusterID func() string
-	catalog   *registry.Catalog
+	catalog   *catalog.Catalog
 	observer  Observer
 	retention time.Duration // of maintenances
 	loaded    uint64        // index of the checkpoint
@@ -46,7 +48,7 @@ type Machine struct {
 // it.
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
-		clusterID: clusterID, catalog: registry.NewCatalog(state.Registry), observer: noObserver{}, loaded: state.Index,
+		clusterID: clusterID, catalog: catalog.New(state.Registry), observer: noObserver{}, loaded: state.Index,
 		failed: make(chan error, 1),
 	}
 	m.setState(&state)
@@ -62,7 +64,7 @@ func (m *Machine) setState(next *store.State) {
 }
 
 // Catalog returns the state that readers see.
-func (m *Machine) Catalog() *registry.Catalog { return m.catalog }
+func (m *Machine) Catalog() *catalog.Catalog { return m.catalog }
 
 // Applied returns the index of the last entry whose effect readers can see.
 func (m *Machine) Applied() uint64 { return m.catalog.State().Index() }
@@ -89,16 +91,16 @@ func (m *Machine) HashAt(index uint64) (codec.Hash, bool) {
 // waits for it. Only one goroutine at a time calls it.
 type Observer interface {
 	// Applied is called after entries were applied. The changes include those that watchers don't see.
-	Applied(changes iter.Seq[registry.Change])
+	Applied(changes iter.Seq[operation.Change])
 
 	// Replaced is called after the whole state was replaced by a snapshot.
-	Replaced(state *registry.State)
+	Replaced(state *catalog.State)
 }
 
 type noObserver struct{}
 
-func (noObserver) Applied(iter.Seq[registry.Change]) {}
-func (noObserver) Replaced(*registry.State)          {}
+func (noObserver) Applied(iter.Seq[operation.Change]) {}
+func (noObserver) Replaced(*catalog.State)            {}
 
 // Observe sets the observer. Call it before Raft starts.
 func (m *Machine) Observe(o Observer) { m.observer = o }
@@ -178,9 +180,9 @@ func (m *Machine) replace(next *store.State) {
 }
 
 // serviceNames returns the names of all services in two states.
-func serviceNames(a, b *registry.State) []string {
+func serviceNames(a, b *catalog.State) []string {
 	names := map[string]bool{}
-	for _, state := range []*registry.State{a, b} {
+	for _, state := range []*catalog.State{a, b} {
 		for service := range state.Services() {
 			names[service.Name()] = true
 		}
@@ -193,7 +195,7 @@ func serviceNames(a, b *registry.State) []string {
 type txn struct {
 	machine  *Machine
 	state    store.State // without the changes in registry; its hash covers the registry and the staged restore only
-	registry *registry.Txn
+	registry *catalog.Txn
 	counted  int // the changes that are in the hash and the history
 }
 

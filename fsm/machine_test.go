@@ -19,8 +19,10 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // stateBytes returns the snapshot of a machine.
@@ -115,7 +117,7 @@ func TestSnapshotDoesNotContainLaterWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustApply(t, m, entryOf(2, writeOf(registry.Deregister{Service: "orders", ID: "i1"})))
+	mustApply(t, m, entryOf(2, writeOf(operation.Deregister{Service: "orders", ID: "i1"})))
 	sink := &memorySink{}
 	if err := taken.Persist(sink); err != nil {
 		t.Fatal(err)
@@ -204,11 +206,11 @@ func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 
 func TestWriteIsAtomic(t *testing.T) {
 	m := newMachine()
-	both := mustApply(t, m, entryOf(7, writeOf(registerOp("orders", "i1", "1"), registry.Deregister{Service: "orders", ID: "missing"})))[0]
+	both := mustApply(t, m, entryOf(7, writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "missing"})))[0]
 	if !errors.Is(both.err, registry.ErrInstanceNotFound) {
 		t.Errorf("error %v", both.err)
 	}
-	if position, ok := errors.AsType[*registry.OperationError](both.err); !ok || position.Position != 1 {
+	if position, ok := errors.AsType[*operation.Error](both.err); !ok || position.Position != 1 {
 		t.Errorf("the error does not name the second operation: %v", both.err)
 	}
 	if m.Catalog().State().Len() != 0 || m.Applied() != 7 {
@@ -223,9 +225,9 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 	leased := registerOp("orders", "i1", "1")
 	leased.Instance.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 	mustApply(t, m, entryOf(60, writeOf(leased))) // in term 2
-	expiry := registry.ExpireLease{LeaseName: registry.LeaseName{Service: "orders", ID: "i1", Index: 60}}
+	expiry := operation.ExpireLease{LeaseName: operation.LeaseName{Service: "orders", ID: "i1", Index: 60}}
 	decided := func(index, term uint64) (reply, *registry.Instance) {
-		r := mustApply(t, m, entryOf(index, Write{Term: term, Operations: []registry.Operation{expiry}}))[0]
+		r := mustApply(t, m, entryOf(index, Write{Term: term, Operations: []operation.Operation{expiry}}))[0]
 		i, err := m.Catalog().State().Instance("orders", "i1")
 		if err != nil {
 			t.Fatal(err)
@@ -246,13 +248,13 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 // listener is an [Observer] that records its calls.
 type listener struct{ heard []string }
 
-func (l *listener) Applied(changes iter.Seq[registry.Change]) {
+func (l *listener) Applied(changes iter.Seq[operation.Change]) {
 	for c := range changes {
 		l.heard = append(l.heard, fmt.Sprintf("%s %t", c.Instance().ID, c.Visible()))
 	}
 }
 
-func (l *listener) Replaced(state *registry.State) {
+func (l *listener) Replaced(state *catalog.State) {
 	l.heard = append(l.heard, fmt.Sprintf("replaced at %d", state.Index()))
 }
 
@@ -273,10 +275,10 @@ func TestObserverSeesAllChanges(t *testing.T) {
 	m.ApplyBatch([]*raft.Log{
 		entryOf(1, writeOf(leased), writeOf(registerOp("orders", "i2", "1"))),
 		entryOf(2, writeOf(leased)),
-		entryOf(3, writeOf(registry.Deregister{Service: "orders", ID: "i2"})),
+		entryOf(3, writeOf(operation.Deregister{Service: "orders", ID: "i2"})),
 	})
 	l.want(t, "writes", "i1 true", "i2 true", "i1 false", "i2 true")
-	mustApply(t, m, entryOf(4, writeOf(registry.Deregister{Service: "orders", ID: "missing"})))
+	mustApply(t, m, entryOf(4, writeOf(operation.Deregister{Service: "orders", ID: "missing"})))
 	l.want(t, "a refusal")
 }
 
@@ -441,25 +443,27 @@ func TestRestoredStateHasNoChangeHistory(t *testing.T) {
 }
 
 func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
-	document := func(zone string) registry.Register {
+	document := func(zone string) operation.Register {
 		i := registry.Instance{
 			Service: "s", ID: "i", Address: "127.0.0.1", Port: 80, Zone: zone, StatusSince: 1,
 			Lease:  &registry.Lease{TTL: registry.Duration(registry.MinLeaseTTL), ExpiredAt: 1},
 			Checks: []registry.Check{{Type: registry.CheckTCP, ChangedAt: 1}},
 		}
-		return registry.Register{Instance: i.Normalize()}
+		return operation.Register{Instance: i.Normalize()}
 	}
-	report := func(status registry.Status, output string) registry.Operation {
-		return registry.ReportHealth{Service: "s", ID: "i", Check: "tcp", Report: registry.Report{Status: status, Output: output}}
+	report := func(status registry.Status, output string) operation.Operation {
+		return operation.ReportHealth{Service: "s", ID: "i", Check: "tcp", Report: registry.Report{Status: status, Output: output}}
 	}
-	maintenance := func(reason string) registry.Operation {
-		return registry.SetMaintenance{Service: "s", ID: "i", Maintenance: registry.Maintenance{Enabled: true, Reason: reason}}
+	maintenance := func(reason string) operation.Operation {
+		return operation.SetMaintenance{Service: "s", ID: "i", Maintenance: registry.Maintenance{Enabled: true, Reason: reason}}
 	}
-	lease := func(index uint64) registry.LeaseName { return registry.LeaseName{Service: "s", ID: "i", Index: index} }
+	lease := func(index uint64) operation.LeaseName {
+		return operation.LeaseName{Service: "s", ID: "i", Index: index}
+	}
 
 	type seconds struct{ status, lease, check registry.Time } // Entry n is proposed in second n.
 	steps := []struct {
-		op   registry.Operation
+		op   operation.Operation
 		want seconds
 	}{
 		{document("a"), seconds{1, 0, 1}},
@@ -468,11 +472,11 @@ func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
 		{report(registry.Warning, ""), seconds{2, 0, 4}},
 		{document("a"), seconds{2, 0, 4}},
 		{document("b"), seconds{2, 0, 4}},
-		{registry.ExpireLease{LeaseName: lease(6)}, seconds{7, 7, 4}},
+		{operation.ExpireLease{LeaseName: lease(6)}, seconds{7, 7, 4}},
 		{maintenance("one"), seconds{8, 7, 4}},
 		{maintenance("two"), seconds{8, 7, 4}},
-		{registry.ReviveLease{LeaseName: lease(6)}, seconds{10, 0, 4}},
-		{registry.ExpireLease{LeaseName: lease(10)}, seconds{11, 11, 4}},
+		{operation.ReviveLease{LeaseName: lease(6)}, seconds{10, 0, 4}},
+		{operation.ExpireLease{LeaseName: lease(10)}, seconds{11, 11, 4}},
 		{document("b"), seconds{12, 0, 12}},
 	}
 	m := newMachine()

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are staged
@@ -188,7 +189,7 @@ func restoredState(before *store.State, entry *raft.Log, c *command) (*store.Sta
 		Index: entry.Index, Term: entry.Term, Commands: before.Commands,
 		Idempotency: before.Idempotency.Clear(),
 	}
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	txn.FinishRestore(entry.Index)
 	txn.SetTime(c.proposedAt)
 	r, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {

@@ -23,8 +23,10 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestRestoreGivesSameStateOnAllNodes(t *testing.T) {
@@ -114,7 +116,7 @@ func TestReadersSeeTheOldStateUntilTheCommit(t *testing.T) {
 			Subscribe("service-00001")
 	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 500)
 	apply(t, m, 2, steps[:len(steps)-1]...)
-	for name, s := range map[string]*registry.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
+	for name, s := range map[string]*catalog.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
 		select {
 		case <-s.C():
 			t.Errorf("the watcher of what will be %s was woken by a chunk", name)
@@ -129,7 +131,7 @@ func TestReadersSeeTheOldStateUntilTheCommit(t *testing.T) {
 	}
 
 	apply(t, m, 100, steps[len(steps)-1])
-	for name, s := range map[string]*registry.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
+	for name, s := range map[string]*catalog.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
 		select {
 		case <-s.C():
 		default:
@@ -595,7 +597,7 @@ func TestRestoreIsUnknownIfAnotherFollowedAtOnce(t *testing.T) {
 func emptyBackup(t *testing.T) []byte {
 	m := newMachine()
 	mustApply(t, m, entryOf(1, writeOf(registerOp("old", "i0", "1"))))
-	mustApply(t, m, entryOf(2, writeOf(registry.Deregister{Service: "old", ID: "i0"})))
+	mustApply(t, m, entryOf(2, writeOf(operation.Deregister{Service: "old", ID: "i0"})))
 	return backupOf(t, m)
 }
 
@@ -755,12 +757,12 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 		}
 		return checkpoint, state
 	}
-	var ops []registry.Operation
+	var ops []operation.Operation
 	for _, id := range []string{"i2", "i1", "i3"} {
-		on := registry.SetMaintenance{Service: "orders", ID: id, Maintenance: registry.Maintenance{Enabled: true, Reason: id}}
-		ops = append(ops, registerOp("orders", id, "1"), on, registry.Deregister{Service: "orders", ID: id})
+		on := operation.SetMaintenance{Service: "orders", ID: id, Maintenance: registry.Maintenance{Enabled: true, Reason: id}}
+		ops = append(ops, registerOp("orders", id, "1"), on, operation.Deregister{Service: "orders", ID: id})
 	}
-	for n, op := range append(ops, registry.SetMaintenance{Service: "orders", ID: "i2"}) {
+	for n, op := range append(ops, operation.SetMaintenance{Service: "orders", ID: "i2"}) {
 		entry := entryOf(uint64(n + 1))
 		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Command()})
 		mustApply(t, leader, entry)

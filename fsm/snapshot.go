@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // A snapshot is a stream of records, each with a checksum. The first byte of a record is its kind. The kinds come in the
@@ -235,7 +236,7 @@ func (w *snapshotWriter) append(record []byte) {
 
 // readSnapshot reads the whole stream of a state. The error says what is wrong with the stream.
 func readSnapshot(from io.Reader) (store.State, error) {
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	r, err := readStream(from, func(i *registry.Instance, service snapshotService) {
 		txn.SetTime(service.ChangedAt.Time())
 		txn.Restore(i)

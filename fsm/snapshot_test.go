@@ -14,8 +14,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestInspect(t *testing.T) {
@@ -45,7 +47,7 @@ func TestStateKeepsNewestCommandVersion(t *testing.T) {
 	if got := populated(t, 1, 5).State().Commands; got != 1 {
 		t.Errorf("after entries of version 1 it is %d", got)
 	}
-	m := NewMachine(store.State{Registry: registry.NewState(), Commands: newer}, newMachine().clusterID)
+	m := NewMachine(store.State{Registry: catalog.NewState(), Commands: newer}, newMachine().clusterID)
 	mustApply(t, m, entryOf(101, writeOf(registerOp("later", "i0", "1"))))
 	restored := newMachine()
 	if err := restored.Restore(io.NopCloser(bytes.NewReader(backupOf(t, m)))); err != nil {
@@ -234,7 +236,7 @@ func TestInspectReturnsErrorsOfSource(t *testing.T) {
 
 func TestSnapshotKeepsTheTimeOfADeregistration(t *testing.T) {
 	m := populated(t, 1, 2)
-	mustApply(t, m, entryOf(7, writeOf(registry.Deregister{Service: "service-00000", ID: "i0"})))
+	mustApply(t, m, entryOf(7, writeOf(operation.Deregister{Service: "service-00000", ID: "i0"})))
 	state, err := readSnapshot(bytes.NewReader(backupOf(t, m)))
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // typeForm is the content type that curl sends by default. [handler.checkRequest] refuses forms of other sites.
@@ -97,7 +97,7 @@ func checkJSON(document []byte) error {
 		if n := len(open); n > 0 {
 			if err := open[n-1].add(token); err != nil {
 				if n > 1 && open[1].path == "operations" {
-					return &registry.OperationError{Position: open[1].elements - 1, Err: err}
+					return &operation.Error{Position: open[1].elements - 1, Err: err}
 				}
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -64,7 +64,7 @@ func (p *params) minIndex() consistency {
 }
 
 // readState waits for a state that satisfies c, returns it, and sets the headers that describe it.
-func (h *handler) readState(w *response, r *nethttp.Request, c consistency) (*registry.State, error) {
+func (h *handler) readState(w *response, r *nethttp.Request, c consistency) (*catalog.State, error) {
 	confirmedAt, err := h.waitForConsistency(w, r, c)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (h *handler) waitForIndex(ctx context.Context, index uint64, timeout time.D
 }
 
 // currentState returns the latest state, or an error if it is too old for c.
-func (h *handler) currentState(w *response, c consistency, confirmedAt time.Time) (*registry.State, error) {
+func (h *handler) currentState(w *response, c consistency, confirmedAt time.Time) (*catalog.State, error) {
 	age, ready := h.node.Freshness()
 	switch {
 	case c.linearizable && ready:
@@ -216,7 +216,7 @@ type waitForChange func(ctx context.Context, index uint64) error
 // pollState is like readState. In a long poll, it first waits for a change, or until the timeout.
 func (h *handler) pollState(
 	w *response, r *nethttp.Request, c consistency, p poll, wait waitForChange,
-) (*registry.State, error) {
+) (*catalog.State, error) {
 	if !p.enabled {
 		return h.readState(w, r, c)
 	}
@@ -261,7 +261,7 @@ func (h *handler) poll(w *response, r *nethttp.Request, p poll, wait waitForChan
 // serviceChange waits until a service has changed after an index. If the service does not exist and the history does not
 // reach back to the index, it counts as changed.
 func (h *handler) serviceChange(name string) waitForChange {
-	changed := func(state *registry.State, index uint64) bool {
+	changed := func(state *catalog.State, index uint64) bool {
 		service := cmp.Or(state.Service(name), state.Tombstone(name))
 		if service == nil {
 			return index < state.HistoryFloor()
@@ -285,7 +285,7 @@ func (h *handler) newTransition(q fsm.TransitionQuery) waitForChange {
 }
 
 // waitFor waits until a condition holds. It checks the condition after each change, and closes the subscription.
-func waitFor(ctx context.Context, changes *registry.Subscription, condition func() bool) error {
+func waitFor(ctx context.Context, changes *catalog.Subscription, condition func() bool) error {
 	defer changes.Close()
 	for !condition() {
 		select {

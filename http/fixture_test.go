@@ -21,15 +21,17 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // fakeNode is a [Node] that is a cluster by itself. It commits writes in memory, with the real rules of the registry. Tests
 // set the fields before the first request to simulate faults.
 type fakeNode struct {
-	catalog *registry.Catalog
+	catalog *catalog.Catalog
 	mu      sync.Mutex // protects writes, keys, subscriptions, and the fields that set changes
 
 	id, clusterID, leader string
@@ -55,12 +57,12 @@ type fakeNode struct {
 	keys            []string       // idempotency keys of all writes
 	clients         []codec.Client // of all writes
 	watchers        *drain.Watchers
-	subscriptions   []*registry.Subscription
+	subscriptions   []*catalog.Subscription
 }
 
 func newFakeNode() *fakeNode {
 	return &fakeNode{
-		catalog: registry.NewCatalog(registry.NewState()),
+		catalog: catalog.New(catalog.NewState()),
 		id:      "n1", clusterID: "01CLUSTER", leader: "http://n1.example:7300",
 		age: 7 * time.Millisecond, watchers: drain.NewWatchers(time.Now().Add(-drain.Retention)),
 	}
@@ -70,16 +72,16 @@ func (n *fakeNode) ID() string                { return n.id }
 func (n *fakeNode) ClusterID() string         { return n.clusterID }
 func (n *fakeNode) LeaderHTTP() string        { return n.leader }
 func (n *fakeNode) Ready() error              { return n.notReady }
-func (n *fakeNode) State() *registry.State    { return n.catalog.State() }
+func (n *fakeNode) State() *catalog.State     { return n.catalog.State() }
 func (n *fakeNode) Watchers() *drain.Watchers { return n.watchers }
-func (n *fakeNode) SubscribeAll() *registry.Subscription {
+func (n *fakeNode) SubscribeAll() *catalog.Subscription {
 	return n.addSubscription(n.catalog.SubscribeAll())
 }
-func (n *fakeNode) Subscribe(s ...string) *registry.Subscription {
+func (n *fakeNode) Subscribe(s ...string) *catalog.Subscription {
 	return n.addSubscription(n.catalog.Subscribe(s...))
 }
 
-func (n *fakeNode) addSubscription(s *registry.Subscription) *registry.Subscription {
+func (n *fakeNode) addSubscription(s *catalog.Subscription) *catalog.Subscription {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.subscriptions = append(n.subscriptions, s)
@@ -186,7 +188,7 @@ func (n *fakeNode) advance(index uint64) {
 
 // replaceState publishes a state at an index, without the history before it.
 func (n *fakeNode) replaceState(index uint64, instances ...registry.Instance) {
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	var services []string
 	for _, i := range instances {
 		txn.Restore(&i)
@@ -340,14 +342,14 @@ func (f *fixture) register(service string, ids ...string) {
 	f.Helper()
 	for _, id := range ids {
 		i := registry.Instance{Service: service, ID: id, Address: "10.0.0.7", Port: 8080}
-		f.apply(registry.Register{Instance: i.Normalize()})
+		f.apply(operation.Register{Instance: i.Normalize()})
 	}
 }
 
 func (f *fixture) deregister(service string, ids ...string) {
 	f.Helper()
 	for _, id := range ids {
-		f.apply(registry.Deregister{Service: service, ID: id})
+		f.apply(operation.Deregister{Service: service, ID: id})
 	}
 }
 

@@ -9,21 +9,21 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/node/drain"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Node is the node that a [Server] serves. All methods must be safe for concurrent use. Errors of packages registry and
 // fault have documented status codes. Other errors are logged, and clients get an internal error.
 type Node interface {
 	// State returns the latest state that this node has applied. It is never nil.
-	State() *registry.State
+	State() *catalog.State
 
 	// WaitForIndex waits until the state has reached an index, or until ctx ends.
 	WaitForIndex(ctx context.Context, index uint64) error
 
 	// Subscribe and SubscribeAll notify about changes of services in the state.
-	Subscribe(services ...string) *registry.Subscription
-	SubscribeAll() *registry.Subscription
+	Subscribe(services ...string) *catalog.Subscription
+	SubscribeAll() *catalog.Subscription
 
 	// History returns the known status transitions of an instance up to an index, the latest first.
 	History(service, id string, upTo uint64) []*codec.Transition

@@ -13,6 +13,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -215,8 +216,8 @@ const (
 
 // precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that HTTP
 // allows, such as lists, are refused, because a client that sends them expects them to be checked.
-func precondition(r *nethttp.Request) (registry.Precondition, error) {
-	var p registry.Precondition
+func precondition(r *nethttp.Request) (operation.Precondition, error) {
+	var p operation.Precondition
 	match, none := r.Header.Values(ifMatch), r.Header.Values(ifNoneMatch)
 	switch {
 	case len(match) > 0 && len(none) > 0:

@@ -12,7 +12,9 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // listServices returns the numbers of instances of all services. With a filter, it counts only instances that match, and
@@ -39,7 +41,7 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 }
 
 // summarize counts some instances of a service.
-func summarize(s *registry.Service, instances []*registry.Instance) api.ServiceSummary {
+func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
 	summary := api.ServiceSummary{
 		Name: s.Name(), Instances: len(instances), Tags: tagsOf(s, instances), Zones: map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
@@ -69,7 +71,7 @@ func summarize(s *registry.Service, instances []*registry.Instance) api.ServiceS
 }
 
 // tagsOf returns the sorted tags of some instances of a service, without duplicates.
-func tagsOf(s *registry.Service, instances []*registry.Instance) []string {
+func tagsOf(s *catalog.Service, instances []*registry.Instance) []string {
 	if len(instances) == s.Len() {
 		return s.Tags() // The service keeps them.
 	}
@@ -109,9 +111,9 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, discoverResponse(service, query))
 }
 
-// encodeService returns the response to a discovery without a query. [registry.Service.Encoded] keeps it until the service
+// encodeService returns the response to a discovery without a query. [catalog.Service.Encoded] keeps it until the service
 // changes.
-func encodeService(s *registry.Service) []byte {
+func encodeService(s *catalog.Service) []byte {
 	body, err := encode(discoverResponse(s, registry.Query{}))
 	if err != nil {
 		panic(fmt.Sprintf("encode service %q: %v", s.Name(), err)) // Strings and numbers can't fail.
@@ -119,9 +121,9 @@ func encodeService(s *registry.Service) []byte {
 	return body
 }
 
-func discoverResponse(s *registry.Service, query registry.Query) api.DiscoverResponse {
+func discoverResponse(s *catalog.Service, query registry.Query) api.DiscoverResponse {
 	return api.DiscoverResponse{
-		Index: s.Index(), Service: s.Name(), Instances: s.Select(query), Preserved: api.PreservationOf(s),
+		Index: s.Index(), Service: s.Name(), Instances: s.Select(query), Preserved: watch.PreservationOf(s),
 	}
 }
 
@@ -140,7 +142,7 @@ func (h *handler) getInstance(w *response, r *nethttp.Request) error {
 
 // instanceState returns the state for a read of the instance in the path, whose only parameters are those for the
 // consistency.
-func (h *handler) instanceState(w *response, r *nethttp.Request) (state *registry.State, service, id string, err error) {
+func (h *handler) instanceState(w *response, r *nethttp.Request) (state *catalog.State, service, id string, err error) {
 	if service, id, err = pathInstance(r); err != nil {
 		return nil, "", "", err
 	}

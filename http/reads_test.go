@@ -15,7 +15,9 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // newPaymentsFixture registers the service "payments" with six instances that differ in everything that queries select by.
@@ -86,7 +88,7 @@ func TestDiscoverEncodesServiceOncePerChange(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-1")
 	const stored = `{"stored": "before"}`
-	f.node.State().Service("payments").Encoded(func(*registry.Service) []byte { return []byte(stored) })
+	f.node.State().Service("payments").Encoded(func(*catalog.Service) []byte { return []byte(stored) })
 	discover := func(query string) string { return f.get("/v1/services/payments" + query).wantStatus(200).Body.String() }
 
 	f.register("orders", "orders-1")
@@ -165,7 +167,7 @@ func transition(index uint64, check, output string) *codec.Transition {
 	return &codec.Transition{
 		Service: "payments", ID: "payments-1", Index: index, Time: 1_790_000_000_123_456_789,
 		From: registry.ConditionHealthy, To: registry.ConditionUnhealthy,
-		Cause: &codec.Cause{Rule: registry.RuleReported, Term: 7, Check: check, Cause: registry.Cause{Evidence: output}},
+		Cause: &codec.Cause{Rule: registry.RuleReported, Term: 7, Check: check, Cause: operation.Cause{Evidence: output}},
 	}
 }
 
@@ -209,7 +211,7 @@ func TestTransitions(t *testing.T) {
 	update.To = registry.ConditionHealthy
 	update.Cause = &codec.Cause{
 		Rule: registry.RuleRegistered, Term: 7, By: codec.Client{Address: "10.0.0.9", UserAgent: "deploy"},
-		Cause: registry.Cause{Changes: []registry.FieldChange{
+		Cause: operation.Cause{Changes: []registry.FieldChange{
 			{Field: "port", Old: "80", New: "81"}, {Field: "zone", New: "a"}, {Field: "checks"},
 		}},
 	}
@@ -282,7 +284,7 @@ func BenchmarkDiscover(b *testing.B) {
 						Service: "payments", ID: fmt.Sprintf("i%04d", n), Address: "10.0.0.7", Port: 80, Zone: "a",
 						Tags: []string{"v2", "canary"}, Metadata: map[string]string{"version": "2.3.1"},
 					}
-					f.apply(registry.Register{Instance: i.Normalize()})
+					f.apply(operation.Register{Instance: i.Normalize()})
 				}
 				r := httptest.NewRequest("GET", "/v1/services/payments"+query, nil)
 				b.ReportAllocs()

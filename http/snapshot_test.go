@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -40,7 +41,7 @@ func TestSaveSnapshot(t *testing.T) {
 // registerMany registers enough instances for a snapshot of several hundred KiB.
 func (n *network) registerMany() {
 	for id := range 3000 {
-		n.apply(registry.Register{Instance: registry.Instance{
+		n.apply(operation.Register{Instance: registry.Instance{
 			Service: "payments", ID: fmt.Sprintf("p%04d", id), Address: "10.0.0.7", Port: 80,
 			Metadata: map[string]string{"padding": strings.Repeat("v", 200)},
 		}})
@@ -92,7 +93,7 @@ func TestIncompleteDownloadIsError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testNetwork(t, func(t *testing.T, n *network) {
 				n.registerMany()
-				n.apply(registry.Register{Instance: registry.Instance{
+				n.apply(operation.Register{Instance: registry.Instance{
 					Service: "z", ID: "i", Address: "10.0.0.7", Port: 80,
 					Metadata: map[string]string{"k": strings.Repeat("v", test.metadata)},
 				}})

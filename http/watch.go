@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -192,7 +193,7 @@ func (h *handler) missesWrites() error {
 type stream struct {
 	handler *handler
 	request watchRequest
-	changes *registry.Subscription
+	changes *catalog.Subscription
 	cursor  *watch.Cursor
 	ack     *drain.Watch // nil if the watch does not acknowledge
 

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -108,7 +109,7 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 			return err
 		}
 	}
-	op := registry.Register{Instance: instance.Normalize(), If: condition, Again: again}
+	op := operation.Register{Instance: instance.Normalize(), If: condition, Again: again}
 	if err := op.Validate(); err != nil {
 		return err
 	}
@@ -155,7 +156,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	op := registry.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
+	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
 	if err := op.Validate(); err != nil {
 		return err
 	}
@@ -184,9 +185,9 @@ func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 	return h.update(w, r, reportOperation(service, id, body))
 }
 
-func reportOperation(service, id string, body api.HealthReport) registry.ReportHealth {
+func reportOperation(service, id string, body api.HealthReport) operation.ReportHealth {
 	report := registry.Report{Status: body.Status, Output: body.Output}
-	return registry.ReportHealth{
+	return operation.ReportHealth{
 		Service: service, ID: id, Check: body.Check, Report: report.Normalize(), RegistrationID: body.RegistrationID,
 	}
 }
@@ -201,7 +202,7 @@ func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
 	if body.Enabled == nil {
 		return invalid("enabled", "is missing: true removes the instance from discovery, false returns it")
 	}
-	return h.update(w, r, registry.SetMaintenance{
+	return h.update(w, r, operation.SetMaintenance{
 		Service: service, ID: id,
 		Maintenance: registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason},
 	})
@@ -219,7 +220,7 @@ func decodeUpdate(r *nethttp.Request, body any) (service, id string, err error) 
 }
 
 // update commits an operation and returns the changed instance.
-func (h *handler) update(w *response, r *nethttp.Request, op registry.Operation) error {
+func (h *handler) update(w *response, r *nethttp.Request, op operation.Operation) error {
 	if err := op.Validate(); err != nil {
 		return err
 	}
@@ -250,17 +251,17 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 		service, id := ops[n].Target()
 		results[n] = api.BatchResult{Service: service, ID: id, Created: result.Created, Changed: result.Changed}
 		switch ops[n].(type) {
-		case registry.Register:
+		case operation.Register:
 			results[n].Instance = result.Instance
 			results[n].Digest = codec.Digest(result.Instance)
-		case registry.ReportHealth:
+		case operation.ReportHealth:
 			results[n].Instance = result.Instance
 		}
 	}
 	return w.writeJSON(nethttp.StatusOK, api.BatchResponse{Index: outcome.Index, Results: results})
 }
 
-func decodeBatch(r *nethttp.Request, again bool) ([]registry.Operation, error) {
+func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) {
 	var body struct {
 		Operations []json.RawMessage `json:"operations"` // decoded one by one, so that errors have a position
 	}
@@ -272,15 +273,15 @@ func decodeBatch(r *nethttp.Request, again bool) ([]registry.Operation, error) {
 	}
 	type instance struct{ service, id string }
 	seen := make(map[instance]int, len(body.Operations))
-	ops := make([]registry.Operation, len(body.Operations))
+	ops := make([]operation.Operation, len(body.Operations))
 	for n, raw := range body.Operations {
 		op, err := decodeOperation(raw, again)
 		if err != nil {
-			return nil, &registry.OperationError{Position: n, Err: err}
+			return nil, &operation.Error{Position: n, Err: err}
 		}
 		service, id := op.Target()
 		if first, duplicate := seen[instance{service, id}]; duplicate {
-			return nil, &registry.OperationError{Position: n, Err: invalid("operations",
+			return nil, &operation.Error{Position: n, Err: invalid("operations",
 				"instance %q of service %q is already in operation %d; a batch can contain each instance only once", id, service, first)}
 		}
 		seen[instance{service, id}] = n
@@ -289,7 +290,7 @@ func decodeBatch(r *nethttp.Request, again bool) ([]registry.Operation, error) {
 	return ops, nil
 }
 
-func decodeOperation(raw []byte, again bool) (registry.Operation, error) {
+func decodeOperation(raw []byte, again bool) (operation.Operation, error) {
 	if !bytes.HasPrefix(raw, []byte("{")) {
 		return nil, invalid("operations", "must contain objects")
 	}
@@ -297,12 +298,12 @@ func decodeOperation(raw []byte, again bool) (registry.Operation, error) {
 	if err := unmarshal(raw, &body); err != nil {
 		return nil, err
 	}
-	var ops []registry.Operation
+	var ops []operation.Operation
 	if i := body.Register; i != nil {
-		ops = append(ops, registry.Register{Instance: i.Normalize(), Again: again})
+		ops = append(ops, operation.Register{Instance: i.Normalize(), Again: again})
 	}
 	if d := body.Deregister; d != nil {
-		ops = append(ops, registry.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})
+		ops = append(ops, operation.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})
 	}
 	if report := body.Health; report != nil {
 		ops = append(ops, reportOperation(report.Service, report.ID, report.HealthReport))
@@ -315,13 +316,13 @@ func decodeOperation(raw []byte, again bool) (registry.Operation, error) {
 
 // addPosition adds the position to the error of a batch with a single operation, which the registry omits. Errors that do
 // not concern an operation, such as a missing leader, have no position.
-func addPosition(ops []registry.Operation, err error) error {
-	if _, ok := errors.AsType[*registry.OperationError](err); ok || len(ops) > 1 {
+func addPosition(ops []operation.Operation, err error) error {
+	if _, ok := errors.AsType[*operation.Error](err); ok || len(ops) > 1 {
 		return err
 	}
 	switch api.ErrorCode(err) {
 	case api.CodeInvalidRequest, api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeConflict:
-		return &registry.OperationError{Position: 0, Err: err}
+		return &operation.Error{Position: 0, Err: err}
 	default:
 		return err
 	}

@@ -16,12 +16,13 @@ import (
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The methods in this file, with [Node.Backup] and [Node.Restore], implement the interface Node of package http.
 
 // State returns the newest state that this node has applied.
-func (n *Node) State() *registry.State { return n.machine.Catalog().State() }
+func (n *Node) State() *catalog.State { return n.machine.Catalog().State() }
 
 // WaitForIndex returns when this node has applied an index, or an error if ctx ends before.
 func (n *Node) WaitForIndex(ctx context.Context, index uint64) error {
@@ -29,12 +30,12 @@ func (n *Node) WaitForIndex(ctx context.Context, index uint64) error {
 }
 
 // Subscribe returns a subscription to the changes of some services.
-func (n *Node) Subscribe(services ...string) *registry.Subscription {
+func (n *Node) Subscribe(services ...string) *catalog.Subscription {
 	return n.machine.Catalog().Subscribe(services...)
 }
 
 // SubscribeAll returns a subscription to the changes of all services.
-func (n *Node) SubscribeAll() *registry.Subscription { return n.machine.Catalog().SubscribeAll() }
+func (n *Node) SubscribeAll() *catalog.Subscription { return n.machine.Catalog().SubscribeAll() }
 
 // History returns the recorded changes of an instance up to an index, the newest first.
 func (n *Node) History(service, id string, upTo uint64) []*codec.Transition {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -51,7 +51,7 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 		return "", err
 	}
 	clusterID, err = r.Recovery.Recover(func(clusterID string) raft.FSM {
-		return fsm.NewMachine(store.State{Registry: registry.NewState()}, func() string { return clusterID })
+		return fsm.NewMachine(store.State{Registry: catalog.NewState()}, func() string { return clusterID })
 	})
 	if err != nil {
 		return "", err

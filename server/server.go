@@ -16,10 +16,11 @@ import (
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskspace"
 )
@@ -297,14 +298,14 @@ func (g *group) stop() {
 type observers []fsm.Observer
 
 // Applied implements [fsm.Observer].
-func (all observers) Applied(changes iter.Seq[registry.Change]) {
+func (all observers) Applied(changes iter.Seq[operation.Change]) {
 	for _, o := range all {
 		o.Applied(changes)
 	}
 }
 
 // Replaced implements [fsm.Observer].
-func (all observers) Replaced(state *registry.State) {
+func (all observers) Replaced(state *catalog.State) {
 	for _, o := range all {
 		o.Replaced(state)
 	}

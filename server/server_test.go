@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/datadir"
@@ -129,10 +130,10 @@ func (n *testNode) stop() {
 }
 
 // submit repeats a write until it is successful.
-func (n *testNode) submit(op registry.Operation) {
+func (n *testNode) submit(op operation.Operation) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		_, err := n.Submit(n.t.Context(), fsm.Write{Operations: []registry.Operation{op}})
+		_, err := n.Submit(n.t.Context(), fsm.Write{Operations: []operation.Operation{op}})
 		if errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound) {
 			return nil
 		}
@@ -143,12 +144,12 @@ func (n *testNode) submit(op registry.Operation) {
 func (n *testNode) register(id string) {
 	n.t.Helper()
 	i := registry.Instance{Service: "payments", ID: id, Address: "10.0.0.7", Port: 8080}
-	n.submit(registry.Register{Instance: i.Normalize()})
+	n.submit(operation.Register{Instance: i.Normalize()})
 }
 
 func (n *testNode) deregister(id string) {
 	n.t.Helper()
-	n.submit(registry.Deregister{Service: "payments", ID: id})
+	n.submit(operation.Deregister{Service: "payments", ID: id})
 }
 
 // state describes the state of the node, for comparisons. Each start adds events of the cluster, so it is without them.
@@ -185,16 +186,16 @@ func TestFollowerReturnsLargeResults(t *testing.T) {
 	for k := range 60 {
 		metadata[fmt.Sprint("key", k)] = strings.Repeat("x", 1000)
 	}
-	var registrations, reports []registry.Operation
+	var registrations, reports []operation.Operation
 	for k := range instances {
 		i := registry.Instance{Service: "payments", ID: fmt.Sprint("p", k), Address: "10.0.0.7", Port: 8080, Metadata: metadata}
-		registrations = append(registrations, registry.Register{Instance: i.Normalize()})
-		reports = append(reports, registry.ReportHealth{
+		registrations = append(registrations, operation.Register{Instance: i.Normalize()})
+		reports = append(reports, operation.ReportHealth{
 			Service: i.Service, ID: i.ID, Report: registry.Report{Status: registry.Unhealthy},
 		})
 	}
 	// The race detector makes these writes so slow that the cluster can lose its leader. Each of them can be repeated.
-	submit := func(ops []registry.Operation) (outcome fsm.Outcome) {
+	submit := func(ops []operation.Operation) (outcome fsm.Outcome) {
 		testutil.Eventually(t, testTimeout, func() error {
 			var err error
 			outcome, err = followers[0].Submit(t.Context(), fsm.Write{Operations: ops})
@@ -215,7 +216,7 @@ func TestHistoryNamesClientsOfFollowers(t *testing.T) {
 	i := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
 	w := fsm.Write{
 		By:         codec.Client{Address: "10.0.0.9", UserAgent: "deploy"},
-		Operations: []registry.Operation{registry.Register{Instance: i.Normalize()}},
+		Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}},
 	}
 	testutil.Eventually(t, testTimeout, func() error {
 		_, err := followers[0].Submit(t.Context(), w)
@@ -293,14 +294,14 @@ func BenchmarkRestart(b *testing.B) {
 	}
 	n := restart()
 	for first := 0; first < instances; first += batch {
-		ops := make([]registry.Operation, batch)
+		ops := make([]operation.Operation, batch)
 		for k := range ops {
 			i := registry.Instance{
 				Service: fmt.Sprintf("service-%05d", (first+k)/10), ID: fmt.Sprintf("i-%06d", first+k), Address: "10.0.0.7", Port: 8080,
 				Tags: []string{"v2", "canary"}, Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
 				Checks: []registry.Check{{Type: registry.CheckHTTP, Path: "/health"}},
 			}
-			ops[k] = registry.Register{Instance: i.Normalize()}
+			ops[k] = operation.Register{Instance: i.Normalize()}
 		}
 		if _, err := n.Submit(b.Context(), fsm.Write{Operations: ops}); err != nil {
 			b.Fatal(err)

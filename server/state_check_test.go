@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
@@ -23,7 +24,7 @@ import (
 // corruptState lets the node apply an entry that is not in the log, so that its state differs from now on.
 func (n *testNode) corruptState(id string) {
 	i := registry.Instance{Service: "payments", ID: id, Address: "10.6.6.6", Port: 666}
-	write := fsm.Write{Operations: []registry.Operation{registry.Register{Instance: i.Normalize()}}}
+	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
 	entry := n.machine.EncodeEntry(write.MinVersion(), n.member.RaftID(), [][]byte{write.Command()})
 	n.machine.Apply(&raft.Log{Index: n.State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry})
 }

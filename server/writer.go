@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // Writer commits writes, on any node. All methods are safe for concurrent use.
@@ -30,7 +30,7 @@ func (w Writer) Submit(ctx context.Context, write fsm.Write) (fsm.Outcome, error
 
 // Decide commits operations that this node has decided on as the leader of a term, and returns the result of each. They take
 // effect only in that term. The error is [fault.ErrNotLeader] if this node is not the leader.
-func (w Writer) Decide(ctx context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error) {
+func (w Writer) Decide(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	write := fsm.Write{Term: term, Operations: ops}
 	result, err := w.member.ProposeAsLeader(ctx, command(write))
 	outcome, err := writeOutcome(write, result, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/boltfile"
+	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -115,7 +116,7 @@ func (c *Checkpoint) release() error {
 // Load returns exactly the state that was saved last, or an empty state if there is none. It returns [ErrCorrupt] or
 // [ErrNewerFormat] if the content can't be used.
 func (c *Checkpoint) Load() (State, error) {
-	s, header := State{Registry: registry.NewState()}, []byte(nil)
+	s, header := State{Registry: catalog.NewState()}, []byte(nil)
 	err := c.failed
 	if err == nil {
 		err = withRecover(func() error {

@@ -21,7 +21,9 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func newPath(t testing.TB) string { return filepath.Join(t.TempDir(), "checkpoint.db") }
@@ -87,14 +89,14 @@ func TestOpenCreatesFile(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 || !c.Created() {
 		t.Errorf("mode %v, %v, created %v", info.Mode(), err, c.Created())
 	}
-	requireState(t, s, State{Registry: registry.NewState()})
+	requireState(t, s, State{Registry: catalog.NewState()})
 
 	path = newPath(t)
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, s = open(t, path)
-	requireState(t, s, State{Registry: registry.NewState()})
+	requireState(t, s, State{Registry: catalog.NewState()})
 }
 
 func TestOpenFails(t *testing.T) {
@@ -141,7 +143,7 @@ func TestLoadReturnsWhatWasSaved(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		path := newPath(t)
 		random := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 0))
-		want := State{Registry: registry.NewState()}
+		want := State{Registry: catalog.NewState()}
 		for range rapid.IntRange(1, 3).Draw(r, "starts") {
 			c, err := OpenCheckpoint(path)
 			if err != nil {
@@ -195,7 +197,7 @@ func requireParts(t interface{ Fatalf(string, ...any) }, got, want State) {
 func TestLoadReturnsAllParts(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		path := newPath(t)
-		want := State{Registry: registry.NewState()}
+		want := State{Registry: catalog.NewState()}
 		for range rapid.IntRange(1, 3).Draw(r, "starts") {
 			c, err := OpenCheckpoint(path)
 			if err != nil {
@@ -298,9 +300,9 @@ func pagesWritten(c *Checkpoint, f func()) int64 {
 func TestSaveWritesOnlyDifferences(t *testing.T) {
 	before := newState(1_000)
 	txn := before.Registry.Txn()
-	for _, op := range []registry.Operation{
-		registry.SetMaintenance{Service: "service-00003", ID: "10.0.0.35:8080", Maintenance: registry.Maintenance{Enabled: true}},
-		registry.Deregister{Service: "service-00009", ID: "10.0.0.91:8080"},
+	for _, op := range []operation.Operation{
+		operation.SetMaintenance{Service: "service-00003", ID: "10.0.0.35:8080", Maintenance: registry.Maintenance{Enabled: true}},
+		operation.Deregister{Service: "service-00009", ID: "10.0.0.91:8080"},
 	} {
 		if _, err := txn.Apply(1_001, op); err != nil {
 			t.Fatal(err)
@@ -457,7 +459,7 @@ type savedStates []State
 
 func (s *savedStates) at(n int) State {
 	if len(*s) == 0 {
-		*s = savedStates{{Registry: registry.NewState()}}
+		*s = savedStates{{Registry: catalog.NewState()}}
 	}
 	for len(*s) <= n {
 		*s = append(*s, changeState((*s)[len(*s)-1], rand.New(rand.NewPCG(9, uint64(len(*s)))), changesPerState))
@@ -671,7 +673,7 @@ const benchmarkInstances = 100_000
 // BenchmarkSave measures saves with 100 changes in many services or in one, and a complete save.
 func BenchmarkSave(b *testing.B) {
 	large := newState(benchmarkInstances)
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	for service := range large.Registry.Services() {
 		for i := range service.Instances() {
 			moved := *i

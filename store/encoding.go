@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The buckets of a checkpoint. Every value starts with its CRC32C. In the buckets with numbered items, the keys are 8 bytes
@@ -138,7 +139,7 @@ func getNumber(value []byte) (uint64, error) {
 }
 
 // encodeService returns the index and the time of a service's last change, in 8 bytes each.
-func encodeService(s *registry.Service) []byte {
+func encodeService(s *catalog.Service) []byte {
 	return binary.BigEndian.AppendUint64(numberKey(s.Index()), uint64(s.ChangedAt()))
 }
 
@@ -147,7 +148,7 @@ func encodeService(s *registry.Service) []byte {
 type savedService struct {
 	name      string
 	index     uint64
-	version   weak.Pointer[registry.Service]
+	version   weak.Pointer[catalog.Service]
 	instances []savedInstance // sorted by ID
 }
 
@@ -163,8 +164,8 @@ func instanceID(i *registry.Instance) string { return i.ID }
 
 // saveRegistry writes the differences between the saved services and a state. It is fast if they share most services and
 // instances in memory.
-func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *registry.State) error {
-	for was, is := range merge(old, next.Services(), (*savedService).key, (*registry.Service).Name) {
+func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *catalog.State) error {
+	for was, is := range merge(old, next.Services(), (*savedService).key, (*catalog.Service).Name) {
 		var err error
 		switch {
 		case is == nil:
@@ -195,9 +196,9 @@ func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *registry.Stat
 }
 
 // savedServices describes a state that was saved or loaded. It uses what is still valid of the previous description.
-func savedServices(old []*savedService, state *registry.State) []*savedService {
+func savedServices(old []*savedService, state *catalog.State) []*savedService {
 	all := make([]*savedService, 0, len(old))
-	for was, is := range merge(old, state.Services(), (*savedService).key, (*registry.Service).Name) {
+	for was, is := range merge(old, state.Services(), (*savedService).key, (*catalog.Service).Name) {
 		switch {
 		case is == nil:
 			continue
@@ -221,7 +222,7 @@ func savedServices(old []*savedService, state *registry.State) []*savedService {
 	return all
 }
 
-func instances(s *registry.Service) iter.Seq[*registry.Instance] {
+func instances(s *catalog.Service) iter.Seq[*registry.Instance] {
 	if s == nil {
 		return func(func(*registry.Instance) bool) {}
 	}
@@ -230,7 +231,7 @@ func instances(s *registry.Service) iter.Seq[*registry.Instance] {
 
 // registryLoader builds a state from the records of the registry bucket.
 type registryLoader struct {
-	txn     *registry.Txn
+	txn     *catalog.Txn
 	hash    codec.Hash
 	count   int
 	service string // of the last service record
@@ -453,7 +454,7 @@ func load(tx *bbolt.Tx) (s State, headerValue []byte, err error) {
 		return s, nil, err
 	}
 	s = State{ClusterID: h.ClusterID, Index: h.Index, Term: h.Term, Commands: h.Commands}
-	l := registryLoader{txn: registry.NewState().Txn()}
+	l := registryLoader{txn: catalog.NewState().Txn()}
 	err = buckets[registryBucket].ForEach(l.load)
 	if err == nil {
 		err = l.loadRetained(buckets[retainedBucket])

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -33,7 +33,7 @@ type State struct {
 	Index       uint64     // of the last log entry that the state includes
 	Term        uint64     // of this entry
 	Hash        codec.Hash // of Registry, Restore, Idempotency, History and Events
-	Registry    *registry.State
+	Registry    *catalog.State
 	Restore     RestoreStaging
 	Idempotency IdempotencyRecords
 	History     History

@@ -12,10 +12,12 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
-func stateOf(r *registry.State) State {
+func stateOf(r *catalog.State) State {
 	s := State{ClusterID: "01J0CLUSTER", Index: r.Index(), Term: 3 + r.Index()/10, Registry: r}
 	for service := range r.Services() {
 		for i := range service.Instances() {
@@ -53,18 +55,18 @@ func changeState(s State, random *rand.Rand, n int) State {
 	return stateOf(txn.Commit())
 }
 
-func randomOperation(random *rand.Rand, service, id string) registry.Operation {
+func randomOperation(random *rand.Rand, service, id string) operation.Operation {
 	switch random.IntN(6) {
 	case 0, 1:
-		return registry.Deregister{Service: service, ID: id}
+		return operation.Deregister{Service: service, ID: id}
 	case 2:
 		report := registry.Report{Status: registry.Unhealthy, Output: "no answer"}
-		return registry.ReportHealth{Service: service, ID: id, Report: report}
+		return operation.ReportHealth{Service: service, ID: id, Report: report}
 	case 3:
 		maintenance := registry.Maintenance{Enabled: true, Reason: "deploy"}
-		return registry.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
+		return operation.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
 	default:
-		return registry.Register{Instance: registry.Instance{
+		return operation.Register{Instance: registry.Instance{
 			Service: service, ID: id, Address: "10.0.0.7", Port: 1 + random.IntN(65_535), Weight: 100,
 			Metadata: map[string]string{"padding": strings.Repeat("x", random.IntN(900))}, Status: registry.Healthy,
 		}}
@@ -73,7 +75,7 @@ func randomOperation(random *rand.Rand, service, id string) registry.Operation {
 
 // newState returns a state with n instances, ten in each service.
 func newState(n int) State {
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	for k := range n {
 		txn.Restore(&registry.Instance{
 			Service: fmt.Sprintf("service-%05d", k/10), ID: fmt.Sprintf("10.0.%d.%d:8080", k/250%250, k%250),
@@ -189,7 +191,7 @@ func TestHashOfHistory(t *testing.T) {
 func TestTransitionsShareTheirCause(t *testing.T) {
 	cause := func(node string) codec.Cause {
 		return codec.Cause{
-			Rule: registry.RuleLeaseExpired, Term: 3, Cause: registry.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
+			Rule: registry.RuleLeaseExpired, Term: 3, Cause: operation.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
 		}
 	}
 	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).Add(newTransition(2), cause("n2"))
@@ -237,7 +239,7 @@ func BenchmarkHistoryMemory(b *testing.B) {
 				var h History
 				for n := range uint64(MaxTransitions) {
 					evidence := fmt.Sprint("cause ", n%causes)
-					h = h.Add(newTransition(n), codec.Cause{Rule: registry.RuleReported, Cause: registry.Cause{Evidence: evidence}})
+					h = h.Add(newTransition(n), codec.Cause{Rule: registry.RuleReported, Cause: operation.Cause{Evidence: evidence}})
 				}
 				runtime.GC()
 				runtime.ReadMemStats(&after)

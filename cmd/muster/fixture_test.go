@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // result is what a finished command has printed, and its exit status.
@@ -249,7 +250,7 @@ func serveProblem(t *testing.T, p *api.Problem) string {
 
 // fakeCluster is an [http.Node] that commits writes in memory.
 type fakeCluster struct {
-	*registry.Catalog
+	*catalog.Catalog
 	mu          sync.Mutex          // protects writes and transitions
 	transitions []*codec.Transition // the latest first
 }
@@ -262,7 +263,7 @@ func serveCluster(t *testing.T) string {
 
 func serveNode(t *testing.T) *httptest.Server {
 	t.Helper()
-	node, err := http.New(http.Config{Node: &fakeCluster{Catalog: registry.NewCatalog(registry.NewState())}})
+	node, err := http.New(http.Config{Node: &fakeCluster{Catalog: catalog.New(catalog.NewState())}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -370,7 +371,7 @@ func (c *fakeCluster) Backup() (fsm.Backup, error) {
 }
 
 func (c *fakeCluster) Restore(_ context.Context, _ codec.Client, snapshot io.Reader) (fsm.RestoreResult, error) {
-	machine := fsm.NewMachine(store.State{Registry: registry.NewState()}, c.ClusterID)
+	machine := fsm.NewMachine(store.State{Registry: catalog.NewState()}, c.ClusterID)
 	if err := machine.Restore(io.NopCloser(snapshot)); err != nil {
 		return fsm.RestoreResult{}, err
 	}

@@ -15,8 +15,10 @@ import (
 
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // gossipDelay is how long gossip takes at most to notice that a node has failed.
@@ -28,7 +30,7 @@ type testCluster struct {
 	nodes map[string]*testNode
 
 	mu      sync.Mutex
-	state   *registry.State
+	state   *catalog.State
 	term    uint64
 	leader  string // empty during an election
 	entries int
@@ -57,7 +59,7 @@ var (
 func runCluster(t *testing.T, nodes int, test func(c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{T: t, nodes: map[string]*testNode{}, state: registry.NewState(), probes: map[string][]time.Time{}}
+		c := &testCluster{T: t, nodes: map[string]*testNode{}, state: catalog.NewState(), probes: map[string][]time.Time{}}
 		c.setAnswer(func(string, string) probe.Result { return passed })
 		c.elect("n1")
 		for n := range nodes {
@@ -109,7 +111,7 @@ func (c *testCluster) setFirst(n int, r probe.Result) {
 	})
 }
 
-func (c *testCluster) apply(ops ...registry.Operation) ([]registry.Result, error) {
+func (c *testCluster) apply(ops ...registry.Operation) ([]operation.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.state.Txn()
@@ -132,7 +134,7 @@ func (c *testCluster) apply(ops ...registry.Operation) ([]registry.Result, error
 }
 
 // transition returns the history entry for a change, or nil.
-func transition(c registry.Change, now time.Time) *codec.Transition {
+func transition(c operation.Change, now time.Time) *codec.Transition {
 	from, to := registry.ConditionOf(c.Old), registry.ConditionOf(c.New)
 	if from == to {
 		return nil
@@ -157,7 +159,7 @@ func instanceID(n int) string { return fmt.Sprintf("i%03d", n) }
 func (c *testCluster) add(id string, check registry.Check) {
 	c.Helper()
 	i := registry.Instance{Service: "payments", ID: id, Address: id, Port: 80, Checks: []registry.Check{check}}
-	if _, err := c.apply(registry.Register{Instance: i.Normalize()}); err != nil {
+	if _, err := c.apply(operation.Register{Instance: i.Normalize()}); err != nil {
 		c.Fatal(err)
 	}
 }
@@ -228,7 +230,7 @@ func (c *testCluster) transitionsOf(service, id string, _ uint64) (history []*co
 	return history
 }
 
-func (c *testCluster) current() *registry.State {
+func (c *testCluster) current() *catalog.State {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state
@@ -303,7 +305,7 @@ func (n *testNode) Probe(ctx context.Context, t probe.Target) probe.Result {
 	return r
 }
 
-func (n *testNode) propose(_ context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error) {
+func (n *testNode) propose(_ context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	if current, err := n.leading(); err != nil || current != term {
 		return nil, errors.New("not the leader")
 	}

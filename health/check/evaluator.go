@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -34,13 +36,13 @@ type EvaluatorConfig struct {
 	// Term returns the term that this node leads, or an error if it is not the leader.
 	Term func() (uint64, error)
 
-	State func() *registry.State
+	State func() *catalog.State
 
 	// History returns the status changes of an instance up to an index, the latest first.
 	History func(service, id string, upTo uint64) []*codec.Transition
 
 	// Propose writes operations to the Raft log if this node still leads the term.
-	Propose func(ctx context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error)
+	Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
 }
 
 // Evaluator decides on the leader which reported results change the registry.
@@ -73,7 +75,7 @@ func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, e
 		e.term, e.removals = term, newRemovals(e.config.History)
 	}
 	for len(results) > 0 {
-		var ops []registry.Operation
+		var ops []operation.Operation
 		ops, results = e.evaluate(e.config.State(), time.Now(), results)
 		if err := e.propose(ctx, term, ops); err != nil {
 			return nil, err
@@ -82,7 +84,7 @@ func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, e
 	return nil, nil
 }
 
-func (e *Evaluator) propose(ctx context.Context, term uint64, ops []registry.Operation) error {
+func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Operation) error {
 	if len(ops) == 0 {
 		return nil
 	}
@@ -94,7 +96,7 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []registry.Ope
 			continue
 		}
 		e.changes.Add(1)
-		if update, ok := ops[n].(registry.UpdateCheck); ok && update.Preserved {
+		if update, ok := ops[n].(operation.UpdateCheck); ok && update.Preserved {
 			e.preserved.Add(1)
 		}
 	}
@@ -104,8 +106,8 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []registry.Ope
 // evaluate returns the operations that follow from results. A log entry can hold only one operation for each instance,
 // so some results may be left for the next entry.
 func (e *Evaluator) evaluate(
-	state *registry.State, now time.Time, results []Result,
-) (ops []registry.Operation, rest []Result) {
+	state *catalog.State, now time.Time, results []Result,
+) (ops []operation.Operation, rest []Result) {
 	instances := map[instanceKey]bool{}
 	for _, r := range results {
 		i, err := state.Instance(r.Service, r.ID)
@@ -138,12 +140,12 @@ func (e *Evaluator) evaluate(
 
 // update returns the operation for a result: as reported, or restricted by the limits.
 func (e *Evaluator) update(
-	state *registry.State, now time.Time, i *registry.Instance, c *registry.Check, r *Result,
-) registry.UpdateCheck {
-	update := registry.UpdateCheck{
+	state *catalog.State, now time.Time, i *registry.Instance, c *registry.Check, r *Result,
+) operation.UpdateCheck {
+	update := operation.UpdateCheck{
 		Service: r.Service, ID: r.ID, Incarnation: r.Incarnation, Check: r.Check,
 		Report: registry.Report{Status: r.Status, Output: r.Output}, TimedOut: r.TimedOut,
-		Cause: registry.Cause{Evidence: r.Output, SeenBy: r.SeenBy},
+		Cause: operation.Cause{Evidence: r.Output, SeenBy: r.SeenBy},
 	}
 	switch {
 	case r.TimedOut && registry.ConditionOf(i) == registry.ConditionHealthy:
@@ -223,7 +225,7 @@ func newRemovals(history func(service, id string, upTo uint64) []*codec.Transiti
 }
 
 // add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0.
-func (r *removals) add(state *registry.State, i *registry.Instance, now time.Time) (limit int) {
+func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time) (limit int) {
 	r.load(state, i.Service, now)
 	g := r.group(i)
 	before := len(g.removed)
@@ -249,7 +251,7 @@ func (r *removals) add(state *registry.State, i *registry.Instance, now time.Tim
 }
 
 // load reads what earlier leaders have taken out of a service.
-func (r *removals) load(state *registry.State, service string, now time.Time) {
+func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	if r.loaded[service] {
 		return
 	}

@@ -13,21 +13,23 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // evaluatorTest is a registry with its history, and an evaluator.
 type evaluatorTest struct {
 	testing.TB
 	*Evaluator
-	state   *registry.State
+	state   *catalog.State
 	now     time.Time
 	history map[string][]*codec.Transition // by instance ID, the latest first
 }
 
 func newEvaluatorTest(t testing.TB) *evaluatorTest {
 	history := map[string][]*codec.Transition{}
-	e := &evaluatorTest{TB: t, state: registry.NewState(), now: time.Unix(1_000_000, 0), history: history}
+	e := &evaluatorTest{TB: t, state: catalog.NewState(), now: time.Unix(1_000_000, 0), history: history}
 	e.newTerm()
 	return e
 }
@@ -58,7 +60,7 @@ func (e *evaluatorTest) register(zone string, ids ...string) {
 	for _, id := range ids {
 		i := registry.Instance{Service: "payments", ID: id, Address: "10.0.0.1", Port: 80, Zone: zone,
 			Checks: []registry.Check{{Type: registry.CheckTCP}, {Name: "other", Type: registry.CheckTCP}}}
-		e.apply(registry.Register{Instance: i.Normalize()})
+		e.apply(operation.Register{Instance: i.Normalize()})
 		for _, c := range []string{"tcp", "other"} {
 			r := e.result(id, registry.Healthy, false)
 			r.Check = c
@@ -84,7 +86,7 @@ func (e *evaluatorTest) result(id string, status registry.Status, timedOut bool)
 // report evaluates results and applies the operations. It returns the number of log entries.
 func (e *evaluatorTest) report(results ...Result) (entries int) {
 	for len(results) > 0 {
-		var ops []registry.Operation
+		var ops []operation.Operation
 		if ops, results = e.evaluate(e.state, e.now, results); len(ops) > 0 {
 			e.apply(ops...)
 			entries++
@@ -148,8 +150,8 @@ func TestOnlyTimeoutsOfHealthyInstancesAreLimited(t *testing.T) {
 	for _, id := range instanceIDs(6) {
 		e.report(e.result(id, registry.Unhealthy, false))
 	}
-	e.apply(registry.SetMaintenance{Service: "payments", ID: "i006", Maintenance: registry.Maintenance{Enabled: true}})
-	e.apply(registry.ReportHealth{Service: "payments", ID: "i007", Report: registry.Report{Status: registry.Unhealthy}})
+	e.apply(operation.SetMaintenance{Service: "payments", ID: "i006", Maintenance: registry.Maintenance{Enabled: true}})
+	e.apply(operation.ReportHealth{Service: "payments", ID: "i007", Report: registry.Report{Status: registry.Unhealthy}})
 	e.report(e.allTimeOut()...)
 	for i := range e.state.Service("payments").Instances() {
 		if want := i.ID == "i009"; i.Preserved() != want { // i008 is the one that timeouts may take out.
@@ -160,21 +162,21 @@ func TestOnlyTimeoutsOfHealthyInstancesAreLimited(t *testing.T) {
 
 // Ten instances of a service are in discovery. The others are registered, but do not raise the limit of two.
 func TestOnlyInstancesInDiscoveryRaiseTheLimit(t *testing.T) {
-	for name, takeOut := range map[string]func(e *evaluatorTest, id string) registry.Operation{
-		"lease expired": func(e *evaluatorTest, id string) registry.Operation {
+	for name, takeOut := range map[string]func(e *evaluatorTest, id string) operation.Operation{
+		"lease expired": func(e *evaluatorTest, id string) operation.Operation {
 			next := *e.instance(id).Clone()
 			next.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
-			e.apply(registry.Register{Instance: next.Normalize()})
-			return registry.ExpireLease{LeaseName: registry.LeaseName{Service: "payments", ID: id, Index: e.state.Index()}}
+			e.apply(operation.Register{Instance: next.Normalize()})
+			return operation.ExpireLease{LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: e.state.Index()}}
 		},
-		"maintenance": func(_ *evaluatorTest, id string) registry.Operation {
-			return registry.SetMaintenance{Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true}}
+		"maintenance": func(_ *evaluatorTest, id string) operation.Operation {
+			return operation.SetMaintenance{Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true}}
 		},
-		"reported unhealthy": func(_ *evaluatorTest, id string) registry.Operation {
-			return registry.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unhealthy}}
+		"reported unhealthy": func(_ *evaluatorTest, id string) operation.Operation {
+			return operation.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unhealthy}}
 		},
-		"reported unknown": func(_ *evaluatorTest, id string) registry.Operation {
-			return registry.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unknown}}
+		"reported unknown": func(_ *evaluatorTest, id string) operation.Operation {
+			return operation.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unknown}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -201,8 +203,8 @@ func TestOutdatedResultsAreIgnored(t *testing.T) {
 	noCheck := e.result("i2", registry.Unhealthy, false)
 	again := *e.instance("i0").Clone()
 	again.Port++
-	e.apply(registry.Register{Instance: again.Normalize()})
-	e.apply(registry.Deregister{Service: "payments", ID: "i1"})
+	e.apply(operation.Register{Instance: again.Normalize()})
+	e.apply(operation.Deregister{Service: "payments", ID: "i1"})
 	noCheck.Check = "removed"
 	if e.report(replaced, removed, noCheck) != 0 {
 		t.Error("an outdated result causes a log entry")
@@ -228,19 +230,19 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 	e := newEvaluatorTest(t)
 	e.register("", "i0")
 	term, notLeader := uint64(0), errors.New("not the leader")
-	e.config.State = func() *registry.State { return e.state }
+	e.config.State = func() *catalog.State { return e.state }
 	e.config.Term = func() (uint64, error) {
 		if term == 0 {
 			return 0, notLeader
 		}
 		return term, nil
 	}
-	e.config.Propose = func(_ context.Context, in uint64, ops []registry.Operation) ([]registry.Result, error) {
+	e.config.Propose = func(_ context.Context, in uint64, ops []operation.Operation) ([]operation.Result, error) {
 		if in != term || len(ops) != 1 {
 			t.Errorf("%d operations in term %d", len(ops), in)
 		}
 		e.apply(ops...)
-		return []registry.Result{{Changed: true}}, nil
+		return []operation.Result{{Changed: true}}, nil
 	}
 	request, err := json.Marshal([]Result{e.result("i0", registry.Unhealthy, false)})
 	if err != nil {
@@ -379,7 +381,7 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			},
 			"a deregistration": func() {
 				if len(instances()) > 1 {
-					e.apply(registry.Deregister{Service: "payments", ID: one().ID})
+					e.apply(operation.Deregister{Service: "payments", ID: one().ID})
 				}
 			},
 			"a timeout":       reportOne(registry.Unhealthy, true),

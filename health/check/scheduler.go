@@ -11,7 +11,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -141,7 +143,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 }
 
 // Applied updates the checks after changes of the registry. The caller must pass every change, in order.
-func (s *Scheduler) Applied(changes iter.Seq[registry.Change]) {
+func (s *Scheduler) Applied(changes iter.Seq[operation.Change]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range changes {
@@ -154,7 +156,7 @@ func (s *Scheduler) Applied(changes iter.Seq[registry.Change]) {
 }
 
 // Replaced updates the checks after the registry has replaced its whole state. Checks that both states contain continue.
-func (s *Scheduler) Replaced(state *registry.State) {
+func (s *Scheduler) Replaced(state *catalog.State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for k := range s.instances {

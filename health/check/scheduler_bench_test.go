@@ -20,8 +20,10 @@ import (
 
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/rendezvous"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -79,13 +81,13 @@ func startBenchmarkServer(b *testing.B) (port int) {
 // process. An iteration takes 10 s, so use -benchtime 1x.
 func BenchmarkScheduler(b *testing.B) {
 	port := startBenchmarkServer(b)
-	txn := registry.NewState().Txn()
+	txn := catalog.NewState().Txn()
 	for k := range benchInstances {
 		i := registry.Instance{
 			Service: fmt.Sprint("service-", k%100), ID: fmt.Sprint("instance-", k), Port: port,
 			Address: fmt.Sprintf("127.1.%d.%d", k>>8, k&255), Checks: []registry.Check{{Type: registry.CheckHTTP}},
 		}
-		if _, err := txn.Apply(uint64(k+1), registry.Register{Instance: i.Normalize()}); err != nil {
+		if _, err := txn.Apply(uint64(k+1), operation.Register{Instance: i.Normalize()}); err != nil {
 			b.Fatal(err)
 		}
 	}

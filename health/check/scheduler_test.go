@@ -15,8 +15,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // schedulerTest runs a scheduler in fake time. It is the prober, and records all runs.
@@ -26,7 +28,7 @@ type schedulerTest struct {
 	scheduler *Scheduler
 	stop      func()
 	begin     time.Time
-	state     *registry.State
+	state     *catalog.State
 
 	mu      sync.Mutex
 	results map[string]probe.Result  // by address; passed by default
@@ -45,7 +47,7 @@ type probed struct {
 func testScheduler(t *testing.T, config SchedulerConfig, test func(*schedulerTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &schedulerTest{T: t, begin: time.Now(), state: registry.NewState(), results: map[string]probe.Result{},
+		s := &schedulerTest{T: t, begin: time.Now(), state: catalog.NewState(), results: map[string]probe.Result{},
 			delays: map[string]time.Duration{}, running: map[string]int{}}
 		config.Prober, config.Report = s, s.report
 		s.start(config, maxRunning)
@@ -130,19 +132,19 @@ func (s *schedulerTest) apply(ops ...registry.Operation) {
 
 func (s *schedulerTest) setStatus(id string, status registry.Status) {
 	s.Helper()
-	s.apply(registry.ReportHealth{Service: "web", ID: id, Check: "http", Report: registry.Report{Status: status}})
+	s.apply(operation.ReportHealth{Service: "web", ID: id, Check: "http", Report: registry.Report{Status: status}})
 }
 
 // register registers an instance with an HTTP check that runs every 10 s. Its address is its ID.
-func register(id string, edits ...func(*registry.Instance)) registry.Register {
+func register(id string, edits ...func(*registry.Instance)) operation.Register {
 	i := registry.Instance{Service: "web", ID: id, Address: id, Port: 80, Checks: []registry.Check{{Type: registry.CheckHTTP}}}
 	for _, edit := range edits {
 		edit(&i)
 	}
-	return registry.Register{Instance: i.Normalize()}
+	return operation.Register{Instance: i.Normalize()}
 }
 
-func registerMany(n int) (ops []registry.Operation) {
+func registerMany(n int) (ops []operation.Operation) {
 	for k := range n {
 		ops = append(ops, register(fmt.Sprintf("web-%d", k)))
 	}
@@ -267,7 +269,7 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 
 		s.answer("web-1", probe.Failed, 2*time.Second)
 		s.after(11 * time.Second) // The check is running.
-		s.apply(registry.Deregister{Service: "web", ID: "web-1"})
+		s.apply(operation.Deregister{Service: "web", ID: "web-1"})
 		if probes, runs = s.after(time.Minute); len(probes)+len(runs) > 0 || s.scheduler.Stats() != (Stats{}) {
 			t.Errorf("after the deregistration: %v: %+v, %+v", probes, runs, s.scheduler.Stats())
 		}
@@ -280,8 +282,8 @@ func TestChecksBeginAnewAfterTheLeaseExpired(t *testing.T) {
 		s.apply(process)
 		s.setStatus("web-1", registry.Healthy)
 		s.after(time.Minute)
-		lease := registry.LeaseName{Service: "web", ID: "web-1", Index: s.state.Service("web").Get("web-1").LeaseIndex}
-		s.apply(registry.ExpireLease{LeaseName: lease})
+		lease := operation.LeaseName{Service: "web", ID: "web-1", Index: s.state.Service("web").Get("web-1").LeaseIndex}
+		s.apply(operation.ExpireLease{LeaseName: lease})
 
 		s.answer("web-1", probe.Failed, 0)
 		s.apply(process)
@@ -296,7 +298,7 @@ func TestReplacedStateKeepsRunningChecks(t *testing.T) {
 		s.apply(registerMany(3)...)
 		s.after(time.Minute)
 		txn := s.state.Txn()
-		if _, err := txn.Apply(99, registry.Deregister{Service: "web", ID: "web-1"}); err != nil {
+		if _, err := txn.Apply(99, operation.Deregister{Service: "web", ID: "web-1"}); err != nil {
 			t.Fatal(err)
 		}
 		s.scheduler.Replaced(txn.Commit())

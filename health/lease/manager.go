@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The calls between nodes, to be answered by the methods of [Manager].
@@ -50,7 +51,7 @@ const (
 
 // Propose commits operations, which take effect only in the given term, and returns the result of each. If
 // [fault.IsUnknown] is true for the error, they may still be committed.
-type Propose func(ctx context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error)
+type Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
 
 // Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and takes
 // their ages over from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
@@ -58,7 +59,7 @@ type Manager struct {
 	cluster Cluster
 	lessor  *Lessor
 	propose Propose
-	state   func() *registry.State
+	state   func() *catalog.State
 	logger  *slog.Logger
 
 	proposals chan struct{} // a slot for each that is running
@@ -72,12 +73,12 @@ type Manager struct {
 
 type revivals struct {
 	term uint64
-	ops  []registry.Operation
+	ops  []operation.Operation
 }
 
 // NewManager returns the manager of a node. The lessor must follow the state that the function state returns.
 func NewManager(
-	cluster Cluster, lessor *Lessor, propose Propose, state func() *registry.State, logger *slog.Logger,
+	cluster Cluster, lessor *Lessor, propose Propose, state func() *catalog.State, logger *slog.Logger,
 ) *Manager {
 	return &Manager{
 		cluster: cluster, lessor: lessor, propose: propose, state: state, logger: logger,
@@ -148,7 +149,7 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 }
 
 // commit proposes operations of the lessor and reports the result to it.
-func (m *Manager) commit(ctx context.Context, term uint64, ops []registry.Operation) {
+func (m *Manager) commit(ctx context.Context, term uint64, ops []operation.Operation) {
 	results, err := m.commitWithin(ctx, term, ops)
 	m.lessor.ProposalDone(term, ops, err != nil && !fault.IsUnknown(err))
 	for n, result := range results {
@@ -156,17 +157,17 @@ func (m *Manager) commit(ctx context.Context, term uint64, ops []registry.Operat
 			continue
 		}
 		switch ops[n].(type) {
-		case registry.ExpireLease:
+		case operation.ExpireLease:
 			m.expired.Add(1)
-		case registry.ReviveLease:
+		case operation.ReviveLease:
 			m.revived.Add(1)
-		case registry.DeregisterExpired:
+		case operation.DeregisterExpired:
 			m.deregistered.Add(1)
 		}
 	}
 }
 
-func (m *Manager) commitWithin(ctx context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error) {
+func (m *Manager) commitWithin(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	select {
 	case m.proposals <- struct{}{}:
 		defer func() { <-m.proposals }()
@@ -227,7 +228,7 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 
 // revive proposes to revive the expired leases for which heartbeats arrived. It does not wait for the result.
 func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
-	var ops []registry.Operation
+	var ops []operation.Operation
 	for _, h := range heartbeats {
 		if h.Outcome == Expired {
 			ops = append(ops, h.Revival(node))
@@ -242,7 +243,7 @@ func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
 	}
 }
 
-func resultOf(state *registry.State, h api.Heartbeat, outcome Outcome) result {
+func resultOf(state *catalog.State, h api.Heartbeat, outcome Outcome) result {
 	if outcome == Expired || outcome == Pending {
 		return undecided
 	}

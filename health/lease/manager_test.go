@@ -14,8 +14,10 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // testCluster is a cluster in memory, without Raft: the test elects the leaders, and operations are committed at once unless
@@ -25,7 +27,7 @@ type testCluster struct {
 	nodes map[string]*testNode
 
 	mu      sync.Mutex
-	state   *registry.State
+	state   *catalog.State
 	term    uint64
 	leader  string
 	blocked chan struct{} // closed when the log works again; nil if it works
@@ -49,7 +51,7 @@ type testNode struct {
 func testWithCluster(t *testing.T, test func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{t: t, nodes: map[string]*testNode{}, state: registry.NewState()}
+		c := &testCluster{t: t, nodes: map[string]*testNode{}, state: catalog.NewState()}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		for _, id := range []string{"n1", "n2", "n3"} {
@@ -97,7 +99,7 @@ func (c *testCluster) unblockLog() {
 	synctest.Wait()
 }
 
-func (c *testCluster) apply(ops ...registry.Operation) ([]registry.Result, error) {
+func (c *testCluster) apply(ops ...registry.Operation) ([]operation.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.state.Txn()
@@ -119,12 +121,12 @@ func (c *testCluster) register(id string, ttl, deregisterAfter time.Duration) {
 	if ttl > 0 {
 		i.Lease = &registry.Lease{TTL: registry.Duration(ttl), DeregisterAfter: registry.Duration(deregisterAfter)}
 	}
-	if _, err := c.apply(registry.Register{Instance: i.Normalize()}); err != nil {
+	if _, err := c.apply(operation.Register{Instance: i.Normalize()}); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *testCluster) currentState() *registry.State {
+func (c *testCluster) currentState() *catalog.State {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state
@@ -189,7 +191,7 @@ func (n *testNode) ReadIndex(context.Context) (uint64, error) {
 }
 
 // propose commits operations. If the log is blocked, they are committed later, even if ctx ends before.
-func (n *testNode) propose(ctx context.Context, term uint64, ops []registry.Operation) ([]registry.Result, error) {
+func (n *testNode) propose(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	n.mu.Lock()
 	blocked, current, reject := n.blocked, n.term, n.rejects > 0
 	if reject {
@@ -206,7 +208,7 @@ func (n *testNode) propose(ctx context.Context, term uint64, ops []registry.Oper
 		return n.apply(ops...)
 	}
 	done := make(chan struct{})
-	var results []registry.Result
+	var results []operation.Result
 	var err error
 	go func() {
 		<-blocked
@@ -375,11 +377,11 @@ func TestExpiryWithUnknownOutcomeStaysPending(t *testing.T) {
 
 func TestRejectedExpiriesDoNotKeepTheLeaderBusy(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
-		var ops []registry.Operation
+		var ops []operation.Operation
 		for n := range 100 * maxOperations {
 			i := registry.Instance{Service: "web", ID: strconv.Itoa(n), Address: "10.0.0.1", Port: 80,
 				Lease: &registry.Lease{TTL: registry.Duration(time.Second)}}
-			ops = append(ops, registry.Register{Instance: i.Normalize()})
+			ops = append(ops, operation.Register{Instance: i.Normalize()})
 		}
 		if _, err := c.apply(ops...); err != nil {
 			t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -180,7 +181,7 @@ func ProblemFromError(err error) *Problem {
 			p.Detail = "an internal error occurred; see the log of this node"
 		}
 	}
-	if op, ok := errors.AsType[*registry.OperationError](err); ok {
+	if op, ok := errors.AsType[*operation.Error](err); ok {
 		p.Position = &op.Position
 	}
 	return &p

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -135,7 +136,7 @@ func TestProblemOfTheLeaderIsKept(t *testing.T) {
 }
 
 func TestBatchProblemHasAPosition(t *testing.T) {
-	err := &registry.OperationError{Position: 0, Err: &registry.InvalidError{Field: "port", Reason: "is missing"}}
+	err := &operation.Error{Position: 0, Err: &registry.InvalidError{Field: "port", Reason: "is missing"}}
 	p := across(t, WriteProblemFromError(err))
 	if p.Position == nil || *p.Position != 0 {
 		t.Errorf("the position is %v, want 0", p.Position)

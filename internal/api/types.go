@@ -2,7 +2,6 @@ package api
 
 import (
 	"encoding/json"
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -226,22 +225,6 @@ type DiscoverResponse struct {
 // Preservation explains that instances without answers stay healthy, because too many stopped answering at once.
 type Preservation struct {
 	Reason string `json:"reason"`
-}
-
-// PreservationOf returns why instances of a service are preserved, or nil if none is.
-func PreservationOf(s *registry.Service) *Preservation {
-	if s.Preserved() == 0 {
-		return nil
-	}
-	for i := range s.Instances() {
-		for _, c := range i.Checks {
-			if c.Preserved && i.Preserved() {
-				return &Preservation{fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %s",
-					s.Preserved(), s.Healthy(), i.ID, c.Output)}
-			}
-		}
-	}
-	return nil
 }
 
 // History answers GET .../history of an instance.

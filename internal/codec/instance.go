@@ -3,6 +3,7 @@ package codec
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -160,7 +161,7 @@ func appendMaintenance(b []byte, number protowire.Number, m registry.Maintenance
 	return endMessage(appendText(b, maintenanceReason, m.Reason), start, number)
 }
 
-func appendCause(b []byte, number protowire.Number, c registry.Cause) []byte {
+func appendCause(b []byte, number protowire.Number, c operation.Cause) []byte {
 	if c.Evidence == "" && len(c.SeenBy) == 0 && len(c.Changes) == 0 {
 		return b
 	}
@@ -322,7 +323,7 @@ func decodeMaintenance(f Field, m *registry.Maintenance) error {
 	})
 }
 
-func decodeCause(f Field, c *registry.Cause) error {
+func decodeCause(f Field, c *operation.Cause) error {
 	return f.message("cause", func(f Field) error {
 		switch f.Number {
 		case causeEvidence:

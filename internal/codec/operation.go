@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -41,43 +42,43 @@ const (
 	operationAgain          protowire.Number = 14
 )
 
-// operation has the fields of all kinds of operations.
-type operation struct {
+// operationFields has the fields of all kinds of operations.
+type operationFields struct {
 	service, id, check  string
 	registrationID      string
 	again               bool
 	instance            *registry.Instance
-	condition           registry.Precondition
+	condition           operation.Precondition
 	report              registry.Report
 	maintenance         registry.Maintenance
 	index               uint64
-	cause               registry.Cause
+	cause               operation.Cause
 	preserved, timedOut bool
 }
 
 // AppendOperation appends an encoded operation to b.
-func AppendOperation(b []byte, op registry.Operation) []byte {
+func AppendOperation(b []byte, op operation.Operation) []byte {
 	var kind protowire.Number
-	var o operation
-	lease := func(k protowire.Number, l registry.LeaseName, c registry.Cause) {
+	var o operationFields
+	lease := func(k protowire.Number, l operation.LeaseName, c operation.Cause) {
 		kind, o.index, o.cause = k, l.Index, c
 	}
 	switch op := op.(type) {
-	case registry.Register:
+	case operation.Register:
 		kind, o.instance, o.condition, o.again = operationRegister, &op.Instance, op.If, op.Again
-	case registry.Deregister:
+	case operation.Deregister:
 		kind, o.condition, o.registrationID = operationDeregister, op.If, op.RegistrationID
-	case registry.ReportHealth:
+	case operation.ReportHealth:
 		kind, o.check, o.report, o.registrationID = operationReportHealth, op.Check, op.Report, op.RegistrationID
-	case registry.SetMaintenance:
+	case operation.SetMaintenance:
 		kind, o.maintenance = operationSetMaintenance, op.Maintenance
-	case registry.ExpireLease:
+	case operation.ExpireLease:
 		lease(operationExpireLease, op.LeaseName, op.Cause)
-	case registry.ReviveLease:
+	case operation.ReviveLease:
 		lease(operationReviveLease, op.LeaseName, op.Cause)
-	case registry.DeregisterExpired:
+	case operation.DeregisterExpired:
 		lease(operationDeregisterExpired, op.LeaseName, op.Cause)
-	case registry.UpdateCheck:
+	case operation.UpdateCheck:
 		kind, o.index, o.check, o.report, o.cause = operationUpdateCheck, op.Incarnation, op.Check, op.Report, op.Cause
 		o.preserved, o.timedOut = op.Preserved, op.TimedOut
 	default:
@@ -90,7 +91,7 @@ func AppendOperation(b []byte, op registry.Operation) []byte {
 	return endMessage(o.append(b), start, kind)
 }
 
-func (o *operation) append(b []byte) []byte {
+func (o *operationFields) append(b []byte) []byte {
 	b = appendText(b, operationService, o.service)
 	b = appendText(b, operationID, o.id)
 	if o.instance != nil {
@@ -111,10 +112,10 @@ func (o *operation) append(b []byte) []byte {
 }
 
 // DecodeOperation decodes what [AppendOperation] has appended.
-func DecodeOperation(b []byte) (registry.Operation, error) {
-	var op registry.Operation
+func DecodeOperation(b []byte) (operation.Operation, error) {
+	var op operation.Operation
 	err := newMessage(b).each(func(f Field) error {
-		o := operation{instance: new(registry.Instance)}
+		o := operationFields{instance: new(registry.Instance)}
 		if err := f.message("operation", o.decode); err != nil {
 			return err
 		}
@@ -132,7 +133,7 @@ func DecodeOperation(b []byte) (registry.Operation, error) {
 	return op, nil
 }
 
-func (o *operation) decode(f Field) error {
+func (o *operationFields) decode(f Field) error {
 	switch f.Number {
 	case operationService:
 		return decodeText(f, "service", &o.service)
@@ -167,25 +168,25 @@ func (o *operation) decode(f Field) error {
 }
 
 // operation returns the operation of a kind, or nil if the kind is unknown.
-func (o *operation) operation(kind protowire.Number) registry.Operation {
-	lease := registry.LeaseName{Service: o.service, ID: o.id, Index: o.index}
+func (o *operationFields) operation(kind protowire.Number) operation.Operation {
+	lease := operation.LeaseName{Service: o.service, ID: o.id, Index: o.index}
 	switch kind {
 	case operationRegister:
-		return registry.Register{Instance: *o.instance, If: o.condition, Again: o.again}
+		return operation.Register{Instance: *o.instance, If: o.condition, Again: o.again}
 	case operationDeregister:
-		return registry.Deregister{Service: o.service, ID: o.id, If: o.condition, RegistrationID: o.registrationID}
+		return operation.Deregister{Service: o.service, ID: o.id, If: o.condition, RegistrationID: o.registrationID}
 	case operationReportHealth:
-		return registry.ReportHealth{Service: o.service, ID: o.id, Check: o.check, Report: o.report, RegistrationID: o.registrationID}
+		return operation.ReportHealth{Service: o.service, ID: o.id, Check: o.check, Report: o.report, RegistrationID: o.registrationID}
 	case operationSetMaintenance:
-		return registry.SetMaintenance{Service: o.service, ID: o.id, Maintenance: o.maintenance}
+		return operation.SetMaintenance{Service: o.service, ID: o.id, Maintenance: o.maintenance}
 	case operationExpireLease:
-		return registry.ExpireLease{LeaseName: lease, Cause: o.cause}
+		return operation.ExpireLease{LeaseName: lease, Cause: o.cause}
 	case operationReviveLease:
-		return registry.ReviveLease{LeaseName: lease, Cause: o.cause}
+		return operation.ReviveLease{LeaseName: lease, Cause: o.cause}
 	case operationDeregisterExpired:
-		return registry.DeregisterExpired{LeaseName: lease, Cause: o.cause}
+		return operation.DeregisterExpired{LeaseName: lease, Cause: o.cause}
 	case operationUpdateCheck:
-		return registry.UpdateCheck{
+		return operation.UpdateCheck{
 			Service: o.service, ID: o.id, Incarnation: o.index, Check: o.check, Report: o.report,
 			Preserved: o.preserved, TimedOut: o.timedOut, Cause: o.cause,
 		}
@@ -200,7 +201,7 @@ const (
 )
 
 // AppendResult appends the encoded result of an operation to b.
-func AppendResult(b []byte, r registry.Result) []byte {
+func AppendResult(b []byte, r operation.Result) []byte {
 	if r.Instance != nil {
 		start := len(b)
 		b = endMessage(AppendInstance(b, r.Instance), start, resultInstance)
@@ -210,8 +211,8 @@ func AppendResult(b []byte, r registry.Result) []byte {
 }
 
 // DecodeResult decodes what [AppendResult] has appended.
-func DecodeResult(b []byte) (registry.Result, error) {
-	var r registry.Result
+func DecodeResult(b []byte) (operation.Result, error) {
+	var r operation.Result
 	err := newMessage(b).each(func(f Field) error {
 		switch f.Number {
 		case resultInstance:

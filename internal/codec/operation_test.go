@@ -10,47 +10,48 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
-func anyOperation() *rapid.Generator[registry.Operation] {
-	return rapid.Custom(func(t *rapid.T) registry.Operation {
+func anyOperation() *rapid.Generator[operation.Operation] {
+	return rapid.Custom(func(t *rapid.T) operation.Operation {
 		service, id := text().Draw(t, "service"), text().Draw(t, "id")
-		lease := registry.LeaseName{Service: service, ID: id, Index: rapid.Uint64().Draw(t, "lease index")}
-		cause := registry.Cause{Evidence: text().Draw(t, "evidence")}
+		lease := operation.LeaseName{Service: service, ID: id, Index: rapid.Uint64().Draw(t, "lease index")}
+		cause := operation.Cause{Evidence: text().Draw(t, "evidence")}
 		for range rapid.IntRange(0, 2).Draw(t, "nodes") {
 			cause.SeenBy = append(cause.SeenBy, text().Draw(t, "node"))
 		}
 		switch rapid.IntRange(1, 8).Draw(t, "kind") {
 		case 1:
-			return registry.Register{Instance: *anyInstance().Draw(t, "instance"), If: anyPrecondition().Draw(t, "if")}
+			return operation.Register{Instance: *anyInstance().Draw(t, "instance"), If: anyPrecondition().Draw(t, "if")}
 		case 2:
-			return registry.Deregister{Service: service, ID: id, If: anyPrecondition().Draw(t, "if")}
+			return operation.Deregister{Service: service, ID: id, If: anyPrecondition().Draw(t, "if")}
 		case 3:
 			report := registry.Report{Status: status().Draw(t, "status"), Output: text().Draw(t, "output")}
-			return registry.ReportHealth{Service: service, ID: id, Check: text().Draw(t, "check"), Report: report}
+			return operation.ReportHealth{Service: service, ID: id, Check: text().Draw(t, "check"), Report: report}
 		case 4:
-			return registry.ExpireLease{LeaseName: lease, Cause: cause}
+			return operation.ExpireLease{LeaseName: lease, Cause: cause}
 		case 5:
-			return registry.ReviveLease{LeaseName: lease, Cause: cause}
+			return operation.ReviveLease{LeaseName: lease, Cause: cause}
 		case 6:
-			return registry.DeregisterExpired{LeaseName: lease, Cause: cause}
+			return operation.DeregisterExpired{LeaseName: lease, Cause: cause}
 		case 7:
-			return registry.UpdateCheck{
+			return operation.UpdateCheck{
 				Service: service, ID: id, Incarnation: lease.Index, Check: text().Draw(t, "check"),
 				Report:    registry.Report{Status: status().Draw(t, "status"), Output: text().Draw(t, "output")},
 				Preserved: rapid.Bool().Draw(t, "preserved"), TimedOut: rapid.Bool().Draw(t, "silent"), Cause: cause,
 			}
 		default:
 			maintenance := registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled"), Reason: text().Draw(t, "reason")}
-			return registry.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
+			return operation.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
 		}
 	})
 }
 
-func anyPrecondition() *rapid.Generator[registry.Precondition] {
-	return rapid.Custom(func(t *rapid.T) registry.Precondition {
-		return registry.Precondition{Match: rapid.Uint64().Draw(t, "match"), Absent: rapid.Bool().Draw(t, "absent")}
+func anyPrecondition() *rapid.Generator[operation.Precondition] {
+	return rapid.Custom(func(t *rapid.T) operation.Precondition {
+		return operation.Precondition{Match: rapid.Uint64().Draw(t, "match"), Absent: rapid.Bool().Draw(t, "absent")}
 	})
 }
 
@@ -69,7 +70,7 @@ func TestOperationRoundTrip(t *testing.T) {
 
 func TestResultRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		want := registry.Result{
+		want := operation.Result{
 			Instance: anyInstance().Draw(t, "instance"),
 			Created:  rapid.Bool().Draw(t, "created"), Changed: rapid.Bool().Draw(t, "changed"),
 		}
@@ -104,16 +105,16 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 }
 
 func FuzzDecodeOperation(f *testing.F) {
-	f.Add(codec.AppendOperation(nil, registry.Register{Instance: *full(), If: registry.Precondition{Match: 7}}))
-	f.Add(codec.AppendOperation(nil, registry.Deregister{Service: "a", ID: "1", If: registry.Precondition{Absent: true}}))
-	f.Add(codec.AppendOperation(nil, registry.ReportHealth{Service: "a", ID: "1", Check: "http"}))
-	f.Add(codec.AppendOperation(nil, registry.SetMaintenance{Service: "a", ID: "1"}))
+	f.Add(codec.AppendOperation(nil, operation.Register{Instance: *full(), If: operation.Precondition{Match: 7}}))
+	f.Add(codec.AppendOperation(nil, operation.Deregister{Service: "a", ID: "1", If: operation.Precondition{Absent: true}}))
+	f.Add(codec.AppendOperation(nil, operation.ReportHealth{Service: "a", ID: "1", Check: "http"}))
+	f.Add(codec.AppendOperation(nil, operation.SetMaintenance{Service: "a", ID: "1"}))
 	f.Add(
 		codec.AppendOperation(
 			nil,
-			registry.ExpireLease{
-				LeaseName: registry.LeaseName{Service: "a", ID: "1", Index: 3},
-				Cause:     registry.Cause{SeenBy: []string{"n1"}},
+			operation.ExpireLease{
+				LeaseName: operation.LeaseName{Service: "a", ID: "1", Index: 3},
+				Cause:     operation.Cause{SeenBy: []string{"n1"}},
 			},
 		),
 	)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -26,7 +27,7 @@ type IdempotencyRecord struct {
 // RequestHash is the first half of a SHA-256.
 type RequestHash [16]byte
 
-// Effect is a [registry.Result] without the instance.
+// Effect is a [operation.Result] without the instance.
 type Effect uint8
 
 // The bits of an Effect.
@@ -36,7 +37,7 @@ const (
 )
 
 // EffectOf returns the effect in a result.
-func EffectOf(r registry.Result) (e Effect) {
+func EffectOf(r operation.Result) (e Effect) {
 	if r.Created {
 		e |= EffectCreated
 	}
@@ -47,8 +48,8 @@ func EffectOf(r registry.Result) (e Effect) {
 }
 
 // Result returns a result with this effect and an instance.
-func (e Effect) Result(i *registry.Instance) registry.Result {
-	return registry.Result{Instance: i, Created: e&EffectCreated != 0, Changed: e&EffectChanged != 0}
+func (e Effect) Result(i *registry.Instance) operation.Result {
+	return operation.Result{Instance: i, Created: e&EffectCreated != 0, Changed: e&EffectChanged != 0}
 }
 
 // ErrorCode identifies an error of package registry. The numbers are stored, so they must not change.
@@ -197,7 +198,7 @@ type Cause struct {
 	By    Client // who requested the change; zero if the registry decided it
 	Term  uint64 // in which the entry was committed
 	Check string // the name of the check that was reported; empty for the whole instance
-	registry.Cause
+	operation.Cause
 }
 
 // Equal reports whether two causes are equal.

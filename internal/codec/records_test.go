@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -56,7 +57,7 @@ func TestRegistryErrorsHaveCodes(t *testing.T) {
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound,
 		registry.ErrCheckNotFound, registry.ErrPreconditionFailed,
 	} {
-		if refusal := codec.ErrorCodeOf(&registry.OperationError{Position: 3, Err: err}); !errors.Is(refusal.Err(), err) {
+		if refusal := codec.ErrorCodeOf(&operation.Error{Position: 3, Err: err}); !errors.Is(refusal.Err(), err) {
 			t.Errorf("%v became %v", err, refusal.Err())
 		}
 	}
@@ -76,7 +77,7 @@ func TestTransitionRoundTrip(t *testing.T) {
 				By:    codec.Client{Address: text().Draw(t, "address"), UserAgent: text().Draw(t, "user agent")},
 				Term:  rapid.Uint64().Draw(t, "term"),
 				Check: text().Draw(t, "check"),
-				Cause: registry.Cause{Evidence: text().Draw(t, "evidence"), SeenBy: rapid.SliceOfN(text(), 0, 3).Draw(t, "seen by")},
+				Cause: operation.Cause{Evidence: text().Draw(t, "evidence"), SeenBy: rapid.SliceOfN(text(), 0, 3).Draw(t, "seen by")},
 			},
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "changes") {
@@ -113,11 +114,11 @@ func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
 
 func FuzzDecodeTransition(f *testing.F) {
 	f.Add(codec.AppendTransition(nil, &codec.Transition{
-		Service: "a", ID: "b", Cause: &codec.Cause{Rule: registry.RuleLeaseExpired, Cause: registry.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
+		Service: "a", ID: "b", Cause: &codec.Cause{Rule: registry.RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
 	}))
 	f.Add(codec.AppendTransition(nil, &codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{
 		Rule: registry.RuleRegistered, By: codec.Client{Address: "10.0.0.7", UserAgent: "curl/8"},
-		Cause: registry.Cause{Changes: []registry.FieldChange{{Field: "port", Old: "80", New: "81"}}},
+		Cause: operation.Cause{Changes: []registry.FieldChange{{Field: "port", Old: "80", New: "81"}}},
 	}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		tr, err := codec.DecodeTransition(b)

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // latency is the time from one node to another.
@@ -20,7 +20,7 @@ const latency = time.Millisecond
 type testCluster struct {
 	*testing.T
 	drainers map[string]*Drainer
-	catalogs map[string]*registry.Catalog
+	catalogs map[string]*catalog.Catalog
 
 	mu          sync.Mutex
 	unreachable map[string]bool
@@ -76,12 +76,12 @@ func testWithCluster(t *testing.T, test func(c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{
-			T: t, drainers: map[string]*Drainer{}, catalogs: map[string]*registry.Catalog{},
+			T: t, drainers: map[string]*Drainer{}, catalogs: map[string]*catalog.Catalog{},
 			unreachable: map[string]bool{}, founders: map[string]bool{}, calls: map[string]int{},
 		}
 		nodes := func() map[string]string { return map[string]string{"R1": "n1", "R2": "n2", "R3": "n3"} }
 		for id := range nodes() {
-			c.catalogs[id] = registry.NewCatalog(registry.NewState())
+			c.catalogs[id] = catalog.New(catalog.NewState())
 			c.apply(id, 7)
 			c.drainers[id] = New(member{c, id}, nodes, oldWatchers(), c.catalogs[id].WaitForIndex)
 		}

@@ -4,16 +4,18 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // fleet returns a state with services of 100 instances each.
-func fleet(b *testing.B, services int) *registry.State {
+func fleet(b *testing.B, services int) *catalog.State {
 	b.Helper()
-	s := registry.NewState()
+	s := catalog.NewState()
 	for n := range services {
-		var operations []registry.Operation
+		var operations []operation.Operation
 		for i := range 100 {
 			operations = append(operations, register(fmt.Sprint("service-", n), fmt.Sprint("10.0.0.", i, ":8080"), "v2"))
 		}

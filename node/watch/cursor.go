@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Selection is what a client watches.
@@ -63,7 +64,7 @@ func (c *Cursor) Synced() bool { return c.synced }
 // for the first time: then a bookmark with the age of the state.
 //
 // If the caller stops early, it must discard the cursor. The client resumes with its last ID.
-func (c *Cursor) Advance(state *registry.State, age time.Duration) iter.Seq[Event] {
+func (c *Cursor) Advance(state *catalog.State, age time.Duration) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		var last *Event
 		for e := range c.events(state) {
@@ -95,7 +96,7 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
 }
 
 // events yields the events that Advance sends, without an ID.
-func (c *Cursor) events(state *registry.State) iter.Seq[Event] {
+func (c *Cursor) events(state *catalog.State) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		reset := c.reset || c.all && c.synced && c.position < state.HistoryFloor()
 		if reset && !yield(newEvent(api.EventReset, api.Bookmark{Index: state.Index()})) {
@@ -125,7 +126,7 @@ func (c *Cursor) events(state *registry.State) iter.Seq[Event] {
 }
 
 // named returns the event for a service that is watched by name, or false if there is nothing to send.
-func (c *Cursor) named(state *registry.State, name string) (Event, bool) {
+func (c *Cursor) named(state *catalog.State, name string) (Event, bool) {
 	s := state.Service(name)
 	if s == nil {
 		s = state.Tombstone(name)
@@ -142,7 +143,7 @@ func (c *Cursor) named(state *registry.State, name string) (Event, bool) {
 	}
 }
 
-func (c *Cursor) matchesAny(s *registry.Service) bool {
+func (c *Cursor) matchesAny(s *catalog.Service) bool {
 	for i := range s.Instances() {
 		if c.query.Match(i) {
 			return true

@@ -10,12 +10,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // apply applies operations to a state, each at its own index.
-func apply(t testing.TB, s *registry.State, operations ...registry.Operation) *registry.State {
+func apply(t testing.TB, s *catalog.State, operations ...registry.Operation) *catalog.State {
 	t.Helper()
 	edit := s.Txn()
 	for n, op := range operations {
@@ -26,22 +28,22 @@ func apply(t testing.TB, s *registry.State, operations ...registry.Operation) *r
 	return edit.Commit()
 }
 
-func register(service, id string, tags ...string) registry.Operation {
+func register(service, id string, tags ...string) operation.Operation {
 	i := registry.Instance{Service: service, ID: id, Address: "10.0.0.7", Port: 80, Tags: tags}
-	return registry.Register{Instance: i.Normalize()}
+	return operation.Register{Instance: i.Normalize()}
 }
 
-func deregister(service, id string) registry.Operation {
-	return registry.Deregister{Service: service, ID: id}
+func deregister(service, id string) operation.Operation {
+	return operation.Deregister{Service: service, ID: id}
 }
 
-func report(service, id string, status registry.Status, output string) registry.Operation {
-	return registry.ReportHealth{Service: service, ID: id, Report: registry.Report{Status: status, Output: output}}
+func report(service, id string, status registry.Status, output string) operation.Operation {
+	return operation.ReportHealth{Service: service, ID: id, Report: registry.Report{Status: status, Output: output}}
 }
 
 // restored returns the state after a restart: without a history.
-func restored(s *registry.State) *registry.State {
-	edit := registry.NewState().Txn()
+func restored(s *catalog.State) *catalog.State {
+	edit := catalog.NewState().Txn()
 	for service := range s.Services() {
 		for i := range service.Instances() {
 			edit.Restore(i)
@@ -72,7 +74,7 @@ func filtered(t *testing.T, s watch.Selection, expression string) watch.Selectio
 var everything = watch.Selection{All: true}
 
 // advance returns a line for each event of [watch.Cursor.Advance], with the IDs and indexes of the instances.
-func advance(t *testing.T, c *watch.Cursor, s *registry.State) []string {
+func advance(t *testing.T, c *watch.Cursor, s *catalog.State) []string {
 	t.Helper()
 	var lines []string
 	for e := range c.Advance(s, 0) {
@@ -81,7 +83,7 @@ func advance(t *testing.T, c *watch.Cursor, s *registry.State) []string {
 	return lines
 }
 
-func wantEvents(t *testing.T, c *watch.Cursor, s *registry.State, want ...string) {
+func wantEvents(t *testing.T, c *watch.Cursor, s *catalog.State, want ...string) {
 	t.Helper()
 	if diff := cmp.Diff(want, advance(t, c, s)); diff != "" {
 		t.Errorf("events (-want +got):\n%s", diff)
@@ -129,7 +131,7 @@ func decode(t *testing.T, e watch.Event) (b body) {
 }
 
 func TestFirstEventsAreSnapshots(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("b", "1"), report("b", "1", registry.Unhealthy, ""),
+	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"), report("b", "1", registry.Unhealthy, ""),
 		register("gone", "1"), deregister("gone", "1"), register("c", "1"))
 	wantEvents(t, watch.New(of("gone", "b", "a", "never", "b")), s,
 		"snapshot 1 a 1=1",
@@ -146,7 +148,7 @@ func TestFirstEventsAreSnapshots(t *testing.T) {
 }
 
 func TestEmptyRegistryIsBookmark(t *testing.T) {
-	edit := registry.NewState().Txn()
+	edit := catalog.NewState().Txn()
 	edit.SetIndex(3)
 	s := edit.Commit()
 	c := watch.New(everything)
@@ -156,7 +158,7 @@ func TestEmptyRegistryIsBookmark(t *testing.T) {
 }
 
 func TestDelta(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("a", "2"), register("b", "1"))
+	s := apply(t, catalog.NewState(), register("a", "1"), register("a", "2"), register("b", "1"))
 	named, all := watch.New(of("a", "c")), watch.New(everything)
 	advance(t, named, s)
 	advance(t, all, s)
@@ -177,7 +179,7 @@ func TestDelta(t *testing.T) {
 }
 
 func TestResume(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("b", "1"), register("a", "2"),
+	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"), register("a", "2"),
 		deregister("b", "1"), register("c", "1"))
 	wantEvents(t, watch.Resume(of("a", "b"), 1), s, "delta 3 a 2=3", "delta 4 b -1 id:5")
 	wantEvents(t, watch.Resume(everything, 2), s, "delta 3 a 2=3", "delta 4 b -1", "delta 5 c 1=5 id:5")
@@ -188,7 +190,7 @@ func TestResume(t *testing.T) {
 }
 
 func TestResumeBeforeHistoryIsSnapshot(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("b", "1"), register("a", "2"),
+	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"), register("a", "2"),
 		register("c", "1"), deregister("c", "1"))
 	s = apply(t, restored(s), deregister("b", "1"))
 	wantEvents(t, watch.Resume(of("a"), 3), s, "bookmark 6 id:6") // no change since
@@ -206,18 +208,18 @@ func TestResumeBeforeHistoryIsSnapshot(t *testing.T) {
 }
 
 func TestReset(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("b", "1"))
+	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"))
 	c := watch.Resume(of("a", "never"), 1<<40)
 	c.Reset()
 	wantEvents(t, c, s, "reset 2", "snapshot 1 a 1=1", "snapshot 2 never id:2")
 	wantEvents(t, c, apply(t, s, register("a", "2")), "delta 3 a 2=3 id:3")
 	c = watch.Resume(everything, 1<<40)
 	c.Reset()
-	wantEvents(t, c, registry.NewState(), "reset 0", "bookmark 0 id:0")
+	wantEvents(t, c, catalog.NewState(), "reset 0", "bookmark 0 id:0")
 }
 
 func TestPositionStaysIfCallerStops(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("b", "1"))
+	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"))
 	c := watch.Resume(everything, 0)
 	for e := range c.Advance(s, 0) {
 		if e.Last {
@@ -232,12 +234,12 @@ func TestPositionStaysIfCallerStops(t *testing.T) {
 
 func TestBookmarkHasAge(t *testing.T) {
 	c := watch.New(of("a"))
-	advance(t, c, registry.NewState())
+	advance(t, c, catalog.NewState())
 	e := c.Bookmark(7, 12*time.Millisecond+345*time.Microsecond)
 	if got, want := string(e.Data), `{"index":7,"age":"12ms"}`; got != want || e.ID != 7 || c.Position() != 7 {
 		t.Errorf("got %s with the ID %d, want %s", got, e.ID, want)
 	}
-	for e := range watch.Resume(of("a"), 0).Advance(registry.NewState(), time.Second) {
+	for e := range watch.Resume(of("a"), 0).Advance(catalog.NewState(), time.Second) {
 		if got, want := string(e.Data), `{"index":0,"age":"1s"}`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -245,7 +247,7 @@ func TestBookmarkHasAge(t *testing.T) {
 }
 
 func TestQuery(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "in", "t"), register("a", "out"), register("b", "out"))
+	s := apply(t, catalog.NewState(), register("a", "in", "t"), register("a", "out"), register("b", "out"))
 	c := watch.New(tagged(of("a"), "t"))
 	wantEvents(t, c, s, "snapshot 2 a in=1 id:3")
 	s = apply(t, s, report("a", "out", registry.Unhealthy, ""), register("a", "new"), deregister("a", "out"))
@@ -262,14 +264,14 @@ func TestQuery(t *testing.T) {
 // A client may have received a part of a later state before its connection broke. So an instance that matched only
 // after the position of the client, and no longer matches, must be removed too.
 func TestInstanceThatMatchedInBetweenIsRemoved(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), register("a", "2", "t"))
+	s := apply(t, catalog.NewState(), register("a", "1"), register("a", "2", "t"))
 	then := watch.Resume(tagged(of("a"), "t"), 2)
 	s = apply(t, s, register("a", "1", "t"), register("a", "1", "u"), register("a", "1", "v"))
 	wantEvents(t, then, s, "delta 5 a -1 id:5")
 }
 
 func TestQueryByStatus(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"))
+	s := apply(t, catalog.NewState(), register("a", "1"))
 	healthy := of("a")
 	healthy.Query.Status = registry.Healthy
 	c := watch.New(healthy)
@@ -282,7 +284,7 @@ func TestQueryByStatus(t *testing.T) {
 
 // A change of an output causes no event. The next change must remove the instance if the filter no longer matches.
 func TestFilterByOutput(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "1"), report("a", "1", registry.Unhealthy, "refused"))
+	s := apply(t, catalog.NewState(), register("a", "1"), report("a", "1", registry.Unhealthy, "refused"))
 	c := watch.New(filtered(t, of("a"), `reported.output == "refused"`))
 	wantEvents(t, c, s, "snapshot 2 a 1=2 id:2")
 	s = apply(t, s, report("a", "1", registry.Unhealthy, "timeout"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Event is one event of a watch stream.
@@ -39,18 +40,18 @@ func bookmark(index uint64, age time.Duration) Event {
 }
 
 // snapshot returns all selected instances of a service or a tombstone.
-func (c *Cursor) snapshot(s *registry.Service) Event {
-	key := registry.EncodingKey{Kind: string(api.EventSnapshot), Query: c.key}
-	return Event{Kind: api.EventSnapshot, Data: s.EncodedAs(key, func(s *registry.Service) []byte {
+func (c *Cursor) snapshot(s *catalog.Service) Event {
+	key := catalog.EncodingKey{Kind: string(api.EventSnapshot), Query: c.key}
+	return Event{Kind: api.EventSnapshot, Data: s.EncodedAs(key, func(s *catalog.Service) []byte {
 		return encode(api.DiscoverResponse{
-			Index: s.Index(), Service: s.Name(), Instances: s.Select(c.query), Preserved: api.PreservationOf(s),
+			Index: s.Index(), Service: s.Name(), Instances: s.Select(c.query), Preserved: PreservationOf(s),
 		})
 	})}
 }
 
 // changes returns what changed in a service since the position: a delta, or a snapshot if the history does not reach
 // back that far. It returns false if no selected instance changed.
-func (c *Cursor) changes(s *registry.Service) (Event, bool) {
+func (c *Cursor) changes(s *catalog.Service) (Event, bool) {
 	if s.Index() <= c.position {
 		return Event{}, false
 	}
@@ -58,14 +59,14 @@ func (c *Cursor) changes(s *registry.Service) (Event, bool) {
 	if !known {
 		return c.snapshot(s), true
 	}
-	key := registry.EncodingKey{Kind: string(api.EventDelta), From: from, Query: c.key}
-	data := s.EncodedAs(key, func(s *registry.Service) []byte { return c.delta(s, from) })
+	key := catalog.EncodingKey{Kind: string(api.EventDelta), From: from, Query: c.key}
+	data := s.EncodedAs(key, func(s *catalog.Service) []byte { return c.delta(s, from) })
 	return Event{Kind: api.EventDelta, Data: data}, len(data) > 0
 }
 
-func (c *Cursor) delta(s *registry.Service, from uint64) []byte {
+func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
 	body := api.Delta{
-		Index: s.Index(), Service: s.Name(), Preserved: api.PreservationOf(s),
+		Index: s.Index(), Service: s.Name(), Preserved: PreservationOf(s),
 		Upserted: []*registry.Instance{}, Removed: []string{},
 	}
 	diffs, _ := s.DiffSince(from)

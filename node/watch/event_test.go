@@ -5,10 +5,11 @@ import (
 
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // last returns the last event of [watch.Cursor.Advance].
-func last(t *testing.T, c *watch.Cursor, s *registry.State) (e watch.Event) {
+func last(t *testing.T, c *watch.Cursor, s *catalog.State) (e watch.Event) {
 	t.Helper()
 	for e = range c.Advance(s, 0) {
 	}
@@ -19,12 +20,12 @@ func last(t *testing.T, c *watch.Cursor, s *registry.State) (e watch.Event) {
 }
 
 func TestEventsInJSON(t *testing.T) {
-	s := apply(t, registry.NewState(), register("a", "<1&>"))
+	s := apply(t, catalog.NewState(), register("a", "<1&>"))
 	const one = `{"service":"a","id":"<1&>","address":"10.0.0.7","port":80,"weight":100,"status":"healthy",` +
 		`"maintenance":{"enabled":false},"create_index":1,"modify_index":1,"incarnation":1}`
 	for _, c := range []struct {
 		cursor *watch.Cursor
-		state  *registry.State
+		state  *catalog.State
 		want   string
 	}{
 		{watch.New(of("a")), s, `{"index":1,"service":"a","instances":[` + one + `]}`},
@@ -41,7 +42,7 @@ func TestEventsInJSON(t *testing.T) {
 }
 
 func TestClientsShareEncodedEvents(t *testing.T) {
-	s := apply(t, registry.NewState(), register("b", "1"), register("a", "1", "t", "u"), register("b", "2"),
+	s := apply(t, catalog.NewState(), register("b", "1"), register("a", "1", "t", "u"), register("b", "2"),
 		register("b", "3"), register("a", "2", "t", "u"))
 	same := func(what string, one, other watch.Event, want bool) {
 		t.Helper()

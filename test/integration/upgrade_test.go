@@ -18,7 +18,7 @@ var (
 		Old:  "func (w Write) MinVersion() int { return 1 }",
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
-		if _, ok := op.(registry.UpdateCheck); ok {
+		if _, ok := op.(operation.UpdateCheck); ok {
 			return 2
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
@@ -62,15 +63,15 @@ func (c *clients) stop() {
 	c.running.Wait()
 }
 
-func operation(c consistency.Call) registry.Operation {
+func toOperation(c consistency.Call) operation.Operation {
 	switch c.Kind {
 	case consistency.Register:
 		i := c.Instance()
-		return registry.Register{Instance: i.Normalize()}
+		return operation.Register{Instance: i.Normalize()}
 	case consistency.Deregister:
-		return registry.Deregister{Service: c.Service, ID: c.ID}
+		return operation.Deregister{Service: c.Service, ID: c.ID}
 	default:
-		return registry.ReportHealth{Service: c.Service, ID: c.ID, Report: registry.Report{Status: c.Status}.Normalize()}
+		return operation.ReportHealth{Service: c.Service, ID: c.ID, Report: registry.Report{Status: c.Status}.Normalize()}
 	}
 }
 
@@ -78,7 +79,7 @@ func (c *clients) write(p *process, random *rand.Rand, number int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	call, start := c.history.NextWrite(random), c.history.Now()
-	_, err := p.write(ctx, fsm.Write{Operations: []registry.Operation{operation(call)}})
+	_, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{toOperation(call)}})
 	c.record(number, start, call, err)
 }
 
@@ -95,7 +96,7 @@ func (c *clients) writeTwice(p *process, random *rand.Rand, number int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	call, start := c.history.NextWrite(random), c.history.Now()
-	write := fsm.Write{Key: strconv.FormatUint(random.Uint64(), 36), Operations: []registry.Operation{operation(call)}}
+	write := fsm.Write{Key: strconv.FormatUint(random.Uint64(), 36), Operations: []operation.Operation{toOperation(call)}}
 	first, err := c.retry(ctx, p, random, write)
 	if !c.record(number, start, call, err) {
 		return
@@ -174,7 +175,7 @@ func (s *simulation) writable() bool {
 			return false
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		_, err := p.write(ctx, fsm.Write{Operations: []registry.Operation{operation(consistency.Call{
+		_, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{toOperation(consistency.Call{
 			Service: "probe", ID: n.config.Name, Kind: consistency.Register, Version: time.Now().String(),
 		})}})
 		cancel()

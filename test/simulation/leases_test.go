@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
@@ -72,8 +73,8 @@ func (l *leases) holdLease(ctx context.Context, random *rand.Rand, id string) {
 		Service: leaseService, ID: id, Address: "10.0.0.8", Port: 9090,
 		Lease: &registry.Lease{TTL: registry.Duration(state.ttl), DeregisterAfter: registry.Duration(2 * time.Minute)},
 	}
-	register := registry.Register{Instance: i.Normalize()}
-	if _, err := p.write(ctx, fsm.Write{Operations: []registry.Operation{register}}); err != nil {
+	register := operation.Register{Instance: i.Normalize()}
+	if _, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{register}}); err != nil {
 		return // If the instance was registered, its lease expires.
 	}
 	l.renewed(state, start)
@@ -117,10 +118,10 @@ func (l *leases) setHealthy(healthy bool) {
 }
 
 // applied observes the changes of all nodes. Nothing but a registration may create an instance.
-func (s *simulation) applied(m *fsm.Machine, changes iter.Seq[registry.Change]) {
+func (s *simulation) applied(m *fsm.Machine, changes iter.Seq[operation.Change]) {
 	s.checkHash(m.State())
 	for c := range changes {
-		if _, registers := c.Op.(registry.Register); c.Old == nil && c.New != nil && c.Op != nil && !registers {
+		if _, registers := c.Op.(operation.Register); c.Old == nil && c.New != nil && c.Op != nil && !registers {
 			s.t.Errorf("round %d: %T has created %s/%s", s.round, c.Op, c.New.Service, c.New.ID)
 		}
 		if c.Old != nil && c.Old.Service == leaseService {
@@ -130,7 +131,7 @@ func (s *simulation) applied(m *fsm.Machine, changes iter.Seq[registry.Change]) 
 }
 
 // changed records whether a lease has expired, and checks that it has not expired early.
-func (l *leases) changed(c registry.Change) {
+func (l *leases) changed(c operation.Change) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	state := l.known[c.Old.ID]

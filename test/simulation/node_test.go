@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // node is a host with the content of its disk. Its processes run one after the other.
@@ -25,7 +26,7 @@ type node struct {
 	config  cluster.Config
 	network *network
 	random  *rand.Rand
-	applied func(*fsm.Machine, iter.Seq[registry.Change]) // observes all changes of the state
+	applied func(*fsm.Machine, iter.Seq[operation.Change]) // observes all changes of the state
 
 	starting chan struct{} // a mutex; synctest can't advance the clock while a goroutine waits for a [sync.Mutex]
 	last     *process      // has exited or runs
@@ -121,7 +122,7 @@ func startProcess(n *node) (*process, error) {
 	p.writer = server.NewWriter(p.member)
 	lessor := lease.NewLessor(config.Name)
 	lessor.Replaced(p.machine.State().Registry)
-	p.machine.Observe(observer{lessor, func(changes iter.Seq[registry.Change]) { n.applied(p.machine, changes) }})
+	p.machine.Observe(observer{lessor, func(changes iter.Seq[operation.Change]) { n.applied(p.machine, changes) }})
 	leases := lease.NewManager(p.member, lessor, p.writer.Decide, p.state, config.Log)
 	p.forwarder = lease.NewForwarder(p.member, config.Name)
 	p.member.Handle(lease.CallRenew, leases.HandleRenew)
@@ -180,7 +181,7 @@ func (p *process) checkKilled(err error) error {
 	}
 }
 
-func (p *process) state() *registry.State { return p.machine.Catalog().State() }
+func (p *process) state() *catalog.State { return p.machine.Catalog().State() }
 
 func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Outcome, error) {
 	outcome, err := p.writer.Submit(ctx, w)
@@ -191,7 +192,7 @@ func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Outcome, error) {
 }
 
 // read returns the state for a linearizable read.
-func (p *process) read(ctx context.Context) (*registry.State, error) {
+func (p *process) read(ctx context.Context) (*catalog.State, error) {
 	index, err := p.member.ReadIndex(ctx)
 	if err == nil {
 		err = p.machine.WaitForIndex(ctx, index)
@@ -207,10 +208,10 @@ func (p *process) heartbeat(ctx context.Context, service, id string) (api.Heartb
 // observer passes changes to the leases and to the simulation.
 type observer struct {
 	*lease.Lessor
-	applied func(iter.Seq[registry.Change])
+	applied func(iter.Seq[operation.Change])
 }
 
-func (o observer) Applied(changes iter.Seq[registry.Change]) {
+func (o observer) Applied(changes iter.Seq[operation.Change]) {
 	o.Lessor.Applied(changes)
 	o.applied(changes)
 }

@@ -16,27 +16,28 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func newMachine(state store.State) *fsm.Machine {
 	return fsm.NewMachine(state, func() string { return "cluster" })
 }
 
-func newEmptyMachine() *fsm.Machine { return newMachine(store.State{Registry: registry.NewState()}) }
+func newEmptyMachine() *fsm.Machine { return newMachine(store.State{Registry: catalog.NewState()}) }
 
 // commitLog is the log of a cluster. It commits each entry at once, and knows the state after each entry.
 type commitLog struct {
 	entries []*raft.Log
-	machine *fsm.Machine               // has applied all entries
-	states  map[uint64]*registry.State // by index
-	gap     uint64                     // indexes to skip before the next entry, as if Raft had used them itself
+	machine *fsm.Machine              // has applied all entries
+	states  map[uint64]*catalog.State // by index
+	gap     uint64                    // indexes to skip before the next entry, as if Raft had used them itself
 }
 
 func newCommitLog() *commitLog {
-	return &commitLog{machine: newEmptyMachine(), states: map[uint64]*registry.State{0: registry.NewState()}}
+	return &commitLog{machine: newEmptyMachine(), states: map[uint64]*catalog.State{0: catalog.NewState()}}
 }
 
-func (l *commitLog) state() *registry.State { return l.machine.Catalog().State() }
+func (l *commitLog) state() *catalog.State { return l.machine.Catalog().State() }
 
 // propose commits a command in an entry of its own.
 func (l *commitLog) propose(_ context.Context, command []byte) (any, error) {
@@ -92,7 +93,7 @@ func newNode(l *commitLog, dir, name string) *node {
 	return &node{log: l, checkpoint: filepath.Join(dir, name), machine: newEmptyMachine()}
 }
 
-func (n *node) state() *registry.State { return n.machine.Catalog().State() }
+func (n *node) state() *catalog.State { return n.machine.Catalog().State() }
 
 // apply applies the next entries in one batch.
 func (n *node) apply(entries int) {

@@ -11,9 +11,11 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The number of schedules is MUSTER_WATCH_REPLAYS.
@@ -149,9 +151,9 @@ func (s *schedule) deleteService(t *rapid.T, name string) {
 	if service == nil {
 		return
 	}
-	var operations []registry.Operation
+	var operations []operation.Operation
 	for i := range service.Instances() {
-		operations = append(operations, registry.Deregister{Service: name, ID: i.ID})
+		operations = append(operations, operation.Deregister{Service: name, ID: i.ID})
 	}
 	s.log.write(operations...)
 	if rapid.Bool().Draw(t, "register again") {
@@ -163,7 +165,7 @@ func (s *schedule) deleteService(t *rapid.T, name string) {
 func (s *schedule) exceedHistory(service string) {
 	for n := range 80 {
 		i := registry.Instance{Service: service, ID: "1", Address: "10.0.0.7", Port: 80 + n%2}
-		s.log.write(registry.Register{Instance: i.Normalize()})
+		s.log.write(operation.Register{Instance: i.Normalize()})
 	}
 }
 
@@ -171,9 +173,9 @@ var services = []string{"a", "ab", "b", "c"}
 
 // drawOperations returns the operations of one log entry. They affect few instances, so that they often conflict. Several
 // operations are all valid, because one invalid operation would reject the entry.
-func drawOperations(t *rapid.T, state *registry.State) (operations []registry.Operation) {
+func drawOperations(t *rapid.T, state *catalog.State) (operations []operation.Operation) {
 	type target struct{ service, id string }
-	byTarget := map[target]registry.Operation{}
+	byTarget := map[target]operation.Operation{}
 	for range rapid.SampledFrom([]int{1, 1, 1, 2, 5}).Draw(t, "operations") {
 		at := target{rapid.SampledFrom(services).Draw(t, "service"), fmt.Sprint(rapid.IntRange(1, 4).Draw(t, "id"))}
 		byTarget[at] = drawOperation(t, at.service, at.id)
@@ -182,35 +184,35 @@ func drawOperations(t *rapid.T, state *registry.State) (operations []registry.Op
 		return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.id, b.id))
 	}) {
 		_, err := state.Instance(at.service, at.id)
-		if _, registers := byTarget[at].(registry.Register); registers || err == nil || len(byTarget) == 1 {
+		if _, registers := byTarget[at].(operation.Register); registers || err == nil || len(byTarget) == 1 {
 			operations = append(operations, byTarget[at])
 		}
 	}
 	return operations
 }
 
-func drawOperation(t *rapid.T, service, id string) registry.Operation {
+func drawOperation(t *rapid.T, service, id string) operation.Operation {
 	switch rapid.IntRange(0, 7).Draw(t, "operation") {
 	case 0, 1, 2:
-		return registry.Deregister{Service: service, ID: id}
+		return operation.Deregister{Service: service, ID: id}
 	case 3:
-		return registry.ReportHealth{Service: service, ID: id, Report: registry.Report{
+		return operation.ReportHealth{Service: service, ID: id, Report: registry.Report{
 			Status: rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy}).Draw(t, "status"),
 			Output: rapid.SampledFrom([]string{"", "fine"}).Draw(t, "output"),
 		}}
 	case 4:
 		maintenance := registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled")}
-		return registry.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
+		return operation.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
 	default:
 		return drawRegistration(t, service, id)
 	}
 }
 
-func drawRegistration(t *rapid.T, service, id string) registry.Register {
+func drawRegistration(t *rapid.T, service, id string) operation.Register {
 	i := registry.Instance{Service: service, ID: id, Address: "10.0.0.7", Port: rapid.IntRange(80, 82).Draw(t, "port")}
 	i.Tags = rapid.SampledFrom([][]string{nil, {"t"}, {"t", "u"}}).Draw(t, "tags")
 	i.Zone = rapid.SampledFrom([]string{"", "z"}).Draw(t, "zone")
-	return registry.Register{Instance: i.Normalize()}
+	return operation.Register{Instance: i.Normalize()}
 }
 
 func drawSelection(t *rapid.T) watch.Selection {

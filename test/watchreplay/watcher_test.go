@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // replica holds instances by service and ID. It has no empty services.
@@ -31,7 +32,7 @@ func (r replica) add(service string, instances []*registry.Instance) {
 }
 
 // selected returns what a watcher with a selection must have of a state.
-func selected(state *registry.State, s watch.Selection) replica {
+func selected(state *catalog.State, s watch.Selection) replica {
 	r := replica{}
 	for service := range state.Services() {
 		for _, name := range s.Services {
