@@ -287,7 +287,7 @@ func TestNewAddressIsWrittenIntoTheConfiguration(t *testing.T) {
 	}
 }
 
-// Raft v1.7.3 has a harmless data race when the address of a server changes: updateLastAppended in replication.go reads the
+// Raft v1.8.0 has a harmless data race when the address of a server changes: updateLastAppended in replication.go reads the
 // id without a lock. The race detector would blame any test that runs at that moment. So with the race detector, test nodes
 // never write a new address, and tests that need one run without it. The Makefile names them.
 func needAddressChanges(t *testing.T) {

@@ -112,7 +112,7 @@ func openGossip(c Config, raftID string, local nodeMeta, hear func(clusterID, fr
 	config.Conflict = gossipEvents{g}
 	config.Ping = &g.udp
 	config.Logger = gossipLogger(g)
-	config.EnableCompression = false // The messages are small, and a small compressed message could exhaust the memory.
+	config.EnableCompression = false // The messages are small.
 	// A node may come back with another address. While it seems to be alive at the old one, the new address is refused, because
 	// then two processes use copies of one data directory.
 	config.DeadNodeReclaimTime = time.Second

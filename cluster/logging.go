@@ -8,12 +8,8 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"time"
 
-	metrics "github.com/armon/go-metrics"
-	sink "github.com/armon/go-metrics/prometheus"
 	"github.com/hashicorp/go-hclog"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // raftLogger returns a logger for hashicorp/raft that writes to slog.
@@ -138,26 +134,4 @@ func (w gossipWriter) Write(line []byte) (int, error) {
 		w.g.log.Log(ctx, to, w.g.withNames(message))
 	}
 	return len(line), nil
-}
-
-// metricExpiration is how long a metric of Raft is exported after its last update.
-const metricExpiration = time.Minute
-
-// ExportRaftMetrics exports the metrics of Raft and memberlist, whose names begin with muster_raft and muster_memberlist.
-// The two libraries have one destination per process, so several nodes in one process share the metrics.
-//
-// Both write to armon/go-metrics unless they are built with a tag. A sink of hashicorp/go-metrics would stay empty.
-func ExportRaftMetrics(to prometheus.Registerer) error {
-	s, err := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Registerer: to, Expiration: metricExpiration})
-	if err != nil {
-		return fmt.Errorf("export the metrics of Raft: %w", err)
-	}
-	config := metrics.DefaultConfig("muster")
-	config.EnableHostname = false
-	config.EnableRuntimeMetrics = false
-	config.EnableTypePrefix = false
-	if _, err := metrics.NewGlobal(config, s); err != nil {
-		return fmt.Errorf("export the metrics of Raft: %w", err)
-	}
-	return nil
 }

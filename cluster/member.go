@@ -154,7 +154,7 @@ func (m *Member) startRaft() error {
 		ServerAddressProvider: addressProvider{m},
 		MaxPool:               3,
 
-		// Without pipelining. In raft v1.7.3, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
+		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
 		// entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining gains little.
 		MaxRPCsInFlight: 1,
 

@@ -22,11 +22,11 @@ import (
 // A Handler answers the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
 // up. The caller gets an equivalent error: with the same text, and the same result of [errors.Is] for [ErrNotLeader] and the
 // errors of packages fault and registry, and of [fault.IsUnknown].
-type Handler func(ctx context.Context, request []byte) ([]byte, error)
+type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
 // A StreamHandler answers the calls of other nodes with any number of bytes. It may run on many goroutines at once. The
 // context ends when the caller gives up. If the handler returns an error, the caller can't read the stream to its end.
-type StreamHandler func(ctx context.Context, request []byte, to io.Writer) error
+type StreamHandler = func(ctx context.Context, request []byte, to io.Writer) error
 
 var (
 	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. It is the error of

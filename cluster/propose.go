@@ -141,7 +141,7 @@ func (m *Member) refusal() error {
 	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", m.config.Name, err)
 }
 
-// await returns the result of a Raft future, or the error of ctx. After a shutdown, Raft leaves some futures without a
+// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures without a
 // result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
 func (m *Member) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)

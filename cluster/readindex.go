@@ -130,7 +130,7 @@ func (m *Member) lastCommand(committed uint64) (uint64, error) {
 // confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter stores a
 // higher term before it votes for another leader, so there was no other leader then.
 //
-// VerifyLeader of hashicorp/raft is not enough: it counts the answers of nonvoters, and answers to heartbeats that were sent
+// VerifyLeader of raft v1.8.0 is not enough: it counts the answers of nonvoters, and answers to heartbeats that were sent
 // before the call. A leader that had been paused could confirm a stale read.
 func (m *Member) confirmTerm(ctx context.Context, term uint64) error {
 	voters := m.voters()

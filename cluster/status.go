@@ -77,7 +77,7 @@ func (m *Member) servers() []raft.Server {
 // lockServers blocks other changes of the configuration until [Member.unlockServers]. Hold the lock from the decision
 // for a change until its commit. Otherwise a promotion could add a server again that was just removed.
 //
-// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.7.3 always returns the
+// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns the
 // index 0, which disables the condition.
 func (m *Member) lockServers(ctx context.Context) error {
 	select {

@@ -137,7 +137,7 @@ func newProcess(t testing.TB, logs, data, name string, at addresses, flags []str
 	return p
 }
 
-// hasDataRace reports whether the race detector has found a data race, other than a harmless one in Raft v1.7.3: after the
+// hasDataRace reports whether the race detector has found a data race, other than a harmless one in Raft v1.8.0: after the
 // address of a server has changed, updateLastAppended reads the server's id, which never changes, without a lock.
 func hasDataRace(log string) bool {
 	for report := range strings.SplitSeq(log, "==================") {
