@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -23,6 +24,14 @@ import (
 var (
 	// ErrClosed is returned after [Client.Close].
 	ErrClosed = errors.New("client: closed")
+
+	// ErrNoLeader means that a node has answered that the cluster has no leader, for example because most nodes are down.
+	// Writes and [Linearizable] reads need a leader.
+	ErrNoLeader = fault.ErrNoLeader
+
+	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may have been applied, or
+	// may still be. It is safe to repeat the call. The error also matches its cause, such as [ErrNoLeader].
+	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
 	// ErrLost is yielded by a watch if no node answers. The last snapshot may be outdated. The watch continues.
 	ErrLost = errors.New("client: no node answers")

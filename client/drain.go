@@ -75,7 +75,7 @@ func (r *Registration) deregister(ctx context.Context) error {
 	}
 	return r.retryDeregistration(ctx, func() error {
 		answer, err := r.sendDeregistration(ctx, 0)
-		if err != nil && !isNotFound(err) && !errors.Is(err, registry.ErrSuperseded) {
+		if err != nil && !isNotFound(err) && !isSuperseded(err) {
 			return err
 		}
 		r.deregistered(answer.Index)
@@ -96,18 +96,12 @@ func (r *Registration) needsDeregistration() bool {
 
 // retryDeregistration calls deregister until it succeeds or is refused, or ctx ends.
 func (r *Registration) retryDeregistration(ctx context.Context, deregister func() error) error {
-	for failures := 0; ; failures++ {
-		err := r.decideUncertain(ctx)
-		if err == nil {
-			err = deregister()
-		}
-		if err == nil || isRefused(err) {
+	return retry(ctx, func() error {
+		if err := r.decideUncertain(ctx); err != nil {
 			return err
 		}
-		if !pause.For(ctx, backoff(failures, time.Second)) {
-			return fmt.Errorf("%w; last error: %w", cmp.Or(context.Cause(ctx), context.Canceled), err)
-		}
-	}
+		return deregister()
+	})
 }
 
 // decideUncertain repeats the attempts with an unknown outcome until they are decided. Otherwise a copy that is still
@@ -149,7 +143,6 @@ func (r *Registration) sendDeregistration(ctx context.Context, drain time.Durati
 		r.group.mu.Lock()
 		defer r.group.mu.Unlock()
 		r.superseded()
-		err = registry.ErrSuperseded
 	}
 	return answer.Body, err
 }
@@ -212,7 +205,7 @@ func (r *Registration) Drain(ctx context.Context) error {
 		for {
 			answer, err := r.drainFor(ctx, wait)
 			switch {
-			case isNotFound(err), errors.Is(err, registry.ErrSuperseded):
+			case isNotFound(err), isSuperseded(err):
 				if result == nil {
 					result = &DrainError{Err: err}
 				}

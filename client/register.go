@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -26,21 +24,7 @@ const (
 
 	// refusedRetryDelay is the delay before a refused registration is repeated.
 	refusedRetryDelay = 30 * time.Second
-
-	// minBackoff is the delay after the first failure. It doubles with each failure.
-	minBackoff = 100 * time.Millisecond
 )
-
-// jitter returns a random duration that differs from d by up to a tenth.
-func jitter(d time.Duration) time.Duration {
-	return d - d/10 + rand.N(d/5+1)
-}
-
-// backoff returns the random delay after a failure, given the number of failures before.
-func backoff(failures int, limit time.Duration) time.Duration {
-	d := min(minBackoff<<min(failures, 16), limit)
-	return d/2 + rand.N(d/2+1)
-}
 
 // RegisterOption is an option of [Client.Register].
 type RegisterOption func(*registerOptions)
@@ -291,16 +275,7 @@ func (r *Registration) register(ctx context.Context, document registry.Instance)
 	g.mu.Lock()
 	a := newAttempt(g.calls, target{r, g.nextVersion(), document})
 	g.mu.Unlock()
-	var err error
-	for failures := 0; ; failures++ {
-		err = g.try(ctx, a, registerTimeout)
-		if err == nil || isRefused(err) || !pause.For(ctx, backoff(failures, time.Second)) {
-			break
-		}
-	}
-	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%w; last error: %w", context.Cause(ctx), err)
-	}
+	err := retry(ctx, func() error { return g.try(ctx, a, registerTimeout) })
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
@@ -406,18 +381,4 @@ func (a *attempt) isCurrent() bool {
 	return !a.decided && !slices.ContainsFunc(a.targets, func(t target) bool {
 		return t.closing || t.outdated == nil || t.Registration.version != t.version
 	})
-}
-
-// isRefused reports whether the registry refused a call, so that repeating it is useless.
-func isRefused(err error) bool {
-	p, ok := errors.AsType[*api.Problem](err)
-	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err)
-}
-
-// isSuperseded reports whether a write about an instance was refused because of its registration ID. No other conflict is
-// possible: idempotency keys are random, and a node of another cluster causes [ErrOtherCluster].
-func isSuperseded(err error) bool { return errors.Is(err, fault.ErrConflict) }
-
-func isNotFound(err error) bool {
-	return errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound)
 }

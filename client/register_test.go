@@ -259,32 +259,6 @@ func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
 	})
 }
 
-func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
-		bad := payments("p1")
-		bad.Zone = "forbidden"
-		if _, err := c.Register(t.Context(), bad); err == nil || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("in the foreground: %v", err)
-		}
-		began := time.Now()
-		r := mustRegister(t, c, bad, InBackground())
-		good := mustRegister(t, c, payments("p2"), InBackground())
-		time.Sleep(10 * time.Minute)
-		if s := r.Status(); s.State != Refused || s.Err == nil {
-			t.Errorf("%+v", s)
-		}
-		if s := good.Status(); s.State != Registered {
-			t.Errorf("other registration of the batch: %+v", s)
-		}
-		if n := f.count("instances", began) + f.count("batch", began); n > 24 {
-			t.Errorf("%d tries in ten minutes", n)
-		}
-		if _, err := c.Register(t.Context(), payments("p1")); err != nil || r.Status().State != Registered {
-			t.Errorf("valid document: %v, %+v", err, r.Status())
-		}
-	})
-}
-
 func TestRegisterInBackgroundWithoutRegistry(t *testing.T) {
 	withRegistry(t, 3, func(t *testing.T, f *fakeRegistry, c *Client) {
 		f.down(true)
@@ -446,26 +420,4 @@ func TestWritesMoveToARecoveredCluster(t *testing.T) {
 			t.Error("the earlier registration did not move")
 		}
 	})
-}
-
-// Without random delays, clients that lose the registry together would return together.
-func TestDelaysAreRandom(t *testing.T) {
-	for name, c := range map[string]struct {
-		draw        func() time.Duration
-		least, most time.Duration
-	}{
-		"between heartbeats":      {func() time.Duration { return jitter(time.Second) }, 900 * time.Millisecond, 1100 * time.Millisecond},
-		"after the first failure": {func() time.Duration { return backoff(0, time.Second) }, minBackoff / 2, minBackoff},
-		"after the third failure": {func() time.Duration { return backoff(2, time.Second) }, 2 * minBackoff, 4 * minBackoff},
-		"after many":              {func() time.Duration { return backoff(1000, time.Second) }, 500 * time.Millisecond, time.Second},
-	} {
-		least, most := c.draw(), c.draw()
-		for range 1000 {
-			d := c.draw()
-			least, most = min(least, d), max(most, d)
-		}
-		if least < c.least || most > c.most || most-least < (c.most-c.least)*9/10 {
-			t.Errorf("%s: 1,000 delays are between %s and %s", name, least, most)
-		}
-	}
 }

@@ -139,7 +139,6 @@ func (r *Registration) Report(ctx context.Context, status registry.Status, outpu
 	}
 	if isSuperseded(err) {
 		r.superseded()
-		err = registry.ErrSuperseded
 	}
 	if isRefused(err) && !isNotFound(err) {
 		r.report, r.reportPending = previous, false

@@ -64,7 +64,7 @@ func newBatcher(
 func (b *batcher) propose(ctx context.Context, c Command) (any, error) {
 	if c.Version > 1 && c.Version > b.versions() {
 		return nil, fmt.Errorf("%w: this needs command version %d, which a node of the cluster does not support: "+
-			"upgrade all nodes first", fault.ErrConflict, c.Version)
+			"upgrade all nodes first", fault.ErrNodeTooOld, c.Version)
 	}
 	p := &proposal{Command: c, done: make(chan proposalResult, 1)}
 	if err := b.enqueue(p); err != nil {

@@ -195,7 +195,7 @@ func TestBatcherRefusesCommands(t *testing.T) {
 	}{
 		"the queue is full":                     {full, 1, fault.ErrOverloaded},
 		"the batcher has stopped":               {stopped, 1, ErrNotLeader},
-		"a node does not support the version 3": {upgrading, 3, fault.ErrConflict},
+		"a node does not support the version 3": {upgrading, 3, fault.ErrNodeTooOld},
 	} {
 		_, err := c.b.propose(t.Context(), Command{Data: []byte("x"), Keys: []string{"x"}, Version: c.version})
 		if !errors.Is(err, c.want) || fault.IsUnknown(err) {

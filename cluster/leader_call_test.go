@@ -149,7 +149,8 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 	t.Parallel()
 	kinds := []error{
 		fault.ErrConflict, fault.ErrNodeNotFound, fault.ErrTimeout, fault.ErrNoLeader, fault.ErrOverloaded, fault.ErrDiskFull,
-		registry.ErrInvalid, registry.ErrInstanceNotFound, registry.ErrPreconditionFailed, errors.New("other"),
+		registry.ErrInvalid, registry.ErrInstanceNotFound, registry.ErrPreconditionFailed, registry.ErrSuperseded,
+		fault.ErrNodeTooOld, errors.New("other"),
 	}
 	handlers := map[string]Handler{}
 	sent := map[string]error{}

@@ -321,7 +321,7 @@ func addPosition(ops []operation.Operation, err error) error {
 		return err
 	}
 	switch api.ErrorCode(err) {
-	case api.CodeInvalidRequest, api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeConflict:
+	case api.CodeInvalidRequest, api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeSuperseded:
 		return &operation.Error{Position: 0, Err: err}
 	default:
 		return err

@@ -54,7 +54,7 @@ func exitStatus(err error) int {
 			api.ErrPathNotFound, api.ErrWatchNotFound,
 		}},
 		{exitNoLeader, []error{fault.ErrNoLeader}},
-		{exitConflict, []error{fault.ErrConflict, registry.ErrPreconditionFailed, registry.ErrSuperseded}},
+		{exitConflict, []error{fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded}},
 		{exitDenied, []error{api.ErrUnauthorized, api.ErrForbidden}},
 		{exitTimeout, []error{fault.ErrTimeout, fault.ErrIndexNotReached, context.DeadlineExceeded}},
 	} {

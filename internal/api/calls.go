@@ -139,7 +139,7 @@ func Deregister(service, id string, drain time.Duration) Call[DeregisterResponse
 	return DeregisterOwn(service, id, "", drain)
 }
 
-// DeregisterOwn is like [Deregister], but fails with [CodeConflict] if the instance has another registration ID.
+// DeregisterOwn is like [Deregister], but fails with [CodeSuperseded] if the instance has another registration ID.
 func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[DeregisterResponse] {
 	call := write(http.MethodDelete, PathInstance(service, id), nil)
 	call.query = url.Values{}

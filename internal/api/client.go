@@ -226,7 +226,7 @@ func canTryNext(call request, err error) bool {
 func isFinal(err error) bool {
 	for _, refusal := range []error{
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
-		registry.ErrPreconditionFailed, fault.ErrConflict,
+		registry.ErrPreconditionFailed, registry.ErrSuperseded, fault.ErrConflict,
 	} {
 		if errors.Is(err, refusal) {
 			return true

@@ -35,6 +35,7 @@ const (
 	CodeWatchNotFound        Code = "watch_not_found"
 	CodeMethodNotAllowed     Code = "method_not_allowed"
 	CodeConflict             Code = "conflict"
+	CodeSuperseded           Code = "superseded"
 	CodePreconditionFailed   Code = "precondition_failed"
 	CodeTooLarge             Code = "too_large"
 	CodeUnsupportedMediaType Code = "unsupported_media_type"
@@ -44,6 +45,7 @@ const (
 	CodeNoLeader             Code = "no_leader"
 	CodeTooStale             Code = "too_stale"
 	CodeOverloaded           Code = "overloaded"
+	CodeNodeTooOld           Code = "node_too_old"
 	CodeIndexNotReached      Code = "index_not_reached"
 	CodeTimeout              Code = "timeout"
 	CodeDiskFull             Code = "disk_full"
@@ -86,6 +88,7 @@ var codes = []codeInfo{
 	{CodeWatchNotFound, http.StatusNotFound, "Watch not found", ErrWatchNotFound, false},
 	{CodeMethodNotAllowed, http.StatusMethodNotAllowed, "Method not allowed", ErrMethodNotAllowed, false},
 	{CodeConflict, http.StatusConflict, "Conflict", fault.ErrConflict, false},
+	{CodeSuperseded, http.StatusConflict, "Superseded", registry.ErrSuperseded, false},
 	{CodePreconditionFailed, http.StatusPreconditionFailed, "Precondition failed", registry.ErrPreconditionFailed, false},
 	{CodeTooLarge, http.StatusRequestEntityTooLarge, "Too large", ErrTooLarge, false},
 	{CodeUnsupportedMediaType, http.StatusUnsupportedMediaType, "Unsupported media type", ErrUnsupportedMediaType, false},
@@ -94,6 +97,7 @@ var codes = []codeInfo{
 	{CodeNoLeader, http.StatusServiceUnavailable, "No leader", fault.ErrNoLeader, true},
 	{CodeTooStale, http.StatusServiceUnavailable, "Too stale", fault.ErrTooStale, true},
 	{CodeOverloaded, http.StatusServiceUnavailable, "Overloaded", fault.ErrOverloaded, true},
+	{CodeNodeTooOld, http.StatusServiceUnavailable, "Node too old", fault.ErrNodeTooOld, true},
 	{CodeIndexNotReached, http.StatusGatewayTimeout, "Index not reached", fault.ErrIndexNotReached, true},
 	{CodeTimeout, http.StatusGatewayTimeout, "Timed out", fault.ErrTimeout, true},
 	{CodeDiskFull, http.StatusInsufficientStorage, "Disk full", fault.ErrDiskFull, false},
@@ -109,9 +113,6 @@ func ErrorCode(err error) Code {
 		if errors.Is(err, c.err) {
 			return c.code
 		}
-	}
-	if errors.Is(err, registry.ErrSuperseded) {
-		return CodeConflict
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return CodeTimeout

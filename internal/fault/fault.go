@@ -4,7 +4,10 @@
 // Errors about invalid requests are in package registry.
 package fault
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // The errors. They are always wrapped with details.
 var (
@@ -18,6 +21,12 @@ var (
 	ErrNodeNotFound    = errors.New("node not found")
 	ErrDiskFull        = errors.New("disk full")
 
+	// ErrNodeTooOld means that a write needs a command version which a node of the cluster does not support.
+	ErrNodeTooOld = errors.New("node too old")
+
+	// ErrOutcomeUnknown matches the errors that were marked with [Unknown].
+	ErrOutcomeUnknown = errors.New("it is unknown whether the write was applied")
+
 	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. Clients never see
 	// this error, because the other node sends the request to the next leader.
 	ErrNotLeader = errors.New("this node is not the leader")
@@ -25,21 +34,10 @@ var (
 
 // Unknown marks the error of a write that may have been applied. After any other error the write was not applied, and it can
 // be sent again.
-func Unknown(err error) error { return &unknown{err} }
+func Unknown(err error) error { return fmt.Errorf("%w (%w)", err, ErrOutcomeUnknown) }
 
 // IsUnknown reports whether err or an error that it wraps was marked with [Unknown].
-func IsUnknown(err error) bool {
-	_, ok := errors.AsType[*unknown](err)
-	return ok
-}
-
-type unknown struct{ err error }
-
-func (u *unknown) Error() string {
-	return u.err.Error() + " (it is unknown whether the write was applied)"
-}
-
-func (u *unknown) Unwrap() error { return u.err }
+func IsUnknown(err error) bool { return errors.Is(err, ErrOutcomeUnknown) }
 
 // AtIndex marks the error with which the state machine rejected a write, with the index of the write's log entry.
 func AtIndex(err error, index uint64) error { return &atIndex{err, index} }

@@ -1,0 +1,63 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
+)
+
+// minBackoff is the delay after the first failure. It doubles with each failure.
+const minBackoff = 100 * time.Millisecond
+
+// retry calls write until it succeeds or is refused, or ctx ends. If ctx ends, the outcome is unknown if that of any call was.
+func retry(ctx context.Context, write func() error) error {
+	var last error
+	unknown := false
+	for failures := 0; ; failures++ {
+		err := write()
+		if err == nil || isRefused(err) {
+			return err
+		}
+		if last == nil || ctx.Err() == nil { // An interrupted call does not tell what is wrong with the cluster.
+			last = err
+		}
+		unknown = unknown || fault.IsUnknown(err)
+		if !pause.For(ctx, backoff(failures, time.Second)) {
+			break
+		}
+	}
+	if unknown && !fault.IsUnknown(last) {
+		last = fault.Unknown(last)
+	}
+	return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
+}
+
+// jitter returns a random duration that differs from d by up to a tenth.
+func jitter(d time.Duration) time.Duration {
+	return d - d/10 + rand.N(d/5+1)
+}
+
+// backoff returns the random delay after a failure, given the number of failures before.
+func backoff(failures int, limit time.Duration) time.Duration {
+	d := min(minBackoff<<min(failures, 16), limit)
+	return d/2 + rand.N(d/2+1)
+}
+
+// isRefused reports whether the registry refused a call, so that repeating it is useless.
+func isRefused(err error) bool {
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err)
+}
+
+func isSuperseded(err error) bool { return errors.Is(err, registry.ErrSuperseded) }
+
+func isNotFound(err error) bool {
+	return errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound)
+}

@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/registry"
+)
+
+// refusing returns a hook that answers all registrations with an error.
+func refusing(err error) func(*http.Request, string) error {
+	return func(r *http.Request, _ string) error {
+		if r.Method != http.MethodPut {
+			return nil
+		}
+		return api.WriteProblemFromError(err)
+	}
+}
+
+func TestOnlySupersededStopsRegistering(t *testing.T) {
+	for refusal, want := range map[error]struct{ during, after State }{
+		fault.ErrNodeTooOld:    {Retrying, Registered},
+		fault.ErrConflict:      {Refused, Registered},
+		registry.ErrSuperseded: {Superseded, Superseded},
+	} {
+		withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+			f.set(func() { f.onRequest = refusing(refusal) })
+			r := mustRegister(t, c, payments("p1"), InBackground())
+			time.Sleep(time.Minute)
+			if s := r.Status(); s.State != want.during || !errors.Is(s.Err, refusal) {
+				t.Errorf("the status is %+v, want %s with %q", s, want.during, refusal)
+			}
+			f.set(func() { f.onRequest = nil })
+			time.Sleep(time.Minute)
+			if got := r.Status().State; got != want.after || f.has("p1") != (got == Registered) {
+				t.Errorf("after %q: the state is %s (in the registry: %t), want %s", refusal, got, f.has("p1"), want.after)
+			}
+		})
+	}
+}
+
+// Without random delays, clients that lose the registry together would return together.
+func TestDelaysAreRandom(t *testing.T) {
+	for name, c := range map[string]struct {
+		draw        func() time.Duration
+		least, most time.Duration
+	}{
+		"between heartbeats":      {func() time.Duration { return jitter(time.Second) }, 900 * time.Millisecond, 1100 * time.Millisecond},
+		"after the first failure": {func() time.Duration { return backoff(0, time.Second) }, minBackoff / 2, minBackoff},
+		"after the third failure": {func() time.Duration { return backoff(2, time.Second) }, 2 * minBackoff, 4 * minBackoff},
+		"after many":              {func() time.Duration { return backoff(1000, time.Second) }, 500 * time.Millisecond, time.Second},
+	} {
+		least, most := c.draw(), c.draw()
+		for range 1000 {
+			d := c.draw()
+			least, most = min(least, d), max(most, d)
+		}
+		if least < c.least || most > c.most || most-least < (c.most-c.least)*9/10 {
+			t.Errorf("%s: 1,000 delays are between %s and %s", name, least, most)
+		}
+	}
+}
+
+func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+		bad := payments("p1")
+		bad.Zone = "forbidden"
+		if _, err := c.Register(t.Context(), bad); err == nil || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("in the foreground: %v", err)
+		}
+		began := time.Now()
+		r := mustRegister(t, c, bad, InBackground())
+		good := mustRegister(t, c, payments("p2"), InBackground())
+		time.Sleep(10 * time.Minute)
+		if s := r.Status(); s.State != Refused || s.Err == nil {
+			t.Errorf("%+v", s)
+		}
+		if s := good.Status(); s.State != Registered {
+			t.Errorf("other registration of the batch: %+v", s)
+		}
+		if n := f.count("instances", began) + f.count("batch", began); n > 24 {
+			t.Errorf("%d tries in ten minutes", n)
+		}
+		if _, err := c.Register(t.Context(), payments("p1")); err != nil || r.Status().State != Registered {
+			t.Errorf("valid document: %v, %+v", err, r.Status())
+		}
+	})
+}
