@@ -21,7 +21,6 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/serviceconfig"
 
-	"github.com/musterhq/muster/client/grpcresolver/internal/defaultbalancer"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -63,7 +62,7 @@ func (balancerBuilder) ParseConfig(text json.RawMessage) (serviceconfig.LoadBala
 // Build implements [balancer.Builder]. A pick_first balancer of gRPC manages the connection to each instance.
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
 	b := &clientBalancer{ClientConn: cc, calls: sync.Pool{New: newPickedCall}}
-	b.conns = endpointsharding.NewBalancer(b, opts, defaultbalancer.PickFirst.Build, endpointsharding.Options{})
+	b.conns = endpointsharding.NewBalancer(b, opts, balancer.Get(pickfirst.Name).Build, endpointsharding.Options{})
 	return b
 }
 
@@ -78,8 +77,6 @@ const (
 )
 
 var errOtherResolver = errors.New("addresses are not from the muster resolver: if HTTPS_PROXY is set, use grpc.WithNoProxy")
-
-var errOtherBalancer = errors.New("the default service config selects another balancer: use grpcresolver.WithStrategy")
 
 // clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of the connections: it
 // passes on the resolver's updates, and creates pickers for the ready connections.
@@ -122,6 +119,10 @@ type member struct {
 
 // UpdateClientConnState implements [balancer.Balancer]. During the call, the connections call UpdateState.
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
+	c, ok := s.BalancerConfig.(*balancerConfig)
+	if !ok {
+		return fmt.Errorf("balancer %q: unexpected config %T: %w", Name, s.BalancerConfig, balancer.ErrBadResolverState)
+	}
 	state, _ := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if state == nil {
 		state = &resolverState{}
@@ -133,16 +134,7 @@ func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error
 			break
 		}
 	}
-	if n := len(s.ResolverState.Endpoints); n > 0 && n < state.endpoints { // as a child of round_robin, for example
-		emptyErr, s.ResolverState.Endpoints = errOtherBalancer, nil
-	}
-	var strategy string
-	if c, ok := s.BalancerConfig.(*balancerConfig); ok {
-		strategy = c.Strategy
-	} else if state.options != nil {
-		strategy = state.options.strategy
-	}
-	if err := b.beginUpdate(strategy, state, emptyErr); err != nil {
+	if err := b.beginUpdate(c.Strategy, state, emptyErr); err != nil {
 		return err
 	}
 	defer func() {

@@ -77,7 +77,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 // [lb.ErrInvalid]. Do not close the source before the connections.
 //
 // If HTTPS_PROXY is set, use [google.golang.org/grpc.WithNoProxy], too. This package does not support proxies.
-// To combine [WithServiceConfig] and [grpc.WithDisableServiceConfig], use [DialOptions].
+// With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: defaultStrategy}
 	o.recorder, _ = source.(traffic.Recorder)
@@ -134,8 +134,8 @@ func (b *builder) Scheme() string { return Scheme }
 
 // Build implements [resolver.Builder]. It starts to watch the service.
 func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
-	if o.DisableServiceConfig && b.options.serviceConfig != "" && !b.configIsDefault {
-		return nil, errors.New("grpc.WithDisableServiceConfig turns off grpcresolver.WithServiceConfig: " +
+	if o.DisableServiceConfig && !b.configIsDefault { // gRPC would send all calls to one instance.
+		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
 			"remove the option, or use grpcresolver.DialOptions")
 	}
 	service := withoutPort(target.Endpoint())
@@ -243,10 +243,9 @@ func (r *serviceResolver) poll(ctx context.Context) {
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.
 type resolverState struct {
-	service   string
-	options   *options
-	endpoints int   // how many the resolver has sent
-	emptyErr  error // why there are no instances
+	service  string
+	options  *options
+	emptyErr error // why there are no instances
 }
 
 type (
@@ -258,10 +257,9 @@ type (
 // the balancer rejects the instances, and then calls fail with that error, too.
 func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) {
 	r.known = true
-	list := endpoints(instances)
 	_ = r.cc.UpdateState(resolver.State{
-		Endpoints: list, ServiceConfig: r.config,
-		Attributes: attributes.New(stateKey{}, &resolverState{r.service, r.options, len(list), emptyErr}),
+		Endpoints: endpoints(instances), ServiceConfig: r.config,
+		Attributes: attributes.New(stateKey{}, &resolverState{r.service, r.options, emptyErr}),
 	})
 }
 

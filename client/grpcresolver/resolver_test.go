@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
@@ -304,20 +305,16 @@ func TestDisabledServiceConfig(t *testing.T) {
 	waitForServers(t, newFullClient(t, reg, grpcresolver.WithStrategy("round-robin")), servers...)
 
 	disabled := []grpc.DialOption{grpc.WithDisableServiceConfig()}
-	waitForServers(t, healthpb.NewHealthClient(connect(t, lb.Local(reg), disabled)), servers...)
-
-	roundRobin := grpc.WithDefaultServiceConfig(`{"loadBalancingPolicy": "round_robin"}`)
-	for hint, conn := range map[string]*grpc.ClientConn{
-		"use grpcresolver.DialOptions":  connect(t, lb.Local(reg), disabled, grpcresolver.WithServiceConfig(`{}`)),
-		"use grpcresolver.WithStrategy": connect(t, lb.Local(reg), append(disabled, roundRobin)),
-	} {
-		if _, err := call(t.Context(), healthpb.NewHealthClient(conn)); err == nil || !strings.Contains(err.Error(), hint) {
-			t.Errorf("got %v, want an error with %q", err, hint)
-		}
+	_, err := call(t.Context(), healthpb.NewHealthClient(connect(t, lb.Local(reg), disabled)))
+	if hint := "use grpcresolver.DialOptions"; err == nil || !strings.Contains(err.Error(), hint) {
+		t.Errorf("got %v, want an error with %q", err, hint)
 	}
 }
 
 func TestOtherTargetsKeepPickFirst(t *testing.T) {
+	if got := fmt.Sprintf("%T", balancer.Get("pick_first")); !strings.Contains(got, "pickfirst.") {
+		t.Errorf("the builder of pick_first is %s, want gRPC's own", got)
+	}
 	i := startServer(t, "a").instance()
 	conn, err := grpc.NewClient(fmt.Sprintf("passthrough:///%s:%d", i.Address, i.Port),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
