@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Errors of the client. Errors of the registry, such as registry.ErrServiceNotFound, work with [errors.Is], too.
+// Errors of the client. Errors of the registry, such as [registry.ErrServiceNotFound], work with [errors.Is], too.
 var (
 	// ErrClosed is returned after [Client.Close].
 	ErrClosed = errors.New("client: closed")

@@ -20,8 +20,8 @@ const refreshTimeout = time.Second
 // [Config.Linger]. The result always includes the client's own writes. If no node answers, Discover returns what the
 // cache holds; [Client.Age] tells how old that is.
 //
-// If the service has no instances, the error is registry.ErrServiceNotFound; if none is healthy,
-// registry.ErrNoHealthyInstances. The caller may change the slice, but not the maps and slices of the instances,
+// If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
+// [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of the instances,
 // which are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
 	if !registry.ValidName(service) {
@@ -74,24 +74,26 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 func (c *Client) Age(service string) (time.Duration, bool) { return c.cache.age(service) }
 
 // ReadOption selects instances or the consistency of [Client.DiscoverWith].
-type ReadOption func(*api.Query)
+type ReadOption func(*readOptions)
+
+type readOptions api.Query
 
 // Linearizable requires a result that includes all writes which were acknowledged before the call, by any client. The
 // node has to ask the leader, which needs a majority.
-func Linearizable() ReadOption { return func(q *api.Query) { q.Linearizable = true } }
+func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
 // MaxStale requires a node whose state was confirmed by the leader within this time.
-func MaxStale(age time.Duration) ReadOption { return func(q *api.Query) { q.MaxStale = age } }
+func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
 // Tag selects instances with a tag. If used several times, all tags must match.
-func Tag(tag string) ReadOption { return func(q *api.Query) { q.Tags = append(q.Tags, tag) } }
+func Tag(tag string) ReadOption { return func(q *readOptions) { q.Tags = append(q.Tags, tag) } }
 
 // Zone selects instances in a zone.
-func Zone(zone string) ReadOption { return func(q *api.Query) { q.Zone = zone } }
+func Zone(zone string) ReadOption { return func(q *readOptions) { q.Zone = zone } }
 
 // Metadata selects instances with a metadata pair. If used several times, all pairs must match.
 func Metadata(key, value string) ReadOption {
-	return func(q *api.Query) {
+	return func(q *readOptions) {
 		if q.Metadata == nil {
 			q.Metadata = map[string]string{}
 		}
@@ -99,11 +101,11 @@ func Metadata(key, value string) ReadOption {
 	}
 }
 
-// Filter selects instances that match an expression over their fields. See docs/api.md for the syntax.
-func Filter(expression string) ReadOption { return func(q *api.Query) { q.Filter = expression } }
+// Filter selects instances that match an expression over their fields. [registry.Filter] describes the syntax.
+func Filter(expression string) ReadOption { return func(q *readOptions) { q.Filter = expression } }
 
 // Any selects instances of every status, including those in maintenance. The result may be empty without an error.
-func Any() ReadOption { return func(q *api.Query) { q.Status = api.StatusAny } }
+func Any() ReadOption { return func(q *readOptions) { q.Status = api.StatusAny } }
 
 // DiscoverWith returns the instances that the options select, by default those of [Client.Discover]. It always asks a
 // node. The result is never older than what the client has already seen.
@@ -114,11 +116,11 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
-	var q api.Query
+	var q readOptions
 	for _, option := range options {
 		option(&q)
 	}
-	answer, err := api.Retry(ctx, c.calls, api.Discover(service, q))
+	answer, err := api.Retry(ctx, c.calls, api.Discover(service, api.Query(q)))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
 		c.cache.directRead(service, answer.Cluster, answer.Index, answer.Body.Index)
 	}

@@ -1,0 +1,66 @@
+package architecture
+
+import (
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A user can't name a type of an internal package, and must not depend on one of the server.
+func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
+	var public []string
+	for _, folder := range []string{
+		"breaker", "client", "client/grpcresolver", "client/mesh", "clienttest", "health", "lb", "registry",
+	} {
+		public = append(public, module+"/"+folder)
+	}
+	files := map[string]string{}
+	for _, line := range goList(t, append([]string{"-export", "-f", "{{.ImportPath}} {{.Export}}"}, public...)...) {
+		path, file, _ := strings.Cut(line, " ")
+		files[path] = file
+	}
+	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	for _, path := range public {
+		p, err := compiled.Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range p.Scope().Names() {
+			for _, shown := range shownTypes(p.Scope().Lookup(name)) {
+				types.TypeString(shown, func(used *types.Package) string { // It is called for each named type.
+					if strings.HasPrefix(used.Path(), module) && !slices.Contains(public, used.Path()) {
+						t.Errorf("%s.%s shows %s, want only types of public packages", p.Name(), name, shown)
+					}
+					return ""
+				})
+			}
+		}
+	}
+}
+
+// shownTypes returns the types that users of a declaration see, including those of its fields and methods.
+func shownTypes(o types.Object) []types.Type {
+	if !o.Exported() {
+		return nil
+	}
+	shown := []types.Type{types.Unalias(o.Type())}
+	if _, ok := o.(*types.TypeName); !ok {
+		return shown
+	}
+	for method := range types.NewMethodSet(types.NewPointer(o.Type())).Methods() {
+		shown = append(shown, shownTypes(method.Obj())...)
+	}
+	structure, ok := o.Type().Underlying().(*types.Struct)
+	if !ok {
+		return append(shown, o.Type().Underlying())
+	}
+	for field := range structure.Fields() {
+		shown = append(shown, shownTypes(field)...)
+	}
+	return shown
+}
