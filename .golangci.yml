@@ -109,9 +109,6 @@ linters:
         source: ^\s*(for|case|defer)\b
       - path: _test\.go
         linters: [bodyclose, durationcheck, errorlint, gocritic, noctx, unparam, usestdlibvars] # harmless in tests
-      - path: registry/(lease|operation)\.go
-        linters: [unparam]
-        text: next - result 1 # methods of one interface, of which only some can fail
 
 formatters:
   enable: [gofmt, goimports]

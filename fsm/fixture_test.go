@@ -27,7 +27,7 @@ func newMachine() *Machine {
 }
 
 // writeOf returns a write without an idempotency key.
-func writeOf(ops ...registry.Operation) Write { return Write{Operations: ops} }
+func writeOf(ops ...operation.Operation) Write { return Write{Operations: ops} }
 
 // entryOf returns a log entry with writes.
 func entryOf(index uint64, writes ...Write) *raft.Log {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
 
@@ -108,11 +107,11 @@ func (x *historyIndex) record(history store.History, t codec.Transition, cause c
 // mostRepeated returns the oldest update of those fields that changed most often. So a field that changes all the time does
 // not displace the rest.
 func mostRepeated(history store.History, numbers []uint64) (oldest uint64) {
-	changes := make([][]registry.FieldChange, len(numbers))
+	changes := make([][]operation.FieldChange, len(numbers))
 	for n, number := range numbers {
 		changes[n] = history.At(number).Cause.Changes
 	}
-	sameField := func(a, b registry.FieldChange) bool { return a.Field == b.Field }
+	sameField := func(a, b operation.FieldChange) bool { return a.Field == b.Field }
 	most := 0
 	for n, number := range numbers {
 		count := 0
@@ -175,13 +174,13 @@ func (x *historyIndex) newestFirst(key instanceKey) []uint64 {
 func (m *Machine) recordTransition(
 	history store.History, entry *raft.Log, c *command, by codec.Client, change operation.Change,
 ) store.History {
-	from, to := registry.ConditionOf(change.Old), registry.ConditionOf(change.New)
+	from, to := operation.ConditionOf(change.Old), operation.ConditionOf(change.New)
 	if from == to && !change.Visible() {
 		return history
 	}
 	cause := codec.Cause{By: by, Term: entry.Term}
-	cause.Rule, cause.Check, cause.Cause = registry.Explain(change)
-	if from == to && cause.Changes == nil && cause.Rule != registry.RuleMaintenance {
+	cause.Rule, cause.Check, cause.Cause = operation.Explain(change)
+	if from == to && cause.Changes == nil && cause.Rule != operation.RuleMaintenance {
 		return history
 	}
 	m.transitions[to][cause.Rule].Add(1)
@@ -213,7 +212,7 @@ func (m *Machine) recordRestore(before, next *store.State, entry *raft.Log, c *c
 }
 
 // TransitionCount returns how many transitions to a condition this node has recorded since its start.
-func (m *Machine) TransitionCount(to registry.Condition, rule registry.Rule) uint64 {
+func (m *Machine) TransitionCount(to operation.Condition, rule operation.Rule) uint64 {
 	return m.transitions[to][rule].Load()
 }
 

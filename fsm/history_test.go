@@ -110,7 +110,7 @@ func TestEvidenceIsTruncatedBetweenCharacters(t *testing.T) {
 	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
 	mustApply(t, m, entryOf(2, writeOf(reportOp("i1", "", registry.Unhealthy, "x"+strings.Repeat("é", 500)))))
 	evidence := m.History("orders", "i1", 2)[0].Cause.Evidence
-	if want := "x" + strings.Repeat("é", (registry.MaxEvidenceBytes-1)/2); evidence != want {
+	if want := "x" + strings.Repeat("é", (operation.MaxEvidenceBytes-1)/2); evidence != want {
 		t.Errorf("%d bytes: %q", len(evidence), evidence)
 	}
 }
@@ -189,8 +189,8 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 					id := fmt.Sprint("i", n+1)
 					was, _ := before.Instance(service, id)
 					is, _ := after.Instance(service, id)
-					ends := fmt.Sprint(registry.ConditionOf(was), "-", registry.ConditionOf(is))
-					if registry.ConditionOf(was) != registry.ConditionOf(is) {
+					ends := fmt.Sprint(operation.ConditionOf(was), "-", operation.ConditionOf(is))
+					if operation.ConditionOf(was) != operation.ConditionOf(is) {
 						want[service+id] = append(want[service+id], ends)
 					}
 				}
@@ -326,7 +326,7 @@ func TestHistoryHasUpdates(t *testing.T) {
 			t.Errorf("transition %d is by %v", tr.Index, tr.Cause.By)
 		}
 	}
-	if got := m.TransitionCount(registry.ConditionHealthy, registry.RuleRegistered); got != 2 {
+	if got := m.TransitionCount(operation.ConditionHealthy, operation.RuleRegistered); got != 2 {
 		t.Errorf("%d registrations to healthy were counted", got)
 	}
 	wantConsistent(t, m)

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-func keyed(key string, ops ...registry.Operation) Write { return Write{Key: key, Operations: ops} }
+func keyed(key string, ops ...operation.Operation) Write { return Write{Key: key, Operations: ops} }
 
 // createOp registers an instance that must not exist. So the operation fails if it is applied twice.
 func createOp(service, id string) operation.Register {

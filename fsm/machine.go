@@ -16,7 +16,6 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -40,7 +39,7 @@ type Machine struct {
 	records   map[string]*codec.IdempotencyRecord // those of the state, by key
 	history   historyIndex
 
-	transitions [registry.NumConditions][registry.NumRules]atomic.Uint64 // see [Machine.TransitionCount]
+	transitions [operation.NumConditions][operation.NumRules]atomic.Uint64 // see [Machine.TransitionCount]
 }
 
 // NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own snapshot on, and the

@@ -261,7 +261,7 @@ type snapshotReader struct {
 	header    snapshotHeader
 	state     store.State // without Registry
 	instances int
-	retained  []*registry.RetainedMaintenance
+	retained  []*catalog.RetainedMaintenance
 	complete  bool // the trailer was read
 
 	service   snapshotService // to which the next instances belong
@@ -415,7 +415,7 @@ func (r *snapshotReader) readRetained(body []byte) error {
 	switch n := len(r.retained); {
 	case err != nil:
 		return err
-	case n == registry.MaxRetained || len(body) > maxSize:
+	case n == catalog.MaxRetained || len(body) > maxSize:
 		return errors.New("a retained maintenance is too large, or there are too many")
 	case !registry.ValidName(m.Service) || !registry.ValidName(m.ID) || n > 0 && m.Compare(r.retained[n-1]) <= 0:
 		return fmt.Errorf("the maintenance of instance %q of service %q has an invalid name or position", m.ID, m.Service)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -119,7 +118,7 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 	header, first, last := good[0], good[1:12], good[12:] // header; service, ten instances; service, two instances
 	transition := codec.AppendTransition(
 		[]byte("X12345678"),
-		&codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{Rule: registry.RuleRegistered}},
+		&codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{Rule: operation.RuleRegistered}},
 	)
 	join := func(parts ...[][]byte) [][]byte {
 		var all [][]byte

@@ -63,8 +63,8 @@ func (c *Checker) Start(ctx context.Context) error {
 	var updating sync.WaitGroup
 	defer updating.Wait()
 	updating.Go(func() {
-		for state := range c.registry.WatchAll(ctx) {
-			scheduler.Replaced(state)
+		for instances := range c.registry.WatchAll(ctx) {
+			scheduler.SetInstances(instances)
 			pause.For(ctx, updateInterval)
 		}
 	})
@@ -74,7 +74,7 @@ func (c *Checker) Start(ctx context.Context) error {
 
 // report passes the result of a check to the registry.
 func (c *Checker) report(_ context.Context, r check.Run) {
-	i, err := c.registry.State().Instance(r.Instance.Service, r.Instance.ID)
+	i, err := c.registry.Instance(r.Instance.Service, r.Instance.ID)
 	if err != nil || i.Incarnation != r.Instance.Incarnation {
 		return // The instance has changed since the check began.
 	}

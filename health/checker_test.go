@@ -122,13 +122,13 @@ func TestForbiddenAddressChangesNoStatus(t *testing.T) {
 	}
 	startChecker(t, reg)
 	testutil.Eventually(t, 10*time.Second, func() error {
-		if i, err := reg.State().Instance("web", "with"); err != nil || i.Checks[0].Output == "" {
+		if i, err := reg.Instance("web", "with"); err != nil || i.Checks[0].Output == "" {
 			return errors.New("the output does not explain the status")
 		}
 		return nil
 	})
 	for id, want := range map[string]registry.Status{"without": registry.Healthy, "with": registry.Unknown} {
-		if i, err := reg.State().Instance("web", id); err != nil || i.Status != want {
+		if i, err := reg.Instance("web", id); err != nil || i.Status != want {
 			t.Errorf("%+v, %v", i, err)
 		}
 	}

@@ -164,7 +164,7 @@ func (n *fakeNode) Submit(ctx context.Context, w fsm.Write) (fsm.Outcome, error)
 }
 
 // apply commits operations.
-func (n *fakeNode) apply(ops ...registry.Operation) (fsm.Outcome, error) {
+func (n *fakeNode) apply(ops ...operation.Operation) (fsm.Outcome, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	txn := n.State().Txn()
@@ -353,7 +353,7 @@ func (f *fixture) deregister(service string, ids ...string) {
 	}
 }
 
-func (f *fixture) apply(ops ...registry.Operation) {
+func (f *fixture) apply(ops ...operation.Operation) {
 	f.Helper()
 	if _, err := f.node.apply(ops...); err != nil {
 		f.Fatal(err)

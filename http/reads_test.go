@@ -166,8 +166,8 @@ func TestGetInstanceNotFound(t *testing.T) {
 func transition(index uint64, check, output string) *codec.Transition {
 	return &codec.Transition{
 		Service: "payments", ID: "payments-1", Index: index, Time: 1_790_000_000_123_456_789,
-		From: registry.ConditionHealthy, To: registry.ConditionUnhealthy,
-		Cause: &codec.Cause{Rule: registry.RuleReported, Term: 7, Check: check, Cause: operation.Cause{Evidence: output}},
+		From: operation.ConditionHealthy, To: operation.ConditionUnhealthy,
+		Cause: &codec.Cause{Rule: operation.RuleReported, Term: 7, Check: check, Cause: operation.Cause{Evidence: output}},
 	}
 }
 
@@ -180,7 +180,7 @@ func TestHistory(t *testing.T) {
 	f.get("/v1/services/payments/instances/other/history").wantProblem(api.CodeInstanceNotFound)
 
 	expiry := transition(1, "", "no heartbeat for 3s")
-	expiry.Cause.Rule, expiry.Cause.SeenBy = registry.RuleLeaseExpired, []string{"n2"}
+	expiry.Cause.Rule, expiry.Cause.SeenBy = operation.RuleLeaseExpired, []string{"n2"}
 	f.node.transitions = []*codec.Transition{
 		transition(2, "http", "after the index of the state"), transition(1, "http", "refused"), transition(1, "http", ""), expiry,
 	}
@@ -208,10 +208,10 @@ func TestTransitions(t *testing.T) {
 	f.get("/v1/transitions").wantStatus(200).wantBody(`{"index":0,"transitions":[]}`)
 	f.register("payments", "payments-1")
 	update := transition(1, "", "")
-	update.To = registry.ConditionHealthy
+	update.To = operation.ConditionHealthy
 	update.Cause = &codec.Cause{
-		Rule: registry.RuleRegistered, Term: 7, By: codec.Client{Address: "10.0.0.9", UserAgent: "deploy"},
-		Cause: operation.Cause{Changes: []registry.FieldChange{
+		Rule: operation.RuleRegistered, Term: 7, By: codec.Client{Address: "10.0.0.9", UserAgent: "deploy"},
+		Cause: operation.Cause{Changes: []operation.FieldChange{
 			{Field: "port", Old: "80", New: "81"}, {Field: "zone", New: "a"}, {Field: "checks"},
 		}},
 	}

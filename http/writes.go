@@ -22,7 +22,7 @@ import (
 )
 
 // submit commits operations and sets the index of the response.
-func (h *handler) submit(w *response, r *nethttp.Request, ops ...registry.Operation) (fsm.Outcome, error) {
+func (h *handler) submit(w *response, r *nethttp.Request, ops ...operation.Operation) (fsm.Outcome, error) {
 	key, err := idempotencyKey(r)
 	if err != nil {
 		return fsm.Outcome{}, err

@@ -113,27 +113,6 @@ func (i *Instance) checkIndex(name string) int {
 	return slices.IndexFunc(i.Checks, func(c Check) bool { return c.Name == name })
 }
 
-// withCheckResult returns the instance with a new result of its nth check. Watchers do not see a change of the output
-// alone.
-func (i *Instance) withCheckResult(n int, result checkResult, index uint64) *Instance {
-	old := i.Checks[n].result()
-	visible := old.status != result.status || old.preserved != result.preserved
-	if !visible {
-		result.changedAt = old.changedAt
-	}
-	if old == result {
-		return i
-	}
-	next := *i
-	next.Checks = slices.Clone(i.Checks)
-	next.Checks[n].setResult(result)
-	if visible {
-		next.ModifyIndex = index
-		next.updateStatus()
-	}
-	return &next
-}
-
 // validate checks the definition. The prefix precedes the field names in errors.
 func (c *Check) validate(prefix string) error {
 	return cmp.Or(

@@ -31,17 +31,6 @@ func invalid(field, format string, args ...any) error {
 	return &InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// OperationError reports which operation made a batch fail.
-type OperationError struct {
-	Position int // in the batch, counted from 0
-	Err      error
-}
-
-func (e *OperationError) Error() string { return fmt.Sprintf("operation %d: %v", e.Position, e.Err) }
-
-// Unwrap returns the error of the operation.
-func (e *OperationError) Unwrap() error { return e.Err }
-
 func serviceNotFound(name string) error {
 	return fmt.Errorf("%w: %q", ErrServiceNotFound, name)
 }
@@ -49,15 +38,11 @@ func serviceNotFound(name string) error {
 // NoHealthyInstances returns the error of a discovery that finds only instances which are not discoverable. It matches
 // [ErrNoHealthyInstances] and tells the reason for one of them.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
+	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q, %d registered, for example %q: %s",
-		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.problem(), MaxEvidenceBytes))
+		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.problem(), maxProblemBytes))
 }
 
 func instanceNotFound(service, id string) error {
 	return fmt.Errorf("%w: %q of service %q", ErrInstanceNotFound, id, service)
-}
-
-func superseded(i *Instance) error {
-	return fmt.Errorf("%w: %q of service %q, at address %s and port %d; processes that run side by side need different ids",
-		ErrSuperseded, i.ID, i.Service, i.Address, i.Port)
 }

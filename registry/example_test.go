@@ -98,7 +98,7 @@ func ExampleCompileFilter() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	for _, i := range reg.State().Service("payments").Select(registry.Query{Filter: filter}) {
+	for _, i := range reg.Select("payments", registry.Query{Filter: filter}) {
 		fmt.Println(i.ID)
 	}
 

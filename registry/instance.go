@@ -2,15 +2,11 @@ package registry
 
 import (
 	"cmp"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-	"unicode/utf8"
 )
 
 // DefaultWeight is the weight of an instance that is registered without one.
@@ -59,44 +55,6 @@ type Instance struct {
 
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.
 	Superseded []string `json:"-" bexpr:"-"`
-}
-
-// Discoverable reports whether a plain discovery returns the instance: it is healthy and not in maintenance.
-func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
-
-// Supersedes reports whether another process than the one with a registration ID has registered the instance. It returns
-// false if one of them has no ID.
-func (i *Instance) Supersedes(registrationID string) bool {
-	return registrationID != "" && i.RegistrationID != "" && registrationID != i.RegistrationID
-}
-
-// problem explains why an instance is not discoverable.
-func (i *Instance) problem() string {
-	withOutput := func(problem, output string) string {
-		if output == "" {
-			return problem
-		}
-		return problem + ": " + output
-	}
-	switch {
-	case i.Maintenance.Enabled:
-		return withOutput("in maintenance", i.Maintenance.Reason)
-	case i.Expired:
-		return "its lease has expired"
-	case i.Reported.Status == Unhealthy:
-		return withOutput("reported unhealthy", i.Reported.Output)
-	}
-	for _, c := range i.Checks {
-		if c.Status == Unhealthy {
-			return withOutput(fmt.Sprintf("check %q fails", c.Name), c.Output)
-		}
-	}
-	return string(cmp.Or(i.Status, Unknown))
-}
-
-// Preserved reports whether self-preservation keeps the instance in discovery; see [Check.Preserved].
-func (i *Instance) Preserved() bool {
-	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
 }
 
 // Clone returns a deep copy.
@@ -193,153 +151,4 @@ func (i *Instance) sameDocument(other *Instance) bool {
 		(i.Lease == nil) == (other.Lease == nil) &&
 		(i.Lease == nil || i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter) &&
 		sameSet(i.Checks, other.Checks, Check.SameDefinition)
-}
-
-// Status is the health of an instance or of a check. It is empty if nothing was reported.
-type Status string
-
-// The statuses.
-const (
-	Healthy   Status = "healthy"
-	Unhealthy Status = "unhealthy"
-	Unknown   Status = "unknown"
-	Warning   Status = "warning" // only of checks; the instance counts as healthy
-)
-
-// updateStatus sets Status to the worst of what is known about the instance. A check without a result is unknown.
-func (i *Instance) updateStatus() {
-	i.Status = cmp.Or(i.Reported.Status, Healthy)
-	if i.Expired {
-		i.Status = Unhealthy
-	}
-	for n := range i.Checks {
-		switch i.Checks[n].Status {
-		case Unhealthy:
-			i.Status = Unhealthy
-		case Unknown, "":
-			if i.Status != Unhealthy {
-				i.Status = Unknown
-			}
-		}
-	}
-}
-
-// updateTimes sets the times of a new version of an instance. The old version is nil if the instance was created.
-func (i *Instance) updateTimes(old *Instance, now Time) {
-	i.StatusSince = now
-	if old != nil && old.Status == i.Status && old.Maintenance.Enabled == i.Maintenance.Enabled {
-		i.StatusSince = old.StatusSince
-	}
-	if i.Lease != nil && i.Expired != (i.Lease.ExpiredAt != 0) {
-		lease := *i.Lease // The versions share it.
-		lease.ExpiredAt = 0
-		if i.Expired {
-			lease.ExpiredAt = now
-		}
-		i.Lease = &lease
-	}
-	// Operations leave checks with a new status without a time.
-	if slices.ContainsFunc(i.Checks, func(c Check) bool { return c.ChangedAt == 0 }) {
-		i.Checks = slices.Clone(i.Checks)
-		for n := range i.Checks {
-			i.Checks[n].ChangedAt = cmp.Or(i.Checks[n].ChangedAt, now)
-		}
-	}
-}
-
-// Report is a statement about the health of an instance or of one of its checks.
-type Report struct {
-	Status Status `json:"status,omitempty" bexpr:"status"`
-	Output string `json:"output,omitempty" bexpr:"output"`
-}
-
-// Normalize shortens the output to [MaxOutputBytes] and makes it valid UTF-8, so that no output makes a report invalid.
-func (r Report) Normalize() Report {
-	r.Output = truncate(strings.ToValidUTF8(r.Output, string(utf8.RuneError)), MaxOutputBytes)
-	return r
-}
-
-// truncate shortens a text without cutting a character into pieces.
-func truncate(text string, maxBytes int) string {
-	if len(text) <= maxBytes {
-		return text
-	}
-	end := maxBytes
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return strings.Clone(text[:end]) // A slice would keep the whole text in memory.
-}
-
-// Duration is a [time.Duration] that is a string such as "15s" or "1m30s" in JSON.
-type Duration time.Duration
-
-// String formats d like [time.Duration], but without trailing zeros: "10m" instead of "10m0s".
-func (d Duration) String() string {
-	s := time.Duration(d).String()
-	if strings.HasSuffix(s, "m0s") {
-		s = strings.TrimSuffix(s, "0s")
-	}
-	if strings.HasSuffix(s, "h0m") {
-		s = strings.TrimSuffix(s, "0m")
-	}
-	return s
-}
-
-// MarshalJSON returns the string in quotes.
-func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(d.String()) }
-
-// UnmarshalJSON accepts strings that [time.ParseDuration] accepts. It rejects numbers, because they have no unit.
-func (d *Duration) UnmarshalJSON(b []byte) error {
-	if string(b) == "null" {
-		return nil // like the standard types
-	}
-	var s string
-	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf(`a duration must be a string with a unit such as "15s", not %s`, b)
-	}
-	parsed, err := time.ParseDuration(s)
-	if err != nil {
-		return fmt.Errorf(`a duration must look like "15s" or "1m30s", not %q`, s)
-	}
-	*d = Duration(parsed)
-	return nil
-}
-
-// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a [time.Time]. Zero means that
-// it is not set. In JSON it is a string in the format of RFC 3339. In a cluster, all times are by the clock of the leader.
-type Time int64
-
-// TimeOf converts a [time.Time]. The zero time becomes 0.
-func TimeOf(t time.Time) Time {
-	if t.IsZero() {
-		return 0
-	}
-	return Time(t.UnixMilli())
-}
-
-// Time returns the time in UTC, or the zero time if t is 0.
-func (t Time) Time() time.Time {
-	if t == 0 {
-		return time.Time{}
-	}
-	return time.UnixMilli(int64(t)).UTC()
-}
-
-// String returns the time in the format of RFC 3339.
-func (t Time) String() string { return t.Time().Format(time.RFC3339Nano) }
-
-// MarshalText returns the same as String.
-func (t Time) MarshalText() ([]byte, error) {
-	return t.Time().AppendFormat(make([]byte, 0, 32), time.RFC3339Nano), nil
-}
-
-// UnmarshalJSON accepts a string in the format of RFC 3339, and null.
-func (t *Time) UnmarshalJSON(b []byte) error {
-	parsed := t.Time()
-	if err := parsed.UnmarshalJSON(b); err != nil {
-		return fmt.Errorf(`a time must look like "2026-09-21T02:50:00Z", not %s`, b)
-	}
-	*t = TimeOf(parsed)
-	return nil
 }

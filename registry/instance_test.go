@@ -2,7 +2,6 @@ package registry_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -97,48 +96,6 @@ func TestNormalizeReturnsADeepCopy(t *testing.T) {
 	}
 }
 
-func TestStatusIsTheWorst(t *testing.T) {
-	const h, w, k, u = registry.Healthy, registry.Warning, registry.Unknown, registry.Unhealthy
-	for _, c := range []struct {
-		reported registry.Status
-		checks   []registry.Status // empty if there is no result
-		want     registry.Status
-	}{
-		{"", nil, h}, {h, nil, h}, {k, nil, k}, {u, nil, u},
-		{"", []registry.Status{""}, k}, {h, []registry.Status{""}, k}, {u, []registry.Status{""}, u},
-		{"", []registry.Status{h, ""}, k}, {"", []registry.Status{h, h}, h}, {"", []registry.Status{h, w}, h},
-		{"", []registry.Status{h, k}, k}, {"", []registry.Status{u, ""}, u}, {h, []registry.Status{w, u}, u},
-		{u, []registry.Status{h, h}, u}, {k, []registry.Status{h, u}, u},
-	} {
-		i := instance(func(i *registry.Instance) {
-			for n := range c.checks {
-				i.Checks = append(i.Checks, registry.Check{Name: fmt.Sprint(n), Type: registry.CheckTCP})
-			}
-		})
-		ops := []registry.Operation{register(i)}
-		if c.reported != "" {
-			ops = append(ops, report("", c.reported, ""))
-		}
-		for n, status := range c.checks {
-			if status != "" {
-				ops = append(ops, report(fmt.Sprint(n), status, ""))
-			}
-		}
-		service := stateAfter(t, ops...).Service("payments")
-		got := service.Get("p1")
-		if got.Status != c.want || got.Discoverable() != (c.want == h) || (service.Healthy() == 1) != (c.want == h) {
-			t.Errorf("reported %q, checks %q: got %s, want %s", c.reported, c.checks, got.Status, c.want)
-		}
-	}
-
-	txn := registry.NewState().Txn() // A restored check may have no status.
-	i := checked()
-	txn.Restore(&i)
-	if results, err := txn.Apply(1, report("", h, "")); err != nil || results[0].Instance.Status != k {
-		t.Errorf("restored: got %+v, %v", results, err)
-	}
-}
-
 func TestNormalizeReport(t *testing.T) {
 	for sent, want := range map[string]string{
 		"200 OK":                          "200 OK",
@@ -152,7 +109,7 @@ func TestNormalizeReport(t *testing.T) {
 		if r.Status != registry.Unhealthy || r.Output != want || !utf8.ValidString(r.Output) {
 			t.Errorf("%.10q… of %d bytes: got %.10q… of %d bytes", sent, len(sent), r.Output, len(r.Output))
 		}
-		wantInvalid(t, registry.ReportHealth{Service: "payments", ID: "p1", Report: r}.Validate(), "")
+		wantInvalid(t, r.Validate(""), "")
 	}
 }
 

@@ -1,20 +1,16 @@
 package registry
 
 import (
-	"cmp"
 	"slices"
-	"sort"
-	"strings"
 	"time"
 )
 
-const (
-	// DefaultMaintenanceRetention is how long the maintenance of a deregistered instance is retained.
-	DefaultMaintenanceRetention = 24 * time.Hour
+// DefaultMaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
+// instance is registered again in time, so that the restart of a program does not undo the decision of an operator.
+const DefaultMaintenanceRetention = 24 * time.Hour
 
-	// MaxRetained limits the number of retained maintenances. Beyond it, the one that ends first is removed.
-	MaxRetained = 10_000
-)
+// maxRetained limits the maintenances that a [Registry] retains. Beyond it, the oldest one ends.
+const maxRetained = 10_000
 
 // Maintenance takes an instance out of discovery without deregistering it.
 type Maintenance struct {
@@ -22,131 +18,35 @@ type Maintenance struct {
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 }
 
-// SetMaintenance starts or ends the maintenance of an instance. Registrations do not end it.
-//
-// It also ends a [RetainedMaintenance]. The instance in the result then has only its service and ID.
-type SetMaintenance struct {
-	Service, ID string
-	Maintenance Maintenance
+// Validate returns an [InvalidError] unless the reason is a printable text of at most 1,024 bytes.
+func (m Maintenance) Validate() error { return validateText("reason", m.Reason, 0, MaxReasonBytes) }
+
+// retainedMaintenances holds the maintenances of the instances that were deregistered from a [Registry], the oldest first.
+type retainedMaintenances []retainedMaintenance
+
+type retainedMaintenance struct {
+	service, id string
+	maintenance Maintenance
+	until       Time
 }
 
-// Target returns the instance to change.
-func (s SetMaintenance) Target() (service, id string) { return s.Service, s.ID }
-
-// Validate checks the names and the reason.
-func (s SetMaintenance) Validate() error {
-	return cmp.Or(validateTarget(s), validateText("reason", s.Maintenance.Reason, 0, MaxReasonBytes))
-}
-
-func (s SetMaintenance) next(old *Instance, index uint64) (*Instance, error) {
-	if old == nil {
-		return nil, instanceNotFound(s.Service, s.ID)
+// add retains the maintenance of a deregistered instance.
+func (r *retainedMaintenances) add(i *Instance, now Time) {
+	if len(*r) == maxRetained {
+		*r = (*r)[1:]
 	}
-	m := s.Maintenance
-	if !m.Enabled {
-		m.Reason = ""
-	}
-	if old.Maintenance == m {
-		return old, nil
-	}
-	i := *old
-	i.Maintenance = m
-	i.ModifyIndex = index
-	return &i, nil
+	until := now + Time(DefaultMaintenanceRetention.Milliseconds())
+	*r = append(*r, retainedMaintenance{i.Service, i.ID, i.Maintenance, until})
 }
 
-// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in
-// time, so that the restart of a program does not undo the decision of an operator.
-type RetainedMaintenance struct {
-	Service, ID string
-	Reason      string
-	Until       Time
-}
-
-// Compare orders retained maintenances by service and ID.
-func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
-	return cmp.Or(strings.Compare(m.Service, other.Service), strings.Compare(m.ID, other.ID))
-}
-
-// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove them,
-// so that all nodes have the same state. Do not change the result.
-func (s *State) Retained() []*RetainedMaintenance { return s.retained }
-
-// SetMaintenanceRetention sets how long the following deregistrations retain a maintenance. 0 means
-// [DefaultMaintenanceRetention].
-func (t *Txn) SetMaintenanceRetention(d time.Duration) { t.retention = d }
-
-// RestoreRetained sets the retained maintenances of a snapshot or checkpoint. They must be sorted.
-func (t *Txn) RestoreRetained(all []*RetainedMaintenance) { t.next.retained = all }
-
-// TakeRetainedChanges returns the retained maintenances that operations have added and removed since the last call.
-func (t *Txn) TakeRetainedChanges() (added, removed []*RetainedMaintenance) {
-	added, removed, t.added, t.removed = t.added, t.removed, nil, nil
-	return added, removed
-}
-
-// findRetained returns the position of the target of an operation among the retained maintenances.
-func (t *Txn) findRetained(op Operation) (position int, found bool) {
-	service, id := op.Target()
-	return sort.Find(len(t.next.retained), func(n int) int {
-		return (&RetainedMaintenance{Service: service, ID: id}).Compare(t.next.retained[n])
-	})
-}
-
-// retainedFor returns the retained maintenance of the target of an operation. It is disabled if there is none.
-func (t *Txn) retainedFor(op Operation) Maintenance {
-	if n, found := t.findRetained(op); found && t.now < t.next.retained[n].Until {
-		return Maintenance{Enabled: true, Reason: t.next.retained[n].Reason}
+// take removes and returns the maintenance of an instance. It is disabled if there is none.
+func (r *retainedMaintenances) take(service, id string, now Time) Maintenance {
+	*r = slices.DeleteFunc(*r, func(m retainedMaintenance) bool { return m.until <= now })
+	for n, m := range *r {
+		if m.service == service && m.id == id {
+			*r = slices.Delete(*r, n, n+1)
+			return m.maintenance
+		}
 	}
 	return Maintenance{}
-}
-
-// endsRetained reports whether an operation ends the maintenance of an instance that is not registered.
-func (t *Txn) endsRetained(op Operation) bool {
-	set, ok := op.(SetMaintenance)
-	return ok && !set.Maintenance.Enabled && t.retainedFor(op).Enabled
-}
-
-// updateRetained retains the maintenance of a removed instance, and releases that of a created one.
-func (t *Txn) updateRetained(c Change) {
-	switch {
-	case c.Old == nil:
-		t.release(c.Op)
-	case c.New == nil && c.Old.Maintenance.Enabled:
-		t.removeRetained(func(m *RetainedMaintenance) bool { return m.Until <= t.now })
-		if len(t.next.retained) >= MaxRetained {
-			first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
-			t.removeRetained(func(m *RetainedMaintenance) bool { return m == first })
-		}
-		m := &RetainedMaintenance{ // The texts may be parts of a whole registration.
-			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
-			Until: t.now + Time(cmp.Or(t.retention, DefaultMaintenanceRetention).Milliseconds()),
-		}
-		n, _ := t.findRetained(c.Op)
-		t.next.retained = slices.Insert(t.next.retained, n, m)
-		t.added = append(t.added, m)
-	}
-}
-
-// release removes the retained maintenance of the target of an operation.
-func (t *Txn) release(op Operation) {
-	if n, found := t.findRetained(op); found {
-		released := t.next.retained[n]
-		t.removeRetained(func(m *RetainedMaintenance) bool { return m == released })
-	}
-}
-
-// removeRetained removes the retained maintenances that match. Afterwards the list may be changed, because the transaction
-// no longer shares it with earlier states.
-func (t *Txn) removeRetained(match func(*RetainedMaintenance) bool) {
-	if !t.ownsRetained {
-		t.next.retained, t.ownsRetained = slices.Clone(t.next.retained), true
-	}
-	t.next.retained = slices.DeleteFunc(t.next.retained, func(m *RetainedMaintenance) bool {
-		if !match(m) {
-			return false
-		}
-		t.removed = append(t.removed, m)
-		return true
-	})
 }

@@ -1,119 +1,196 @@
 package registry
 
 import (
-	"context"
-	"iter"
+	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
 // Registry is a service registry for one process. All methods are safe for concurrent use. Those that only read take no
-// lock.
+// lock. The instances that they return share their tags, maps, leases and checks with all readers: do not change these.
 type Registry struct {
-	mu      sync.Mutex // held by writers
-	catalog *Catalog
+	services atomic.Pointer[version[*serviceVersion]] // by name; none is empty
+
+	mu       sync.Mutex // held by writers
+	retained retainedMaintenances
+}
+
+// version is an immutable version of all services, or of the instances of one service.
+type version[T any] struct {
+	*iradix.Tree[T]
+	index   uint64
+	changed chan struct{} // closed after the next change that watchers see
+}
+
+type serviceVersion = version[*Instance]
+
+func newVersion[T any]() *version[T] {
+	return &version[T]{Tree: iradix.New[T](), changed: make(chan struct{})}
+}
+
+// get returns the value of a key, or nil.
+func (v *version[T]) get(key string) T {
+	value, _ := v.Get([]byte(key))
+	return value
+}
+
+// all yields the values, sorted by their keys.
+func (v *version[T]) all(yield func(T) bool) {
+	v.Root().Walk(func(_ []byte, value T) bool { return !yield(value) })
 }
 
 // New returns an empty Registry.
-func New() *Registry { return &Registry{catalog: NewCatalog(NewState())} }
+func New() *Registry {
+	r := &Registry{}
+	r.services.Store(newVersion[*serviceVersion]())
+	return r
+}
 
 // Register adds an instance, or replaces the one with the same service and ID. Missing fields get defaults; see
-// [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is an
-// [ErrInvalid].
-func (r *Registry) Register(i Instance) (uint64, error) {
-	result, err := r.apply(Register{Instance: i.Normalize()})
-	if err != nil {
+// [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is
+// [ErrInvalid] or [ErrSuperseded].
+//
+// Registering the same document again only starts a new lease. Another document keeps the maintenance, the last report and
+// the results of checks with the same definition. But the report and the results are dropped if the address or the port has
+// changed, or if the lease has expired: they describe another process.
+//
+// Another [Instance.RegistrationID] is a change too. A registration without an ID keeps the current one.
+func (r *Registry) Register(i Instance) (index uint64, err error) {
+	i = i.Normalize()
+	if err := i.Validate(); err != nil {
 		return 0, err
 	}
-	return result.Instance.ModifyIndex, nil
+	err = r.update(i.Service, i.ID, func(old *Instance, at Revision) (*Instance, error) {
+		next, err := at.Register(old, i)
+		if err != nil {
+			return nil, err
+		}
+		if old == nil {
+			next.Maintenance = r.retained.take(i.Service, i.ID, at.Time)
+		}
+		index = next.ModifyIndex
+		return next, nil
+	})
+	return index, err
 }
 
-// Deregister removes an instance. The error is [ErrInstanceNotFound] if the instance does not exist.
+// Deregister removes an instance. The error is [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) Deregister(service, id string) error {
-	_, err := r.apply(Deregister{Service: service, ID: id})
-	return err
+	if err := ValidateNames(service, id); err != nil {
+		return err
+	}
+	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
+		if old == nil {
+			return nil, instanceNotFound(service, id)
+		}
+		if old.Maintenance.Enabled {
+			r.retained.add(old, at.Time)
+		}
+		return nil, nil
+	})
 }
 
-// ReportHealth reports the health of an instance, or the result of the named check if check is not empty. The error is
-// [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
+// ReportHealth reports the health of an instance, or the result of the named check if check is not empty. Watchers do not see a
+// change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
-	_, err := r.apply(ReportHealth{Service: service, ID: id, Check: check, Report: report.Normalize()})
-	return err
+	report = report.Normalize()
+	if err := cmp.Or(ValidateNames(service, id), report.Validate(check)); err != nil {
+		return err
+	}
+	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
+		if old == nil {
+			return nil, instanceNotFound(service, id)
+		}
+		return at.ReportHealth(old, check, report, false)
+	})
 }
 
 // SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The error is
 // [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [DefaultMaintenanceRetention], and can
 // be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
-	_, err := r.apply(SetMaintenance{Service: service, ID: id, Maintenance: m})
-	return err
+	if err := cmp.Or(ValidateNames(service, id), m.Validate()); err != nil {
+		return err
+	}
+	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
+		if old != nil {
+			return at.SetMaintenance(old, m), nil
+		}
+		if m.Enabled || !r.retained.take(service, id, at.Time).Enabled {
+			return nil, instanceNotFound(service, id)
+		}
+		return nil, nil
+	})
+}
+
+// update replaces an instance by the result of change, at the next index. Nil stands for an instance that does not exist.
+func (r *Registry) update(name, id string, change func(old *Instance, at Revision) (*Instance, error)) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	services := *r.services.Load()
+	services.index++
+	service := *cmp.Or(services.get(name), newVersion[*Instance]())
+	old := service.get(id)
+	next, err := change(old, Revision{Index: services.index, Time: TimeOf(time.Now())})
+	if err != nil || next == old {
+		return err
+	}
+
+	if old == nil || next == nil || old.ModifyIndex != next.ModifyIndex {
+		// Deferred, so that the watchers find the new version.
+		defer close(service.changed)
+		defer close(services.changed)
+		service.changed, services.changed = make(chan struct{}), make(chan struct{})
+		service.index = services.index
+	}
+	if next != nil {
+		service.Tree, _, _ = service.Insert([]byte(id), next)
+	} else {
+		service.Tree, _, _ = service.Delete([]byte(id))
+	}
+	if service.Len() > 0 {
+		services.Tree, _, _ = services.Insert([]byte(name), &service)
+	} else {
+		services.Tree, _, _ = services.Delete([]byte(name))
+	}
+	r.services.Store(&services)
+	return nil
 }
 
 // Discover returns the instances of a service that are healthy and not in maintenance, sorted by ID. The error is
-// [ErrServiceNotFound], or [ErrNoHealthyInstances] if the service has other instances only. The instances share their
-// tags, maps and checks with all readers: do not change these.
+// [ErrServiceNotFound], or [ErrNoHealthyInstances] if the service has other instances only.
 func (r *Registry) Discover(service string) ([]Instance, error) {
-	s := r.State().Service(service)
+	s := r.services.Load().get(service)
 	if s == nil {
 		return nil, serviceNotFound(service)
 	}
-	instances := make([]Instance, 0, s.Healthy())
-	var other *Instance
-	for i := range s.Instances() {
-		if i.Discoverable() {
-			instances = append(instances, *i)
-		} else {
-			other = i
-		}
-	}
+	instances := Query{}.selectFrom(s)
 	if len(instances) == 0 {
-		return nil, NoHealthyInstances(service, s.Len(), other)
+		_, example, _ := s.Root().Maximum()
+		return nil, NoHealthyInstances(service, s.Len(), example)
 	}
 	return instances, nil
 }
 
-// Watch yields the current version of a service and then newer versions until ctx ends; see [Catalog.Watch].
-func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot, error] {
-	return r.catalog.Watch(ctx, service)
+// Select returns the instances of a service that match a query, sorted by ID. An unknown service has none.
+func (r *Registry) Select(service string, q Query) []Instance {
+	return q.selectFrom(r.services.Load().get(service))
 }
 
-// WatchAll yields the current State and then newer ones until ctx ends. A slow consumer skips states;
-// [State.ChangedSince] returns what changed in between. A change that watchers do not see, such as a new output of a
-// check, comes with the next one.
-func (r *Registry) WatchAll(ctx context.Context) iter.Seq[*State] {
-	return func(yield func(*State) bool) {
-		sub := r.catalog.SubscribeAll()
-		defer sub.Close()
-		for ctx.Err() == nil {
-			if !yield(r.State()) {
-				return
-			}
-			select {
-			case <-sub.C():
-			case <-ctx.Done():
-			}
-		}
+// Instance returns one instance with any status. The error is [ErrServiceNotFound] or [ErrInstanceNotFound].
+func (r *Registry) Instance(service, id string) (Instance, error) {
+	s := r.services.Load().get(service)
+	if s == nil {
+		return Instance{}, serviceNotFound(service)
 	}
+	if i := s.get(id); i != nil {
+		return *i, nil
+	}
+	return Instance{}, instanceNotFound(service, id)
 }
 
-// State returns the current State.
-func (r *Registry) State() *State { return r.catalog.State() }
-
-// apply applies an operation at the next index. If nothing changes, the index stays the same.
-func (r *Registry) apply(op Operation) (Result, error) {
-	if err := op.Validate(); err != nil {
-		return Result{}, err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	txn := r.State().Txn()
-	txn.SetTime(time.Now())
-	results, err := txn.Apply(r.State().Index()+1, op)
-	if err != nil {
-		return Result{}, err
-	}
-	if len(txn.changes) > 0 || len(txn.removed) > 0 {
-		r.catalog.Publish(txn.Commit(), txn.Changed())
-	}
-	return results[0], nil
-}
+// Index returns the index of the last change of any instance. The first change has the index 1.
+func (r *Registry) Index() uint64 { return r.services.Load().index }

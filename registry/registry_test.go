@@ -33,35 +33,6 @@ func checked(edits ...func(*registry.Check)) registry.Instance {
 	return instance(func(i *registry.Instance) { i.Checks = []registry.Check{c} })
 }
 
-func register(i registry.Instance) registry.Register { return registry.Register{Instance: i} }
-
-// report returns a report about instance p1 of payments, or about one of its checks.
-func report(check string, status registry.Status, output string) registry.ReportHealth {
-	return registry.ReportHealth{Service: "payments", ID: "p1", Check: check,
-		Report: registry.Report{Status: status, Output: output}}
-}
-
-// apply applies an operation at the next index.
-func apply(t testing.TB, s *registry.State, op registry.Operation) (*registry.State, registry.Result) {
-	t.Helper()
-	txn := s.Txn()
-	results, err := txn.Apply(s.Index()+1, op)
-	if err != nil {
-		t.Fatalf("%T: %v", op, err)
-	}
-	return txn.Commit(), results[0]
-}
-
-// stateAfter applies operations to an empty state, at the indexes from 1 on.
-func stateAfter(t testing.TB, ops ...registry.Operation) *registry.State {
-	t.Helper()
-	s := registry.NewState()
-	for _, op := range ops {
-		s, _ = apply(t, s, op)
-	}
-	return s
-}
-
 // wantInvalid checks that err is about a field, or nil if the field is empty.
 func wantInvalid(t testing.TB, err error, field string) {
 	t.Helper()
@@ -77,14 +48,6 @@ func wantInvalid(t testing.TB, err error, field string) {
 	}
 }
 
-func ids(instances []*registry.Instance) string {
-	var all []string
-	for _, i := range instances {
-		all = append(all, i.ID)
-	}
-	return strings.Join(all, " ")
-}
-
 func TestRegisterReplacesByID(t *testing.T) {
 	reg := registry.New()
 	i := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
@@ -92,8 +55,7 @@ func TestRegisterReplacesByID(t *testing.T) {
 	if index, err := reg.Register(i); err != nil || index != 1 {
 		t.Fatalf("got %d, %v", index, err)
 	}
-	before := reg.State()
-	if index, err := reg.Register(i); err != nil || index != 1 || reg.State() != before {
+	if index, err := reg.Register(i); err != nil || index != 1 || reg.Index() != 1 {
 		t.Errorf("the same again: got %d, %v", index, err)
 	}
 	i.Metadata["k"] = "changed by the caller"
@@ -178,7 +140,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	}
 	_, err := reg.Discover("payments")
 	want(err, registry.ErrServiceNotFound, `service not found: "payments"`)
-	_, err = reg.State().Instance("payments", "p1")
+	_, err = reg.Instance("payments", "p1")
 	want(err, registry.ErrServiceNotFound, `service not found: "payments"`)
 	want(reg.Deregister("payments", "p1"), registry.ErrInstanceNotFound, `instance not found: "p1" of service "payments"`)
 	if _, err := reg.Register(checked()); err != nil {
@@ -190,7 +152,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	noP2, healthy := `instance not found: "p2" of service "payments"`, registry.Report{Status: registry.Healthy}
 	want(reg.ReportHealth("payments", "p2", "", healthy), registry.ErrInstanceNotFound, noP2)
 	want(reg.SetMaintenance("payments", "p2", registry.Maintenance{}), registry.ErrInstanceNotFound, noP2)
-	_, err = reg.State().Instance("payments", "p2")
+	_, err = reg.Instance("payments", "p2")
 	want(err, registry.ErrInstanceNotFound, noP2)
 	want(reg.ReportHealth("payments", "p1", "tcp", healthy), registry.ErrCheckNotFound,
 		`check not found: "tcp" of instance "p1" of service "payments"`)
@@ -210,7 +172,7 @@ func TestLongOutputIsShortened(t *testing.T) {
 	if err := reg.ReportHealth("payments", "p1", "", long); err != nil {
 		t.Fatal(err)
 	}
-	i, err := reg.State().Instance("payments", "p1")
+	i, err := reg.Instance("payments", "p1")
 	if err != nil || i.Status != registry.Unhealthy || len(i.Reported.Output) != 4_096 {
 		t.Errorf("got %s, %d bytes, %v", i.Status, len(i.Reported.Output), err)
 	}
@@ -237,11 +199,6 @@ func TestConcurrentWriters(t *testing.T) {
 		})
 		wg.Go(func() {
 			for range each {
-				for s := range reg.State().Services() {
-					if len(s.Select(registry.Query{Status: registry.StatusAny})) != s.Len() || len(s.Tags()) != 0 {
-						t.Error("a service is inconsistent")
-					}
-				}
 				if found, err := reg.Discover("payments"); err == nil && len(found) == 0 {
 					t.Error("got no instances and no error")
 				}
@@ -249,11 +206,21 @@ func TestConcurrentWriters(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	s := reg.State()
-	if want := writers * each / 2; s.Len() != want || s.Service("payments").Len() != want {
-		t.Errorf("got %d instances, want %d", s.Len(), want)
+	got := len(reg.Select("payments", registry.Query{Status: registry.StatusAny}))
+	if want := writers * each / 2; got != want {
+		t.Errorf("got %d instances, want %d", got, want)
 	}
-	if want := uint64(writers * (2*each + each/2)); s.Index() != want {
-		t.Errorf("got index %d, want %d, one for each change", s.Index(), want)
+	if want := uint64(writers * (2*each + each/2)); reg.Index() != want {
+		t.Errorf("got index %d, want %d, one for each change", reg.Index(), want)
 	}
+}
+
+// stored returns an instance as a registry stores it at an index.
+func stored(t testing.TB, index uint64, i registry.Instance) *registry.Instance {
+	t.Helper()
+	next, err := registry.Revision{Index: index}.Register(nil, i)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
 }

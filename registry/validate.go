@@ -142,6 +142,11 @@ func validateName(field, s string) error {
 	return nil
 }
 
+// ValidateNames returns an [InvalidError] unless the name of a service and the ID of an instance are valid; see [ValidName].
+func ValidateNames(service, id string) error {
+	return cmp.Or(validateName("service", service), validateName("id", id))
+}
+
 // ValidateRegistrationID returns an [InvalidError] for a field unless s is empty or a name of up to
 // [MaxRegistrationIDBytes]; see [ValidName].
 func ValidateRegistrationID(field, s string) error {
@@ -152,12 +157,6 @@ func ValidateRegistrationID(field, s string) error {
 		return tooLong(field, len(s), MaxRegistrationIDBytes)
 	}
 	return validateName(field, s)
-}
-
-// validateTarget checks the service and the instance ID that an operation names.
-func validateTarget(op Operation) error {
-	service, id := op.Target()
-	return cmp.Or(validateName("service", service), validateName("id", id))
 }
 
 // validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section 2.1.

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // registerMetrics registers the metrics of all parts except Raft and the API.
@@ -74,8 +74,8 @@ func (n *Node) registerMetrics() error {
 		metrics = append(metrics, counter("muster_checks_total", "Checks that this node ran.", labels,
 			func() uint64 { return n.checker.Outcomes(outcome) }))
 	}
-	for to := range registry.NumConditions {
-		for rule := registry.Rule(1); rule < registry.NumRules; rule++ {
+	for to := range operation.NumConditions {
+		for rule := operation.Rule(1); rule < operation.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
 			metrics = append(metrics, counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
 				func() uint64 { return n.machine.TransitionCount(to, rule) }))

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/boltfile"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
@@ -54,7 +53,7 @@ type Checkpoint struct {
 	loaded   bool // Load was called
 	saved    State
 	services []*savedService
-	retained []*registry.RetainedMaintenance
+	retained []*catalog.RetainedMaintenance
 	header   []byte
 	failed   error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }

@@ -267,7 +267,7 @@ func (l *registryLoader) load(key, value []byte) error {
 }
 
 func (l *registryLoader) loadRetained(bucket *bbolt.Bucket) error {
-	var all []*registry.RetainedMaintenance
+	var all []*catalog.RetainedMaintenance
 	err := bucket.ForEach(func(key, value []byte) error {
 		b, err := codec.VerifyChecksum(value)
 		if err != nil {
@@ -285,9 +285,9 @@ func (l *registryLoader) loadRetained(bucket *bbolt.Bucket) error {
 	return err
 }
 
-func retainedKey(m *registry.RetainedMaintenance) string { return string(instanceKey(m.Service, m.ID)) }
+func retainedKey(m *catalog.RetainedMaintenance) string { return string(instanceKey(m.Service, m.ID)) }
 
-func saveRetained(tx *bbolt.Tx, old, next []*registry.RetainedMaintenance) error {
+func saveRetained(tx *bbolt.Tx, old, next []*catalog.RetainedMaintenance) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(retainedBucket))
 	if err != nil || slices.Equal(old, next) {
 		return err

@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 )
 
 // newContent returns the content of a file with dozens of pages after several saves, and its state.
@@ -135,7 +135,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 	s := newState(30)
 	s = s.with(
 		RestoreStaging{}.Finish(RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).Add("b", []byte("two")),
-		addRecords(IdempotencyRecords{}, 3), History{}.Add(newTransition(0), codec.Cause{Rule: registry.RuleRegistered}))
+		addRecords(IdempotencyRecords{}, 3), History{}.Add(newTransition(0), codec.Cause{Rule: operation.RuleRegistered}))
 	instance, err := s.Registry.Instance("service-00001", "10.0.0.15:8080")
 	if err != nil {
 		t.Fatal(err)

@@ -158,13 +158,13 @@ func TestIdempotencyRecordsAreImmutable(t *testing.T) {
 }
 
 func newTransition(n uint64) *codec.Transition {
-	return &codec.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: registry.ConditionHealthy}
+	return &codec.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: operation.ConditionHealthy}
 }
 
 // changeHistory adds and removes random transitions.
 func changeHistory(t *rapid.T, h History) History {
 	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next()), codec.Cause{Rule: registry.RuleRegistered, Term: h.Next() / 10})
+		h = h.Add(newTransition(h.Next()), codec.Cause{Rule: operation.RuleRegistered, Term: h.Next() / 10})
 	}
 	for range rapid.IntRange(0, 50).Draw(t, "removed") {
 		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
@@ -191,7 +191,7 @@ func TestHashOfHistory(t *testing.T) {
 func TestTransitionsShareTheirCause(t *testing.T) {
 	cause := func(node string) codec.Cause {
 		return codec.Cause{
-			Rule: registry.RuleLeaseExpired, Term: 3, Cause: operation.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
+			Rule: operation.RuleLeaseExpired, Term: 3, Cause: operation.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
 		}
 	}
 	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).Add(newTransition(2), cause("n2"))
@@ -239,7 +239,7 @@ func BenchmarkHistoryMemory(b *testing.B) {
 				var h History
 				for n := range uint64(MaxTransitions) {
 					evidence := fmt.Sprint("cause ", n%causes)
-					h = h.Add(newTransition(n), codec.Cause{Rule: registry.RuleReported, Cause: operation.Cause{Evidence: evidence}})
+					h = h.Add(newTransition(n), codec.Cause{Rule: operation.RuleReported, Cause: operation.Cause{Evidence: evidence}})
 				}
 				runtime.GC()
 				runtime.ReadMemStats(&after)

@@ -119,7 +119,7 @@ func TestGatewayReportsItsOwnLoad(t *testing.T) {
 		fmt.Fprint(w, "ten")
 	})
 	mesh := backend.transport()
-	at := backend.registry.State().Service("payments").Get("p1")
+	at, _ := backend.registry.Instance("payments", "p1")
 	direct := &url.URL{Scheme: "http", Host: net.JoinHostPort(at.Address, strconv.Itoa(at.Port))}
 	for name, c := range map[string]struct {
 		transport http.RoundTripper

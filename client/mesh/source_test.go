@@ -82,7 +82,7 @@ func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
 				request := pools.acquire(endpoint{"payments", "10.0.0.1", 80})
 				synctest.Wait()
 				s.deregister(id)
-				removal := s.registry.State().Index()
+				removal := s.registry.Index()
 				time.AfterFunc(latency, request.responded)
 				start := time.Now()
 				for n := range int64(3) {
@@ -100,8 +100,8 @@ func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
 					t.Errorf("confirmed after %v", d)
 				}
 				synctest.Wait()
-				if index := source.confirmed(); index != s.registry.State().Index() {
-					t.Errorf("confirmed up to %d, want %d", index, s.registry.State().Index())
+				if index := source.confirmed(); index != s.registry.Index() {
+					t.Errorf("confirmed up to %d, want %d", index, s.registry.Index())
 				}
 				if known.Load() != 3 || len(source.watches) != 1 {
 					t.Errorf("%d instances are known, want 3; %d watches, want 1", known.Load(), len(source.watches))
@@ -147,7 +147,7 @@ func TestRollingRestartLosesNoPost(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		testRollingRestart(t, p, func(s *testService, server *testServer, source *confirmingSource) {
 			s.deregister(server.id)
-			removal := s.registry.State().Index()
+			removal := s.registry.Index()
 			eventually(t, "the removal is confirmed", func() bool { return source.confirmed() >= removal })
 			if err := server.shutDown(t); err != nil {
 				t.Errorf("a drained server did not shut down: %v", err)

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
@@ -296,9 +297,9 @@ func (c *fakeCluster) Submit(_ context.Context, w fsm.Write) (fsm.Outcome, error
 		return fsm.Outcome{}, err
 	}
 	for change := range txn.ChangesFrom(0) {
-		from, to := registry.ConditionOf(change.Old), registry.ConditionOf(change.New)
+		from, to := operation.ConditionOf(change.Old), operation.ConditionOf(change.New)
 		i, cause := change.Instance(), &codec.Cause{Term: 3, By: codec.Client{Address: w.By.Address, UserAgent: "test (anna@host)"}}
-		cause.Rule, cause.Check, cause.Cause = registry.Explain(change)
+		cause.Rule, cause.Check, cause.Cause = operation.Explain(change)
 		if from == to && cause.Changes == nil {
 			continue
 		}

@@ -111,7 +111,7 @@ func (c *testCluster) setFirst(n int, r probe.Result) {
 	})
 }
 
-func (c *testCluster) apply(ops ...registry.Operation) ([]operation.Result, error) {
+func (c *testCluster) apply(ops ...operation.Operation) ([]operation.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.state.Txn()
@@ -135,12 +135,12 @@ func (c *testCluster) apply(ops ...registry.Operation) ([]operation.Result, erro
 
 // transition returns the history entry for a change, or nil.
 func transition(c operation.Change, now time.Time) *codec.Transition {
-	from, to := registry.ConditionOf(c.Old), registry.ConditionOf(c.New)
+	from, to := operation.ConditionOf(c.Old), operation.ConditionOf(c.New)
 	if from == to {
 		return nil
 	}
 	cause := &codec.Cause{}
-	cause.Rule, cause.Check, cause.Cause = registry.Explain(c)
+	cause.Rule, cause.Check, cause.Cause = operation.Explain(c)
 	i := c.Instance()
 	return &codec.Transition{Service: i.Service, ID: i.ID, Time: now.UnixNano(), From: from, To: to, Cause: cause}
 }
@@ -482,7 +482,7 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		c.expect(registry.Unhealthy, 30)
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
-			if cause.Rule != registry.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
+			if cause.Rule != operation.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
 				t.Fatalf("%+v", cause)
 			}
 		}
@@ -525,7 +525,7 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			c.expect(registry.Unhealthy, 10+8+6) // a fifth of those that were left, in each of three minutes
 			var removed []int64
 			for _, transition := range c.transitions() {
-				if transition.Cause.Rule == registry.RuleCheckTimeout {
+				if transition.Cause.Rule == operation.RuleCheckTimeout {
 					removed = append(removed, transition.Time)
 				}
 			}

@@ -148,7 +148,7 @@ func (e *Evaluator) update(
 		Cause: operation.Cause{Evidence: r.Output, SeenBy: r.SeenBy},
 	}
 	switch {
-	case r.TimedOut && registry.ConditionOf(i) == registry.ConditionHealthy:
+	case r.TimedOut && operation.ConditionOf(i) == operation.ConditionHealthy:
 		if limit := e.removals.add(state, i, now); limit > 0 {
 			update.Report = registry.Report{Status: registry.Warning, Output: fmt.Sprintf(
 				"%s; the instance stays in discovery, because timeouts may take out only %d instances of its service and zone within %s",
@@ -172,12 +172,12 @@ func holdTime(history []*codec.Transition) time.Duration {
 	failures := 0
 	var last int64
 	for _, t := range history {
-		if t.To == registry.ConditionAbsent || t.Cause.Rule == registry.RuleRegistered && t.From != t.To {
+		if t.To == operation.ConditionAbsent || t.Cause.Rule == operation.RuleRegistered && t.From != t.To {
 			break // Another process has registered since.
 		}
-		byCheck := t.Cause.Rule == registry.RuleCheckFailed || t.Cause.Rule == registry.RuleCheckTimeout
+		byCheck := t.Cause.Rule == operation.RuleCheckFailed || t.Cause.Rule == operation.RuleCheckTimeout
 		switch {
-		case t.To != registry.ConditionUnhealthy:
+		case t.To != operation.ConditionUnhealthy:
 			continue
 		case !byCheck && failures == 0:
 			return 0 // The latest removal was by a user or an expired lease.
@@ -258,7 +258,7 @@ func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	r.loaded[service] = true
 	for i := range state.Service(service).Instances() {
 		for _, t := range r.history(service, i.ID, state.Index()) {
-			if t.Cause.Rule == registry.RuleCheckTimeout && t.To == registry.ConditionUnhealthy {
+			if t.Cause.Rule == operation.RuleCheckTimeout && t.To == operation.ConditionUnhealthy {
 				at := time.Unix(0, t.Time)
 				if at.After(now) {
 					at = now // The clock of the earlier leader was ahead.

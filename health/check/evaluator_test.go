@@ -42,7 +42,7 @@ func (e *evaluatorTest) newTerm() {
 
 func (e *evaluatorTest) historyOf(_, id string, _ uint64) []*codec.Transition { return e.history[id] }
 
-func (e *evaluatorTest) apply(ops ...registry.Operation) {
+func (e *evaluatorTest) apply(ops ...operation.Operation) {
 	txn := e.state.Txn()
 	if _, err := txn.Apply(e.state.Index()+1, ops...); err != nil {
 		e.Fatal(err)
@@ -262,11 +262,11 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 }
 
 func TestHoldTime(t *testing.T) {
-	const failed, timedOut, passed = registry.RuleCheckFailed, registry.RuleCheckTimeout, registry.RuleCheckPassed
-	const reported, expired, deregistered = registry.RuleReported, registry.RuleLeaseExpired, registry.RuleDeregistered
+	const failed, timedOut, passed = operation.RuleCheckFailed, operation.RuleCheckTimeout, operation.RuleCheckPassed
+	const reported, expired, deregistered = operation.RuleReported, operation.RuleLeaseExpired, operation.RuleDeregistered
 	type at struct {
 		second int64
-		rule   registry.Rule
+		rule   operation.Rule
 	}
 	for name, c := range map[string]struct {
 		history []at
@@ -284,18 +284,18 @@ func TestHoldTime(t *testing.T) {
 		"reported by a user":      {[]at{{1, reported}, {2, reported}, {3, reported}, {4, failed}}, 0},
 		"lease expired last":      {[]at{{1, failed}, {2, failed}, {3, failed}, {4, passed}, {9000, expired}}, 0},
 		"registered again":        {[]at{{1, failed}, {2, failed}, {3, failed}, {4, deregistered}, {5, failed}}, 0},
-		"another process":         {[]at{{1, failed}, {2, failed}, {3, failed}, {4, registry.RuleRegistered}, {5, failed}}, 0},
+		"another process":         {[]at{{1, failed}, {2, failed}, {3, failed}, {4, operation.RuleRegistered}, {5, failed}}, 0},
 	} {
 		var history []*codec.Transition
 		for _, h := range slices.Backward(c.history) {
-			to := registry.ConditionUnhealthy
+			to := operation.ConditionUnhealthy
 			switch h.rule {
 			case passed:
-				to = registry.ConditionHealthy
-			case registry.RuleRegistered:
-				to = registry.ConditionUnknown
+				to = operation.ConditionHealthy
+			case operation.RuleRegistered:
+				to = operation.ConditionUnknown
 			case deregistered:
-				to = registry.ConditionAbsent
+				to = operation.ConditionAbsent
 			}
 			t := &codec.Transition{Time: h.second * int64(time.Second), To: to, Cause: &codec.Cause{Rule: h.rule}}
 			history = append(history, t)
@@ -399,7 +399,7 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			changed := map[string]bool{}
 			for _, i := range instances() {
 				isRemoval := func(t *codec.Transition) bool {
-					return t.Cause.Rule == registry.RuleCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
+					return t.Cause.Rule == operation.RuleCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
 				}
 				was, err := before.Instance("payments", i.ID)
 				wasRemoved := slices.ContainsFunc(e.history[i.ID], isRemoval)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -155,19 +156,26 @@ func (s *Scheduler) Applied(changes iter.Seq[operation.Change]) {
 	}
 }
 
-// Replaced updates the checks after the registry has replaced its whole state. Checks that both states contain continue.
+// Replaced updates the checks after the registry has replaced its whole state.
 func (s *Scheduler) Replaced(state *catalog.State) {
+	var all []*registry.Instance
+	for service := range state.Services() {
+		all = slices.AppendSeq(all, service.Instances())
+	}
+	s.SetInstances(all)
+}
+
+// SetInstances replaces all instances. Checks that have not changed continue.
+func (s *Scheduler) SetInstances(all []*registry.Instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k := range s.instances {
-		if _, err := state.Instance(k.service, k.id); err != nil {
-			s.remove(k)
-		}
+	removed := maps.Clone(s.instances)
+	for _, i := range all {
+		delete(removed, instanceKey{i.Service, i.ID})
+		s.update(i)
 	}
-	for service := range state.Services() {
-		for i := range service.Instances() {
-			s.update(i)
-		}
+	for k := range removed {
+		s.remove(k)
 	}
 }
 

@@ -118,7 +118,7 @@ func (s *schedulerTest) after(d time.Duration) (probes []probed, runs []Run) {
 	return probes, runs
 }
 
-func (s *schedulerTest) apply(ops ...registry.Operation) {
+func (s *schedulerTest) apply(ops ...operation.Operation) {
 	s.Helper()
 	txn := s.state.Txn()
 	for n, op := range ops {

@@ -99,7 +99,7 @@ func (c *testCluster) unblockLog() {
 	synctest.Wait()
 }
 
-func (c *testCluster) apply(ops ...registry.Operation) ([]operation.Result, error) {
+func (c *testCluster) apply(ops ...operation.Operation) ([]operation.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.state.Txn()

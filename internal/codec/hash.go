@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Digest identifies the document that a client registered, with 32 hexadecimal digits. It does not depend on what the
@@ -59,7 +60,7 @@ func (h *Hash) AddAll(other Hash) { h.combine(other, false) }
 func (h *Hash) RemoveAll(other Hash) { h.combine(other, true) }
 
 // RetainedHash returns the hash of a set of retained maintenances.
-func RetainedHash(all []*registry.RetainedMaintenance) (h Hash) {
+func RetainedHash(all []*catalog.RetainedMaintenance) (h Hash) {
 	for _, m := range all {
 		h.AddBytes(AppendRetained([]byte("#maintenance\x00"), m))
 	}

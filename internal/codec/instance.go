@@ -331,7 +331,7 @@ func decodeCause(f Field, c *operation.Cause) error {
 		case causeSeenBy:
 			return decodeTexts(f, "seen_by", &c.SeenBy)
 		case causeChange:
-			var change registry.FieldChange
+			var change operation.FieldChange
 			err := f.message("change", func(f Field) error {
 				switch f.Number {
 				case changeField:

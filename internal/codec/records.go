@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // IdempotencyRecord has the result of a write with an idempotency key, so that the same write can get the same result again.
@@ -185,7 +186,7 @@ type Transition struct {
 	Service, ID string
 	Index       uint64 // of the log entry
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
-	From, To    registry.Condition
+	From, To    operation.Condition
 	Cause       *Cause // transitions may share it
 }
 
@@ -194,7 +195,7 @@ func (t *Transition) IsUpdate() bool { return t.From == t.To }
 
 // Cause is the reason for a transition.
 type Cause struct {
-	Rule  registry.Rule
+	Rule  operation.Rule
 	By    Client // who requested the change; zero if the registry decided it
 	Term  uint64 // in which the entry was committed
 	Check string // the name of the check that was reported; empty for the whole instance
@@ -250,11 +251,11 @@ func DecodeTransition(b []byte) (*Transition, error) {
 		case transitionTime:
 			return decodeNumber(f, "time", &t.Time)
 		case transitionFrom:
-			return decodeEnum(f, "from", &t.From, int(registry.NumConditions))
+			return decodeEnum(f, "from", &t.From, int(operation.NumConditions))
 		case transitionTo:
-			return decodeEnum(f, "to", &t.To, int(registry.NumConditions))
+			return decodeEnum(f, "to", &t.To, int(operation.NumConditions))
 		case transitionRule:
-			return decodeEnum(f, "rule", &t.Cause.Rule, int(registry.NumRules))
+			return decodeEnum(f, "rule", &t.Cause.Rule, int(operation.NumRules))
 		case transitionTerm:
 			return decodeNumber(f, "term", &t.Cause.Term)
 		case transitionCheck:
@@ -283,7 +284,7 @@ const (
 )
 
 // AppendRetained appends the encoded maintenance of a deregistered instance to b.
-func AppendRetained(b []byte, m *registry.RetainedMaintenance) []byte {
+func AppendRetained(b []byte, m *catalog.RetainedMaintenance) []byte {
 	b = appendText(b, retainedService, m.Service)
 	b = appendText(b, retainedID, m.ID)
 	b = appendText(b, retainedReason, m.Reason)
@@ -291,8 +292,8 @@ func AppendRetained(b []byte, m *registry.RetainedMaintenance) []byte {
 }
 
 // DecodeRetained decodes what [AppendRetained] has appended.
-func DecodeRetained(b []byte) (*registry.RetainedMaintenance, error) {
-	m := new(registry.RetainedMaintenance)
+func DecodeRetained(b []byte) (*catalog.RetainedMaintenance, error) {
+	m := new(catalog.RetainedMaintenance)
 	err := newMessage(b).each(func(f Field) error {
 		switch f.Number {
 		case retainedService:

@@ -70,10 +70,10 @@ func TestTransitionRoundTrip(t *testing.T) {
 			ID:      rapid.StringMatching("[!-~]{1,9}").Draw(t, "id"),
 			Index:   rapid.Uint64().Draw(t, "index"),
 			Time:    rapid.Int64().Draw(t, "time"),
-			From:    registry.Condition(rapid.IntRange(0, int(registry.NumConditions)-1).Draw(t, "from")),
-			To:      registry.Condition(rapid.IntRange(0, int(registry.NumConditions)-1).Draw(t, "to")),
+			From:    operation.Condition(rapid.IntRange(0, int(operation.NumConditions)-1).Draw(t, "from")),
+			To:      operation.Condition(rapid.IntRange(0, int(operation.NumConditions)-1).Draw(t, "to")),
 			Cause: &codec.Cause{
-				Rule:  registry.Rule(rapid.IntRange(1, int(registry.NumRules)-1).Draw(t, "rule")),
+				Rule:  operation.Rule(rapid.IntRange(1, int(operation.NumRules)-1).Draw(t, "rule")),
 				By:    codec.Client{Address: text().Draw(t, "address"), UserAgent: text().Draw(t, "user agent")},
 				Term:  rapid.Uint64().Draw(t, "term"),
 				Check: text().Draw(t, "check"),
@@ -81,7 +81,7 @@ func TestTransitionRoundTrip(t *testing.T) {
 			},
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "changes") {
-			change := registry.FieldChange{
+			change := operation.FieldChange{
 				Field: text().Draw(t, "field"), Old: text().Draw(t, "old"), New: text().Draw(t, "new"),
 			}
 			want.Cause.Changes = append(want.Cause.Changes, change)
@@ -100,10 +100,10 @@ func TestTransitionRoundTrip(t *testing.T) {
 }
 
 func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
-	good := codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{Rule: registry.RuleRegistered}}
+	good := codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{Rule: operation.RuleRegistered}}
 	rule, condition, none := good, good, good
-	rule.Cause = &codec.Cause{Rule: registry.NumRules}
-	condition.To = registry.NumConditions
+	rule.Cause = &codec.Cause{Rule: operation.NumRules}
+	condition.To = operation.NumConditions
 	none.ID = ""
 	for _, bad := range []codec.Transition{rule, condition, none} {
 		if _, err := codec.DecodeTransition(codec.AppendTransition(nil, &bad)); !errors.Is(err, codec.ErrCorrupt) {
@@ -114,11 +114,11 @@ func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
 
 func FuzzDecodeTransition(f *testing.F) {
 	f.Add(codec.AppendTransition(nil, &codec.Transition{
-		Service: "a", ID: "b", Cause: &codec.Cause{Rule: registry.RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
+		Service: "a", ID: "b", Cause: &codec.Cause{Rule: operation.RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
 	}))
 	f.Add(codec.AppendTransition(nil, &codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{
-		Rule: registry.RuleRegistered, By: codec.Client{Address: "10.0.0.7", UserAgent: "curl/8"},
-		Cause: operation.Cause{Changes: []registry.FieldChange{{Field: "port", Old: "80", New: "81"}}},
+		Rule: operation.RuleRegistered, By: codec.Client{Address: "10.0.0.7", UserAgent: "curl/8"},
+		Cause: operation.Cause{Changes: []operation.FieldChange{{Field: "port", Old: "80", New: "81"}}},
 	}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		tr, err := codec.DecodeTransition(b)

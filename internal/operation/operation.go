@@ -1,23 +1,72 @@
-// Package operation defines the changes to one instance.
+// Package operation defines the changes to one instance that the replicated log carries. The result of an operation depends
+// only on the instance, and on the index and time of its log entry. So all nodes that apply the same log get the same state.
 package operation
 
-import "github.com/musterhq/muster/registry"
+import (
+	"cmp"
+	"fmt"
 
-// These types move here from package registry in a later commit.
-type (
-	Operation         = registry.Operation
-	Result            = registry.Result
-	Precondition      = registry.Precondition
-	Register          = registry.Register
-	Deregister        = registry.Deregister
-	ReportHealth      = registry.ReportHealth
-	SetMaintenance    = registry.SetMaintenance
-	UpdateCheck       = registry.UpdateCheck
-	LeaseName         = registry.LeaseName
-	ExpireLease       = registry.ExpireLease
-	ReviveLease       = registry.ReviveLease
-	DeregisterExpired = registry.DeregisterExpired
-	Cause             = registry.Cause
-	Change            = registry.Change
-	Error             = registry.OperationError
+	"github.com/musterhq/muster/registry"
 )
+
+// Operation is a change to one instance. Clients request [Register], [Deregister], [ReportHealth] and [SetMaintenance]. The
+// registry itself proposes [ExpireLease], [ReviveLease], [DeregisterExpired] and [UpdateCheck].
+type Operation interface {
+	// Target returns the instance that the operation changes.
+	Target() (service, id string)
+
+	// Validate checks the operation without a state. Call it before the operation is proposed. Next does not
+	// call it, so that an old log entry has the same result under newer rules.
+	Validate() error
+
+	// Next returns the new version of an instance, which is nil if the instance does not exist. It returns old if nothing
+	// changes. It must not modify old. It sets ModifyIndex only if watchers must see the change.
+	Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error)
+}
+
+// Result is the outcome of an operation.
+type Result struct {
+	Instance *registry.Instance // the new version, or the last one if the instance was removed; nil if it does not exist
+	Created  bool
+	Changed  bool // whether watchers see the change
+}
+
+// Change is what an operation did to one instance.
+type Change struct {
+	Old *registry.Instance // nil if the instance was created
+	New *registry.Instance // nil if the instance was removed
+
+	Op Operation // nil if the instance was restored
+}
+
+// Instance returns the new version of the instance, or the last one if the instance was removed.
+func (c Change) Instance() *registry.Instance { return cmp.Or(c.New, c.Old) }
+
+// Visible reports whether watchers see the change. They do not see a new output of a check, or a new lease.
+func (c Change) Visible() bool {
+	return c.Old == nil || c.New == nil || c.Old.ModifyIndex != c.New.ModifyIndex
+}
+
+// Cause explains to users why the registry changed the status of an instance.
+type Cause struct {
+	Evidence string   `json:"evidence,omitempty"` // for example the output of a check
+	SeenBy   []string `json:"seen_by,omitempty"`  // the IDs of the nodes that made the observation
+
+	// Changes are the fields in which a registration differs from the one that it replaced. Only [Explain] sets them.
+	Changes []FieldChange `json:"-"`
+}
+
+// Error reports which operation made a batch fail.
+type Error struct {
+	Position int // in the batch, counted from 0
+	Err      error
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("operation %d: %v", e.Position, e.Err) }
+
+// Unwrap returns the error of the operation.
+func (e *Error) Unwrap() error { return e.Err }
+
+func instanceNotFound(service, id string) error {
+	return fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, id, service)
+}

@@ -17,7 +17,7 @@ import (
 )
 
 // apply applies operations to a state, each at its own index.
-func apply(t testing.TB, s *catalog.State, operations ...registry.Operation) *catalog.State {
+func apply(t testing.TB, s *catalog.State, operations ...operation.Operation) *catalog.State {
 	t.Helper()
 	edit := s.Txn()
 	for n, op := range operations {

@@ -1,21 +1,189 @@
-// Package catalog keeps the services and instances of a node in memory.
 package catalog
 
-import "github.com/musterhq/muster/registry"
-
-// These types move here from package registry in a later commit.
-type (
-	State        = registry.State
-	Service      = registry.Service
-	Txn          = registry.Txn
-	Catalog      = registry.Catalog
-	Subscription = registry.Subscription
-	InstanceDiff = registry.InstanceDiff
-	EncodingKey  = registry.EncodingKey
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
 )
 
-// NewState returns an empty state.
-func NewState() *State { return registry.NewState() }
+// Catalog holds the newest [State]. One goroutine publishes states, and any number of goroutines read them, wait for an
+// index or subscribe to changes. Slow readers never block the publisher.
+type Catalog struct {
+	state         atomic.Pointer[State]
+	waiters       waiters
+	subscriptions subscriptions
+}
 
-// New returns a catalog with a state.
-func New(s *State) *Catalog { return registry.NewCatalog(s) }
+// New returns a Catalog that holds s.
+func New(s *State) *Catalog {
+	c := &Catalog{}
+	c.state.Store(s)
+	return c
+}
+
+// State returns the newest State. It takes no lock.
+func (c *Catalog) State() *State { return c.state.Load() }
+
+// Publish replaces the State. Then it notifies the subscribers of the changed services and the goroutines that wait for its
+// index. The index must not decrease.
+func (c *Catalog) Publish(next *State, changed []string) {
+	c.state.Store(next)
+	c.subscriptions.notify(changed)
+	c.waiters.notify(next.Index())
+}
+
+// WaitForIndex waits until the index of the newest State is at least the given one. It returns the error of ctx if ctx ends
+// before.
+func (c *Catalog) WaitForIndex(ctx context.Context, index uint64) error {
+	if c.State().Index() >= index {
+		return nil
+	}
+	w := c.waiters.add(index)
+	if c.State().Index() >= index { // Published before add, so the publisher may never close the channel.
+		c.waiters.remove(w)
+		return nil
+	}
+	select {
+	case <-w.reached:
+		return nil
+	case <-ctx.Done():
+		c.waiters.remove(w)
+		return ctx.Err()
+	}
+}
+
+// waiters are the goroutines that wait for an index.
+type waiters struct {
+	// lowest is not higher than any index in the queue, so the publisher needs the lock only if it has to notify. No
+	// waiter is missed: the waiter sets lowest before it checks the State, and the publisher stores the State before it
+	// reads lowest.
+	lowest atomic.Uint64
+
+	mu    sync.Mutex
+	queue []waiter // sorted, the highest index first
+}
+
+type waiter struct {
+	index   uint64
+	reached chan struct{} // closed by the publisher
+}
+
+func (w *waiters) add(index uint64) waiter {
+	added := waiter{index, make(chan struct{})}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	at, _ := slices.BinarySearchFunc(w.queue, index, func(w waiter, index uint64) int { return cmp.Compare(index, w.index) })
+	w.queue = slices.Insert(w.queue, at, added)
+	w.updateLowest()
+	return added
+}
+
+func (w *waiters) remove(removed waiter) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if at := slices.Index(w.queue, removed); at >= 0 {
+		w.queue = slices.Delete(w.queue, at, at+1)
+		w.updateLowest()
+	}
+}
+
+func (w *waiters) notify(index uint64) {
+	if index < w.lowest.Load() {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for n := len(w.queue) - 1; n >= 0 && w.queue[n].index <= index; n-- {
+		close(w.queue[n].reached)
+		w.queue = slices.Delete(w.queue, n, n+1)
+	}
+	w.updateLowest()
+}
+
+func (w *waiters) updateLowest() {
+	lowest := uint64(math.MaxUint64)
+	if n := len(w.queue); n > 0 {
+		lowest = w.queue[n-1].index
+	}
+	w.lowest.Store(lowest)
+}
+
+// Subscription notifies a subscriber when one of its services has changed.
+type Subscription struct {
+	services []string
+	c        chan struct{}
+	owner    *subscriptions
+}
+
+// Subscribe returns a subscription to services, which may not exist yet. Read the State after this call, so that no
+// change is missed. The caller must close the subscription.
+func (c *Catalog) Subscribe(services ...string) *Subscription { return c.subscriptions.add(services) }
+
+// SubscribeAll returns a subscription to all services, including future ones.
+func (c *Catalog) SubscribeAll() *Subscription { return c.subscriptions.add([]string{allServices}) }
+
+// C returns the channel of the notifications. It holds one at most, for any number of changes: read [Catalog.State] to
+// get the newest. The channel is never closed.
+func (s *Subscription) C() <-chan struct{} { return s.c }
+
+// Close ends the subscription. It may be called more than once.
+func (s *Subscription) Close() { s.owner.remove(s) }
+
+// subscriptions holds the subscriptions by service.
+type subscriptions struct {
+	mu        sync.Mutex
+	byService map[string]map[*Subscription]struct{}
+}
+
+// allServices is the key for subscriptions to all services. No service has an empty name.
+const allServices = ""
+
+func (s *subscriptions) add(services []string) *Subscription {
+	sub := &Subscription{services: services, c: make(chan struct{}, 1), owner: s}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byService == nil {
+		s.byService = map[string]map[*Subscription]struct{}{}
+	}
+	for _, name := range services {
+		if s.byService[name] == nil {
+			s.byService[name] = map[*Subscription]struct{}{}
+		}
+		s.byService[name][sub] = struct{}{}
+	}
+	return sub
+}
+
+func (s *subscriptions) remove(sub *Subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range sub.services {
+		if delete(s.byService[name], sub); len(s.byService[name]) == 0 {
+			delete(s.byService, name)
+		}
+	}
+}
+
+func (s *subscriptions) notify(changed []string) {
+	if len(changed) == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.notifyService(allServices)
+	for _, name := range changed {
+		s.notifyService(name)
+	}
+}
+
+func (s *subscriptions) notifyService(name string) {
+	for sub := range s.byService[name] {
+		select {
+		case sub.c <- struct{}{}:
+		default: // The previous notification was not received yet. It covers this change too.
+		}
+	}
+}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -56,7 +56,7 @@ func (l *commitLog) propose(_ context.Context, command []byte) (any, error) {
 }
 
 // write commits operations as one entry, which the state machine may reject.
-func (l *commitLog) write(operations ...registry.Operation) {
+func (l *commitLog) write(operations ...operation.Operation) {
 	_, _ = l.propose(context.Background(), fsm.Write{Operations: operations}.Command())
 }
 

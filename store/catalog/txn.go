@@ -1,13 +1,17 @@
-package registry
+package catalog
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"maps"
 	"slices"
 	"time"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 // Txn creates the next version of a [State]. It applies any number of operations at any number of indexes, and its cost
@@ -17,8 +21,8 @@ type Txn struct {
 	base     *State
 	next     State // without the changed services
 	services map[string]*serviceTxn
-	changes  []Change
-	now      Time
+	changes  []operation.Change
+	now      registry.Time
 
 	retention      time.Duration
 	ownsRetained   bool                   // next.retained is a copy
@@ -30,59 +34,40 @@ func (s *State) Txn() *Txn {
 	return &Txn{base: s, next: *s, services: map[string]*serviceTxn{}}
 }
 
-// Change is what an operation did to one instance.
-type Change struct {
-	Old *Instance // nil if the instance was created
-	New *Instance // nil if the instance was removed
-
-	Op Operation // nil if the instance was restored
-}
-
-// Instance returns the new version of the instance, or the last one if the instance was removed.
-func (c Change) Instance() *Instance { return cmp.Or(c.New, c.Old) }
-
-// Visible reports whether watchers see the change. They do not see a new output of a check, or a new lease.
-func (c Change) Visible() bool {
-	return c.Old == nil || c.New == nil || c.Old.ModifyIndex != c.New.ModifyIndex
-}
-
 // Apply applies valid operations at one index: all of them, or none if one fails. If there are several operations, the
-// error is an [OperationError]. Operations must have different targets, so that two versions of an instance never share
+// error is an [operation.Error]. Operations must have different targets, so that two versions of an instance never share
 // an index.
-func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
+func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Result, error) {
 	if err := validateTargets(ops); err != nil {
 		return nil, err
 	}
-	changes := make([]Change, len(ops))
+	changes := make([]operation.Change, len(ops))
 	for n, op := range ops {
 		if t.endsRetained(op) {
 			continue
 		}
 		service, id := op.Target()
 		old := t.Instance(service, id)
-		next, err := op.next(old, index)
+		next, err := op.Next(old, registry.Revision{Index: index, Time: t.now})
 		if err != nil {
 			return nil, operationError(n, ops, err)
 		}
 		if old == nil && next != nil {
 			next.Maintenance = t.retainedFor(op)
 		}
-		changes[n] = Change{Old: old, New: next, Op: op}
-		if next != nil && changes[n].Visible() {
-			next.updateTimes(old, t.now)
-		}
+		changes[n] = operation.Change{Old: old, New: next, Op: op}
 	}
 
 	t.SetIndex(index)
-	results := make([]Result, len(ops))
+	results := make([]operation.Result, len(ops))
 	for n, c := range changes {
 		if c.Op == nil { // The operation ends a retained maintenance.
 			service, id := ops[n].Target()
-			results[n].Instance = &Instance{Service: service, ID: id}
+			results[n].Instance = &registry.Instance{Service: service, ID: id}
 			t.release(ops[n])
 			continue
 		}
-		results[n] = Result{Instance: c.Instance()}
+		results[n] = operation.Result{Instance: c.Instance()}
 		if c.Old == c.New {
 			continue
 		}
@@ -92,13 +77,13 @@ func (t *Txn) Apply(index uint64, ops ...Operation) ([]Result, error) {
 		if c.Visible() {
 			s.index, s.changedAt = max(s.index, index), t.now
 			change := instanceChange{id: c.Instance().ID, old: c.Old}
-			t.setHistory(s, s.changes.add(s.index, change, sizeOf(c.Old), t.generationLimit(s)))
+			t.setChangeLog(s, s.changes.add(s.index, change, sizeOf(c.Old), t.generationLimit(s)))
 		}
 	}
 	return results, nil
 }
 
-func validateTargets(ops []Operation) error {
+func validateTargets(ops []operation.Operation) error {
 	if len(ops) < 2 {
 		return nil
 	}
@@ -107,30 +92,30 @@ func validateTargets(ops []Operation) error {
 	for n, op := range ops {
 		service, id := op.Target()
 		if f, ok := first[target{service, id}]; ok {
-			return operationError(n, ops, invalid("operations",
-				"must have different targets, but operation %d changes instance %q of service %q too", f, id, service))
+			reason := fmt.Sprintf("must have different targets, but operation %d changes instance %q of service %q too", f, id, service)
+			return operationError(n, ops, &registry.InvalidError{Field: "operations", Reason: reason})
 		}
 		first[target{service, id}] = n
 	}
 	return nil
 }
 
-func operationError(n int, ops []Operation, err error) error {
+func operationError(n int, ops []operation.Operation, err error) error {
 	if len(ops) == 1 {
 		return err
 	}
-	return &OperationError{Position: n, Err: err}
+	return &operation.Error{Position: n, Err: err}
 }
 
 // SetIndex sets the index of the state, unless the index is lower. Call it for log entries that change no instance.
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
-// SetTime sets the time of the following operations, for [Instance.StatusSince] and the other times of an instance.
+// SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an instance.
 // Operations and [Txn.Restore] also use it for [Service.ChangedAt].
-func (t *Txn) SetTime(now time.Time) { t.now = TimeOf(now) }
+func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
-func (t *Txn) Instance(service, id string) *Instance {
+func (t *Txn) Instance(service, id string) *registry.Instance {
 	if s := t.services[service]; s != nil {
 		i, _ := s.instances.Get([]byte(id))
 		return i
@@ -142,7 +127,7 @@ func (t *Txn) Instance(service, id string) *Instance {
 }
 
 // ChangesFrom yields all changes in order, without the first n.
-func (t *Txn) ChangesFrom(n int) iter.Seq[Change] { return slices.Values(t.changes[n:]) }
+func (t *Txn) ChangesFrom(n int) iter.Seq[operation.Change] { return slices.Values(t.changes[n:]) }
 
 // Changed returns the sorted names of the services with visible changes, for [Catalog.Publish].
 func (t *Txn) Changed() []string {
@@ -157,24 +142,24 @@ func (t *Txn) Changed() []string {
 
 // Restore stores an instance from a snapshot or checkpoint as it is. Set the index of its service with
 // [Txn.RestoreServiceIndex], and call [Txn.FinishRestore] at the end.
-func (t *Txn) Restore(i *Instance) {
-	s := t.store(Change{Old: t.Instance(i.Service, i.ID), New: i})
+func (t *Txn) Restore(i *registry.Instance) {
+	s := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
 	s.changedAt = t.now
-	t.resetHistory(s, i.ModifyIndex)
+	t.resetChangeLog(s, i.ModifyIndex)
 }
 
 // RestoreServiceIndex sets the index of a service that has instances, unless the index is lower. It can be higher than
 // that of all instances, because the last change may have removed one.
 func (t *Txn) RestoreServiceIndex(service string, index uint64) {
 	if t.services[service] != nil || t.base.Service(service) != nil {
-		t.resetHistory(t.service(service), index)
+		t.resetChangeLog(t.service(service), index)
 	}
 }
 
-// FinishRestore sets the index of the restored state. Its history begins there, because earlier changes are unknown.
+// FinishRestore sets the index of the restored state. Its change log begins there, because earlier changes are unknown.
 func (t *Txn) FinishRestore(index uint64) {
 	t.SetIndex(index)
-	h := &t.next.history
+	h := &t.next.log
 	h.floor = max(h.floor, index)
 	h.changed = changeLog[string]{floor: h.floor}
 }
@@ -191,7 +176,7 @@ func (t *Txn) Commit() *State {
 	}
 	slices.SortFunc(changed, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 
-	services, tombstones := next.services.Txn(), next.history.tombstones.Txn()
+	services, tombstones := next.services.Txn(), next.log.tombstones.Txn()
 	for _, s := range changed {
 		name := []byte(s.name)
 		if s.len > 0 {
@@ -202,18 +187,18 @@ func (t *Txn) Commit() *State {
 			tombstones.Insert(name, s)
 		}
 		if old := t.base.serviceOrTombstone(s.name); old == nil || old.index < s.index {
-			next.history.serviceChanged(s, t.base.services.Len())
+			next.log.serviceChanged(s, t.base.services.Len())
 		}
 	}
-	next.services, next.history.tombstones = services.CommitOnly(), tombstones.CommitOnly()
-	next.history.limitTombstones()
+	next.services, next.log.tombstones = services.CommitOnly(), tombstones.CommitOnly()
+	next.log.limitTombstones()
 	return &next
 }
 
 // serviceTxn is the next version of a [Service].
 type serviceTxn struct {
 	serviceInfo
-	instances *iradix.Txn[*Instance]
+	instances *iradix.Txn[*registry.Instance]
 }
 
 func (t *Txn) service(name string) *serviceTxn {
@@ -224,14 +209,14 @@ func (t *Txn) service(name string) *serviceTxn {
 	if old := t.base.serviceOrTombstone(name); old != nil {
 		s = &serviceTxn{serviceInfo: old.serviceInfo, instances: old.instances.Txn()}
 	} else {
-		s = &serviceTxn{instances: iradix.New[*Instance]().Txn()}
-		s.name, s.changes.floor = name, t.base.history.floor
+		s = &serviceTxn{instances: iradix.New[*registry.Instance]().Txn()}
+		s.name, s.changes.floor = name, t.base.log.floor
 	}
 	t.services[name] = s
 	return s
 }
 
-func (t *Txn) store(c Change) *serviceTxn {
+func (t *Txn) store(c operation.Change) *serviceTxn {
 	s := t.service(c.Instance().Service)
 	t.next.instances -= s.len
 	s.count(c.Old, -1)
@@ -246,7 +231,7 @@ func (t *Txn) store(c Change) *serviceTxn {
 	return s
 }
 
-func (s *serviceInfo) count(i *Instance, by int) {
+func (s *serviceInfo) count(i *registry.Instance, by int) {
 	if i == nil {
 		return
 	}

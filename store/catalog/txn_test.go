@@ -1,4 +1,4 @@
-package registry_test
+package catalog_test
 
 import (
 	"errors"
@@ -12,14 +12,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestApplyBatch(t *testing.T) {
 	s := stateAfter(t, register(named("a", "1")))
 	txn := s.Txn()
 	results, err := txn.Apply(7,
-		registry.Deregister{Service: "a", ID: "1"},
+		operation.Deregister{Service: "a", ID: "1"},
 		register(named("a", "2")),
 		register(named("b", "1")),
 		register(named("b", "2")),
@@ -49,11 +51,11 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 	s := stateAfter(t, register(named("a", "1")))
 	txn := s.Txn()
 	results, err := txn.Apply(7,
-		registry.Deregister{Service: "a", ID: "1"},
+		operation.Deregister{Service: "a", ID: "1"},
 		register(named("b", "1")),
-		registry.Deregister{Service: "c", ID: "1"},
+		operation.Deregister{Service: "c", ID: "1"},
 	)
-	failed, ok := errors.AsType[*registry.OperationError](err)
+	failed, ok := errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 2 || !errors.Is(err, registry.ErrInstanceNotFound) || results != nil {
 		t.Errorf("got %v, %v", results, err)
 	}
@@ -63,27 +65,27 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 		t.Errorf("got index %d, %d instances", next.Index(), next.Len())
 	}
 
-	_, err = registry.NewState().Txn().Apply(1, register(named("a", "1")), register(named("a", "2")),
+	_, err = catalog.NewState().Txn().Apply(1, register(named("a", "1")), register(named("a", "2")),
 		report("", registry.Healthy, ""), register(named("a", "1")))
-	failed, ok = errors.AsType[*registry.OperationError](err)
+	failed, ok = errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 3 {
 		t.Fatalf("two operations on one instance: got %v", err)
 	}
 	wantInvalid(t, failed.Err, "operations")
 
-	_, err = registry.NewState().Txn().Apply(1, registry.Deregister{Service: "a", ID: "1"})
-	if _, ok := errors.AsType[*registry.OperationError](err); ok || !errors.Is(err, registry.ErrInstanceNotFound) {
+	_, err = catalog.NewState().Txn().Apply(1, operation.Deregister{Service: "a", ID: "1"})
+	if _, ok := errors.AsType[*operation.Error](err); ok || !errors.Is(err, registry.ErrInstanceNotFound) {
 		t.Errorf("a single operation: got %v", err)
 	}
 }
 
 func TestOperationsSeeEarlierOnesOfTransaction(t *testing.T) {
-	txn := registry.NewState().Txn()
-	for n, op := range []registry.Operation{
+	txn := catalog.NewState().Txn()
+	for n, op := range []operation.Operation{
 		register(named("a", "1")),
-		registry.Deregister{Service: "a", ID: "1"},
-		registry.Register{Instance: named("a", "1"), If: registry.Precondition{Absent: true}},
-		registry.Deregister{Service: "a", ID: "1", If: registry.Precondition{Match: 3}},
+		operation.Deregister{Service: "a", ID: "1"},
+		operation.Register{Instance: named("a", "1"), If: operation.Precondition{Absent: true}},
+		operation.Deregister{Service: "a", ID: "1", If: operation.Precondition{Match: 3}},
 		register(named("b", "1")),
 	} {
 		if _, err := txn.Apply(uint64(n)+1, op); err != nil {
@@ -114,9 +116,9 @@ func TestCommitSharesUnchangedData(t *testing.T) {
 	}
 }
 
-// restored returns the state after a restart: without a history.
-func restored(s *registry.State) *registry.State {
-	txn := registry.NewState().Txn()
+// restored returns the state after a restart: without a change log.
+func restored(s *catalog.State) *catalog.State {
+	txn := catalog.NewState().Txn()
 	for service := range s.Services() {
 		for i := range service.Instances() {
 			txn.Restore(i.Clone())
@@ -134,13 +136,13 @@ func TestRestore(t *testing.T) {
 		register(named("b", "1")),
 		register(checked()),
 		report("http", registry.Unhealthy, "refused"),
-		registry.Deregister{Service: "a", ID: "1"}, // changes the index of the service, but of no other instance
-		registry.SetMaintenance{Service: "b", ID: "1"},
+		operation.Deregister{Service: "a", ID: "1"}, // changes the index of the service, but of no other instance
+		operation.SetMaintenance{Service: "b", ID: "1"},
 	)
 	wantSame(t, "restored", viewOf(saved), viewOf(restored(saved)))
 
 	for _, order := range [][]uint64{{5, 3}, {3, 5}} {
-		txn := registry.NewState().Txn()
+		txn := catalog.NewState().Txn()
 		for _, index := range order {
 			i := named("a", fmt.Sprint(index))
 			i.ModifyIndex = index
@@ -153,7 +155,7 @@ func TestRestore(t *testing.T) {
 		}
 	}
 
-	txn := registry.NewState().Txn() // The rules for clients do not apply.
+	txn := catalog.NewState().Txn() // The rules for clients do not apply.
 	invalid := checked(func(c *registry.Check) { c.Headers = map[string]string{"Host": "x"} })
 	txn.Restore(&invalid)
 	if s, _ := apply(t, txn.Commit(), register(named("b", "1"))); s.Len() != 2 {
@@ -179,11 +181,11 @@ type serviceView struct {
 }
 
 // viewOf returns a deep copy of the content.
-func viewOf(s *registry.State) view {
+func viewOf(s *catalog.State) view {
 	v := view{Index: s.Index(), Len: s.Len()}
 	for service := range s.Services() {
 		of := serviceView{service.Name(), service.Index(), service.Len(), service.Healthy(), service.Preserved(),
-			slices.Clone(service.Tags()), service.Snapshot()}
+			slices.Clone(service.Tags()), snapshotOf(service)}
 		for n := range of.Snapshot.Instances {
 			of.Snapshot.Instances[n] = *of.Snapshot.Instances[n].Clone()
 		}
@@ -206,9 +208,9 @@ func wantSame(t interface {
 // At the end, it checks that no earlier State has changed.
 func TestStateMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		state, m := registry.NewState(), newModel()
+		state, m := catalog.NewState(), newModel()
 		type version struct {
-			state *registry.State
+			state *catalog.State
 			view  view
 		}
 		var earlier []version
@@ -232,7 +234,7 @@ func TestStateMatchesModel(t *testing.T) {
 	})
 }
 
-func applyToBoth(t *rapid.T, txn *registry.Txn, m *model, index uint64, ops []registry.Operation) {
+func applyToBoth(t *rapid.T, txn *catalog.Txn, m *model, index uint64, ops []operation.Operation) {
 	results, err := txn.Apply(index, ops...)
 	next := m.clone()
 	wantResults, position, wantErr := next.applyAll(index, ops)
@@ -240,7 +242,7 @@ func applyToBoth(t *rapid.T, txn *registry.Txn, m *model, index uint64, ops []re
 		if !errors.Is(err, wantErr) {
 			t.Fatalf("got error %v, want %v", err, wantErr)
 		}
-		of, ok := errors.AsType[*registry.OperationError](err)
+		of, ok := errors.AsType[*operation.Error](err)
 		if ok != (len(ops) > 1) || ok && of.Position != position {
 			t.Fatalf("got error %v, want one of operation %d", err, position)
 		}
@@ -266,7 +268,7 @@ func applyToBoth(t *rapid.T, txn *registry.Txn, m *model, index uint64, ops []re
 }
 
 // checkChanges applies the changes of a transaction to the model before it, which must result in the model after it.
-func checkChanges(t *rapid.T, txn *registry.Txn, before, after *model) {
+func checkChanges(t *rapid.T, txn *catalog.Txn, before, after *model) {
 	changed := map[string]bool{}
 	for c := range txn.ChangesFrom(0) {
 		i := c.Instance()
@@ -302,35 +304,35 @@ func pick[T any](t *rapid.T, label string, values ...T) T {
 }
 
 // randomOperation uses few services, IDs and documents, so that operations often affect each other.
-func randomOperation() *rapid.Generator[registry.Operation] {
-	return rapid.Custom(func(t *rapid.T) registry.Operation {
+func randomOperation() *rapid.Generator[operation.Operation] {
+	return rapid.Custom(func(t *rapid.T) operation.Operation {
 		const h, u, k, w = registry.Healthy, registry.Unhealthy, registry.Unknown, registry.Warning
 		service, id := pick(t, "service", "a", "ab", "b"), pick(t, "id", "1", "10", "2", "a/b")
-		precondition := pick(t, "if", registry.Precondition{}, registry.Precondition{}, registry.Precondition{},
-			registry.Precondition{Absent: true}, registry.Precondition{Match: 1}, registry.Precondition{Match: 5})
-		lease := registry.LeaseName{Service: service, ID: id, Index: uint64(rapid.IntRange(0, 12).Draw(t, "lease"))}
+		precondition := pick(t, "if", operation.Precondition{}, operation.Precondition{}, operation.Precondition{},
+			operation.Precondition{Absent: true}, operation.Precondition{Match: 1}, operation.Precondition{Match: 5})
+		lease := operation.LeaseName{Service: service, ID: id, Index: uint64(rapid.IntRange(0, 12).Draw(t, "lease"))}
 		switch rapid.IntRange(0, 11).Draw(t, "operation") {
 		case 0:
-			return registry.Deregister{Service: service, ID: id, If: precondition}
+			return operation.Deregister{Service: service, ID: id, If: precondition}
 		case 1, 2:
-			return registry.ReportHealth{Service: service, ID: id, Check: pick(t, "check", "", "x", "y"),
+			return operation.ReportHealth{Service: service, ID: id, Check: pick(t, "check", "", "x", "y"),
 				Report: registry.Report{Status: pick(t, "status", h, u, k), Output: pick(t, "output", "", "o")}}
 		case 3:
 			m := registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled"), Reason: pick(t, "reason", "", "r")}
-			return registry.SetMaintenance{Service: service, ID: id, Maintenance: m}
+			return operation.SetMaintenance{Service: service, ID: id, Maintenance: m}
 		case 4:
-			return registry.ReviveLease{LeaseName: lease}
+			return operation.ReviveLease{LeaseName: lease}
 		case 5:
-			return registry.DeregisterExpired{LeaseName: lease}
+			return operation.DeregisterExpired{LeaseName: lease}
 		case 6:
-			return registry.ExpireLease{LeaseName: lease}
+			return operation.ExpireLease{LeaseName: lease}
 		case 7, 8:
-			return registry.UpdateCheck{Service: service, ID: id, Incarnation: lease.Index,
+			return operation.UpdateCheck{Service: service, ID: id, Incarnation: lease.Index,
 				Check:     pick(t, "check", "x", "y"),
 				Report:    registry.Report{Status: pick(t, "status", h, u, w), Output: pick(t, "output", "", "o")},
 				Preserved: rapid.Bool().Draw(t, "preserved")}
 		default:
-			return registry.Register{Instance: randomDocument(t, service, id), If: precondition}
+			return operation.Register{Instance: randomDocument(t, service, id), If: precondition}
 		}
 	})
 }
@@ -368,7 +370,7 @@ func (m *model) clone() *model {
 	return &model{m.index, maps.Clone(m.instances), maps.Clone(m.services), maps.Clone(m.retained)}
 }
 
-func (m *model) applyAll(index uint64, ops []registry.Operation) (results []registry.Result, position int, err error) {
+func (m *model) applyAll(index uint64, ops []operation.Operation) (results []operation.Result, position int, err error) {
 	seen := map[target]bool{}
 	for n, op := range ops {
 		service, id := op.Target()
@@ -388,14 +390,14 @@ func (m *model) applyAll(index uint64, ops []registry.Operation) (results []regi
 	return results, 0, nil
 }
 
-func (m *model) apply(index uint64, op registry.Operation) (registry.Result, error) {
+func (m *model) apply(index uint64, op operation.Operation) (operation.Result, error) {
 	service, id := op.Target()
 	old, exists := m.instances[target{service, id}]
 	i := *old.Clone()
 	switch op := op.(type) {
-	case registry.Register:
+	case operation.Register:
 		if op.If.Absent && exists || op.If.Match != 0 && (!exists || old.ModifyIndex != op.If.Match) {
-			return registry.Result{}, registry.ErrPreconditionFailed
+			return operation.Result{}, registry.ErrPreconditionFailed
 		}
 		if exists && !old.Expired && fmt.Sprint(document(old)) == fmt.Sprint(document(op.Instance)) {
 			i = withLease(i, index)
@@ -420,20 +422,20 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 				}
 			}
 		}
-	case registry.Deregister:
+	case operation.Deregister:
 		if !exists {
-			return registry.Result{}, registry.ErrInstanceNotFound
+			return operation.Result{}, registry.ErrInstanceNotFound
 		}
 		if op.If.Absent || op.If.Match != 0 && old.ModifyIndex != op.If.Match {
-			return registry.Result{}, registry.ErrPreconditionFailed
+			return operation.Result{}, registry.ErrPreconditionFailed
 		}
 		delete(m.instances, target{service, id})
 		m.retained[target{service, id}] = old.Maintenance
 		m.services[service] = index
-		return registry.Result{Instance: &old, Changed: true}, nil
-	case registry.ReportHealth:
+		return operation.Result{Instance: &old, Changed: true}, nil
+	case operation.ReportHealth:
 		if !exists {
-			return registry.Result{}, registry.ErrInstanceNotFound
+			return operation.Result{}, registry.ErrInstanceNotFound
 		}
 		status, output := &i.Reported.Status, &i.Reported.Output
 		for n, c := range i.Checks {
@@ -445,13 +447,13 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 			}
 		}
 		if op.Check != "" && status == &i.Reported.Status {
-			return registry.Result{}, registry.ErrCheckNotFound
+			return operation.Result{}, registry.ErrCheckNotFound
 		}
 		if *status != op.Report.Status {
 			i.ModifyIndex = index
 		}
 		*status, *output = op.Report.Status, op.Report.Output
-	case registry.UpdateCheck:
+	case operation.UpdateCheck:
 		if !exists || i.Incarnation != op.Incarnation {
 			return unchanged(old, exists), nil
 		}
@@ -463,31 +465,31 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 				c.Status, c.Output, c.Preserved = op.Report.Status, op.Report.Output, op.Preserved
 			}
 		}
-	case registry.ExpireLease:
+	case operation.ExpireLease:
 		if i.Lease == nil || i.LeaseIndex != op.Index || i.Expired {
 			return unchanged(old, exists), nil
 		}
 		i.Expired, i.ModifyIndex = true, index
-	case registry.ReviveLease:
+	case operation.ReviveLease:
 		if !i.Expired || i.LeaseIndex != op.Index {
 			return unchanged(old, exists), nil
 		}
 		i = withLease(i, index)
-	case registry.DeregisterExpired:
+	case operation.DeregisterExpired:
 		if !i.Expired || i.LeaseIndex != op.Index {
 			return unchanged(old, exists), nil
 		}
 		delete(m.instances, target{service, id})
 		m.retained[target{service, id}] = old.Maintenance
 		m.services[service] = index
-		return registry.Result{Instance: &old, Changed: true}, nil
-	case registry.SetMaintenance:
+		return operation.Result{Instance: &old, Changed: true}, nil
+	case operation.SetMaintenance:
 		if !exists && !op.Maintenance.Enabled && m.retained[target{service, id}].Enabled {
 			delete(m.retained, target{service, id})
-			return registry.Result{Instance: &registry.Instance{Service: service, ID: id}}, nil
+			return operation.Result{Instance: &registry.Instance{Service: service, ID: id}}, nil
 		}
 		if !exists {
-			return registry.Result{}, registry.ErrInstanceNotFound
+			return operation.Result{}, registry.ErrInstanceNotFound
 		}
 		want := registry.Maintenance{}
 		if op.Maintenance.Enabled {
@@ -503,14 +505,14 @@ func (m *model) apply(index uint64, op registry.Operation) (registry.Result, err
 	if changed {
 		m.services[service] = index
 	}
-	return registry.Result{Instance: &i, Created: !exists, Changed: changed}, nil
+	return operation.Result{Instance: &i, Created: !exists, Changed: changed}, nil
 }
 
-func unchanged(old registry.Instance, exists bool) registry.Result {
+func unchanged(old registry.Instance, exists bool) operation.Result {
 	if !exists {
-		return registry.Result{}
+		return operation.Result{}
 	}
-	return registry.Result{Instance: &old}
+	return operation.Result{Instance: &old}
 }
 
 // withLease starts a new lease if the instance has one.

@@ -1,4 +1,4 @@
-package registry
+package catalog
 
 import (
 	"cmp"
@@ -7,9 +7,11 @@ import (
 	"strings"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
+
+	"github.com/musterhq/muster/registry"
 )
 
-// The limits of the history. A watcher that missed more than the history holds gets a snapshot instead of a delta.
+// The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a delta.
 const (
 	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes. The
 	// latter holds until all services together remember maxSmallChanges.
@@ -23,34 +25,34 @@ const (
 	maxTombstones = 4_096
 )
 
-// stateHistory holds the recent changes that the services themselves do not know.
-type stateHistory struct {
+// stateLog holds the recent changes that the services themselves do not know.
+type stateLog struct {
 	floor      uint64
 	changed    changeLog[string]      // names of services
 	tombstones *iradix.Tree[*Service] // services without instances, by name
 	changes    int                    // in the logs of all services and tombstones
 }
 
-// instanceChange is a change in the history of a [Service].
+// instanceChange is a change in the change log of a [Service].
 type instanceChange struct {
 	id  string
-	old *Instance // nil if the instance was created
+	old *registry.Instance // nil if the instance was created
 }
 
 // InstanceDiff describes what happened to an instance since an index.
 type InstanceDiff struct {
 	ID       string
-	Previous []*Instance // all earlier versions, from the one at the index to the last but one; the newest first
-	New      *Instance   // nil if the instance does not exist
+	Previous []*registry.Instance // all earlier versions, from the one at the index to the last but one; the newest first
+	New      *registry.Instance   // nil if the instance does not exist
 }
 
-// HistoryFloor returns the index at which the history begins. The state does not know which services disappeared before.
-func (s *State) HistoryFloor() uint64 { return s.history.floor }
+// HistoryFloor returns the index at which the change log begins. The state does not know which services disappeared before.
+func (s *State) HistoryFloor() uint64 { return s.log.floor }
 
 // Tombstone returns a service that lost its last instance after the [State.HistoryFloor], or nil. It has no instances,
-// but an index and a history.
+// but an index and a change log.
 func (s *State) Tombstone(name string) *Service {
-	service, _ := s.history.tombstones.Get([]byte(name))
+	service, _ := s.log.tombstones.Get([]byte(name))
 	return service
 }
 
@@ -62,16 +64,16 @@ func (s *State) serviceOrTombstone(name string) *Service {
 // [State.HistoryFloor], services that disappeared may be missing.
 func (s *State) ChangedSince(index uint64) []*Service {
 	var changed []*Service
-	if s.history.changed.reaches(index) {
+	if s.log.changed.reaches(index) {
 		seen := map[string]bool{}
-		for _, name := range s.history.changed.since(index) {
+		for _, name := range s.log.changed.since(index) {
 			if service := s.serviceOrTombstone(name); service != nil && !seen[name] {
 				changed = append(changed, service)
 			}
 			seen[name] = true
 		}
 	} else {
-		for _, services := range []iter.Seq[*Service]{s.Services(), values(s.history.tombstones)} {
+		for _, services := range []iter.Seq[*Service]{s.Services(), values(s.log.tombstones)} {
 			for service := range services {
 				if service.index > index {
 					changed = append(changed, service)
@@ -83,7 +85,7 @@ func (s *State) ChangedSince(index uint64) []*Service {
 	return changed
 }
 
-// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the history does not reach
+// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the change log does not reach
 // back to the index.
 func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 	if !s.changes.reaches(index) {
@@ -107,7 +109,7 @@ func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 }
 
 // IndexAt returns what [Service.Index] was when the state had an index. DiffSince returns the same for both. IndexAt
-// returns false if the history does not reach back to the index.
+// returns false if the change log does not reach back to the index.
 func (s *Service) IndexAt(index uint64) (uint64, bool) {
 	if !s.changes.reaches(index) {
 		return 0, false
@@ -120,28 +122,28 @@ func (s *Service) IndexAt(index uint64) (uint64, bool) {
 	return s.changes.floor, true
 }
 
-func (t *Txn) setHistory(s *serviceTxn, log changeLog[instanceChange]) {
-	t.next.history.changes += log.len() - s.changes.len()
+func (t *Txn) setChangeLog(s *serviceTxn, log changeLog[instanceChange]) {
+	t.next.log.changes += log.len() - s.changes.len()
 	s.changes = log
 }
 
-// resetHistory begins the history of a restored service anew.
-func (t *Txn) resetHistory(s *serviceTxn, index uint64) {
+// resetChangeLog begins the change log of a restored service anew.
+func (t *Txn) resetChangeLog(s *serviceTxn, index uint64) {
 	s.index = max(s.index, index)
-	t.setHistory(s, changeLog[instanceChange]{floor: s.index})
+	t.setChangeLog(s, changeLog[instanceChange]{floor: s.index})
 }
 
 // generationLimit bounds the memory for old versions: for a large service by that for the current ones.
 func (t *Txn) generationLimit(s *serviceTxn) limit {
 	l := limit{count: max(s.len/2, 1)}
-	if t.next.history.changes-s.changes.len() < maxSmallChanges {
+	if t.next.log.changes-s.changes.len() < maxSmallChanges {
 		l.bytes = generationBytes
 	}
 	return l
 }
 
 // sizeOf estimates the memory that an old version of an instance takes.
-func sizeOf(i *Instance) int {
+func sizeOf(i *registry.Instance) int {
 	if i == nil {
 		return minChangeBytes
 	}
@@ -162,14 +164,14 @@ func sizeOf(i *Instance) int {
 	return max(size, minChangeBytes)
 }
 
-func (h *stateHistory) serviceChanged(s *Service, services int) {
+func (h *stateLog) serviceChanged(s *Service, services int) {
 	if s.index > h.changed.floor { // Otherwise it was restored.
 		h.changed = h.changed.add(s.index, s.name, 0, limit{count: max(services/2, minChangedServices)})
 	}
 }
 
 // limitTombstones removes the older half of the tombstones if there are too many.
-func (h *stateHistory) limitTombstones() {
+func (h *stateLog) limitTombstones() {
 	if h.tombstones.Len() <= maxTombstones {
 		return
 	}

@@ -1,26 +1,26 @@
-package registry
+package catalog
 
-// The limits of the history, for tests.
+// The limits of the change log, for tests.
 const (
 	MaxTombstones      = maxTombstones
 	MaxSmallChanges    = maxSmallChanges
 	MinChangedServices = minChangedServices
 )
 
-// HistoryLen returns how many changes the services and tombstones remember: as the state counts them, and in fact. It
+// ChangeLogLen returns how many changes the services and tombstones remember: as the state counts them, and in fact. It
 // also returns how many changed services the state remembers.
-func (s *State) HistoryLen() (counted, changes, changedServices int) {
+func (s *State) ChangeLogLen() (counted, changes, changedServices int) {
 	for service := range s.Services() {
-		changes += service.HistoryLen()
+		changes += service.ChangeLogLen()
 	}
-	for service := range values(s.history.tombstones) {
-		changes += service.HistoryLen()
+	for service := range values(s.log.tombstones) {
+		changes += service.ChangeLogLen()
 	}
-	return s.history.changes, changes, s.history.changed.len()
+	return s.log.changes, changes, s.log.changed.len()
 }
 
-// HistoryLen returns how many changes the service remembers.
-func (s *Service) HistoryLen() int { return s.changes.len() }
+// ChangeLogLen returns how many changes the service remembers.
+func (s *Service) ChangeLogLen() int { return s.changes.len() }
 
 // Len returns how many subscriptions and waiters the catalog holds. A subscription to several services counts for each.
 func (c *Catalog) Len() (subscriptions, waiters int) {

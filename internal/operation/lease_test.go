@@ -1,31 +1,33 @@
-package registry_test
+package operation_test
 
 import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func leased() registry.Instance {
 	return instance(func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute)} })
 }
 
-func leaseAt(index uint64) registry.LeaseName {
-	return registry.LeaseName{Service: "payments", ID: "p1", Index: index}
+func leaseAt(index uint64) operation.LeaseName {
+	return operation.LeaseName{Service: "payments", ID: "p1", Index: index}
 }
 
 func TestLeaseExpiresAndRevives(t *testing.T) {
-	expired, result := apply(t, stateAfter(t, register(leased())), registry.ExpireLease{LeaseName: leaseAt(1)})
+	expired, result := apply(t, stateAfter(t, register(leased())), operation.ExpireLease{LeaseName: leaseAt(1)})
 	i := result.Instance
 	if !result.Changed || !i.Expired || i.Status != registry.Unhealthy || i.ModifyIndex != 2 || i.LeaseIndex != 1 {
 		t.Errorf("expired: %+v", result)
 	}
 	for _, c := range []struct {
-		op          registry.Operation
+		op          operation.Operation
 		incarnation uint64
 	}{
-		{registry.ReviveLease{LeaseName: leaseAt(1)}, 1},
+		{operation.ReviveLease{LeaseName: leaseAt(1)}, 1},
 		{register(leased()), 3}, // It can be another process.
 	} {
 		_, result = apply(t, expired, c.op)
@@ -35,7 +37,7 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 			t.Errorf("revived by %T: %+v", c.op, result)
 		}
 	}
-	s, result := apply(t, expired, registry.DeregisterExpired{LeaseName: leaseAt(1)})
+	s, result := apply(t, expired, operation.DeregisterExpired{LeaseName: leaseAt(1)})
 	if !result.Changed || s.Len() != 0 {
 		t.Errorf("deregistered: %+v", result)
 	}
@@ -54,25 +56,25 @@ func TestRepeatedRegistrationRenewsLeaseWithoutNotification(t *testing.T) {
 // An operation on a lease may be applied late, twice, or after the instance has another lease.
 func TestOutdatedLeaseOperationsHaveNoEffect(t *testing.T) {
 	running := stateAfter(t, register(leased()))
-	expired := stateAfter(t, register(leased()), registry.ExpireLease{LeaseName: leaseAt(1)})
+	expired := stateAfter(t, register(leased()), operation.ExpireLease{LeaseName: leaseAt(1)})
 	renewed := stateAfter(t, register(leased()), register(leased()))
 	noLease := stateAfter(t, register(leased()), register(instance()))
 	for name, c := range map[string]struct {
-		state *registry.State
-		op    registry.Operation
+		state *catalog.State
+		op    operation.Operation
 	}{
-		"expire an earlier lease":                {renewed, registry.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire an expired lease":                {expired, registry.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire a removed lease":                 {noLease, registry.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire without a lease":                 {noLease, registry.ExpireLease{LeaseName: leaseAt(0)}},
-		"expire without an instance":             {registry.NewState(), registry.ExpireLease{LeaseName: leaseAt(1)}},
-		"revive a running lease":                 {running, registry.ReviveLease{LeaseName: leaseAt(1)}},
-		"revive another lease":                   {expired, registry.ReviveLease{LeaseName: leaseAt(7)}},
-		"revive without an instance":             {registry.NewState(), registry.ReviveLease{LeaseName: leaseAt(1)}},
-		"deregister with a running lease":        {running, registry.DeregisterExpired{LeaseName: leaseAt(1)}},
-		"deregister with another lease":          {expired, registry.DeregisterExpired{LeaseName: leaseAt(7)}},
-		"deregister without an instance":         {registry.NewState(), registry.DeregisterExpired{LeaseName: leaseAt(1)}},
-		"deregister after the lease was removed": {noLease, registry.DeregisterExpired{LeaseName: leaseAt(1)}},
+		"expire an earlier lease":                {renewed, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire an expired lease":                {expired, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire a removed lease":                 {noLease, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire without a lease":                 {noLease, operation.ExpireLease{LeaseName: leaseAt(0)}},
+		"expire without an instance":             {catalog.NewState(), operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"revive a running lease":                 {running, operation.ReviveLease{LeaseName: leaseAt(1)}},
+		"revive another lease":                   {expired, operation.ReviveLease{LeaseName: leaseAt(7)}},
+		"revive without an instance":             {catalog.NewState(), operation.ReviveLease{LeaseName: leaseAt(1)}},
+		"deregister with a running lease":        {running, operation.DeregisterExpired{LeaseName: leaseAt(1)}},
+		"deregister with another lease":          {expired, operation.DeregisterExpired{LeaseName: leaseAt(7)}},
+		"deregister without an instance":         {catalog.NewState(), operation.DeregisterExpired{LeaseName: leaseAt(1)}},
+		"deregister after the lease was removed": {noLease, operation.DeregisterExpired{LeaseName: leaseAt(1)}},
 	} {
 		after, result := apply(t, c.state, c.op)
 		before, _ := c.state.Instance("payments", "p1")

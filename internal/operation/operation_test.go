@@ -1,4 +1,4 @@
-package registry_test
+package operation_test
 
 import (
 	"errors"
@@ -11,7 +11,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestRegisterCreatesInstance(t *testing.T) {
@@ -19,12 +21,12 @@ func TestRegisterCreatesInstance(t *testing.T) {
 	sent.Status, sent.Maintenance.Enabled, sent.ModifyIndex = registry.Unhealthy, true, 99 // ignored
 	sent.Expired, sent.LeaseIndex = true, 99
 	op := register(*sent.Clone())
-	s, result := apply(t, registry.NewState(), op)
+	s, result := apply(t, catalog.NewState(), op)
 
 	want := checked()
 	want.Status, want.Checks[0].Status = registry.Unknown, registry.Unknown
 	want.CreateIndex, want.ModifyIndex, want.Incarnation = 1, 1, 1
-	if diff := cmp.Diff(registry.Result{Instance: &want, Created: true, Changed: true}, result); diff != "" {
+	if diff := cmp.Diff(operation.Result{Instance: &want, Created: true, Changed: true}, result); diff != "" {
 		t.Errorf("result (-want +got):\n%s", diff)
 	}
 	if stored, err := s.Instance("payments", "p1"); err != nil || stored != result.Instance {
@@ -46,7 +48,7 @@ func TestRegisterSameDocumentChangesNothing(t *testing.T) {
 
 // Clients may build the lists from a map, in another order each time.
 func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
-	with := func(tags []string, checks ...registry.CheckType) registry.Operation {
+	with := func(tags []string, checks ...registry.CheckType) operation.Operation {
 		return register(instance(func(i *registry.Instance) {
 			i.Tags = tags
 			for _, c := range checks {
@@ -59,7 +61,7 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 	if result.Changed || after.Service("payments") != before.Service("payments") {
 		t.Errorf("another order counts as a change: %+v", result.Instance)
 	}
-	for _, changed := range []registry.Operation{
+	for _, changed := range []operation.Operation{
 		with([]string{"v2"}, registry.CheckTCP, registry.CheckHTTP), with([]string{"v2", "us"}, registry.CheckTCP, registry.CheckHTTP),
 		with([]string{"v2", "eu"}, registry.CheckTCP), with([]string{"v2", "eu"}, registry.CheckTCP, registry.CheckGRPC),
 	} {
@@ -153,7 +155,7 @@ func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {
 		report("", registry.Unhealthy, "out of disk"),
 		report("same", registry.Warning, "slow"),
 		report("changed", registry.Healthy, "200 OK"),
-		registry.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
+		operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
 	)
 	want := instance(func(i *registry.Instance) {
 		i.Weight = 50
@@ -171,7 +173,7 @@ func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {
 	want.CreateIndex, want.ModifyIndex, want.Incarnation = 1, 6, 6
 	want.Checks[0].Status, want.Checks[1].Status = registry.Unknown, registry.Unknown
 	want.Checks[2].Status, want.Checks[2].Output = registry.Warning, "slow"
-	if diff := cmp.Diff(registry.Result{Instance: &want, Changed: true}, result); diff != "" {
+	if diff := cmp.Diff(operation.Result{Instance: &want, Changed: true}, result); diff != "" {
 		t.Errorf("result (-want +got):\n%s", diff)
 	}
 }
@@ -182,15 +184,15 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 	first.Checks = []registry.Check{{Type: registry.CheckHTTP}}
 	first = first.Normalize()
 	running := stateAfter(t, register(first), report("", registry.Unhealthy, "draining"), report("http", registry.Unhealthy, "503"))
-	expired, _ := apply(t, running, registry.ExpireLease{LeaseName: leaseAt(1)})
-	change := func(change func(*registry.Instance)) registry.Register {
+	expired, _ := apply(t, running, operation.ExpireLease{LeaseName: leaseAt(1)})
+	change := func(change func(*registry.Instance)) operation.Register {
 		next := *first.Clone()
 		change(&next)
 		return register(next)
 	}
 	for name, c := range map[string]struct {
-		state *registry.State
-		op    registry.Operation
+		state *catalog.State
+		op    operation.Operation
 		keeps bool
 	}{
 		"same document":                    {running, register(first), true},
@@ -200,7 +202,7 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 		"same document, lease expired":     {expired, register(first), false},
 		"other weight, lease expired":      {expired, change(func(i *registry.Instance) { i.Weight = 1 }), false},
 		"no lease any more, lease expired": {expired, change(func(i *registry.Instance) { i.Lease = nil }), false},
-		"heartbeat, lease expired":         {expired, registry.ReviveLease{LeaseName: leaseAt(1)}, true},
+		"heartbeat, lease expired":         {expired, operation.ReviveLease{LeaseName: leaseAt(1)}, true},
 	} {
 		_, result := apply(t, c.state, c.op)
 		i := result.Instance
@@ -214,29 +216,29 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 }
 
 func TestPreconditions(t *testing.T) {
-	empty, version2 := registry.NewState(), stateAfter(t, register(instance()), report("", registry.Healthy, ""))
+	empty, version2 := catalog.NewState(), stateAfter(t, register(instance()), report("", registry.Healthy, ""))
 	failed := registry.ErrPreconditionFailed
 	same, other := instance(), instance(func(i *registry.Instance) { i.Port = 9090 })
-	absent := registry.Precondition{Absent: true}
-	match := func(index uint64) registry.Precondition { return registry.Precondition{Match: index} }
-	deregister := func(p registry.Precondition) registry.Operation {
-		return registry.Deregister{Service: "payments", ID: "p1", If: p}
+	absent := operation.Precondition{Absent: true}
+	match := func(index uint64) operation.Precondition { return operation.Precondition{Match: index} }
+	deregister := func(p operation.Precondition) operation.Operation {
+		return operation.Deregister{Service: "payments", ID: "p1", If: p}
 	}
 	for name, c := range map[string]struct {
-		state *registry.State
-		op    registry.Operation
+		state *catalog.State
+		op    operation.Operation
 		want  error
 	}{
-		"create":                                {empty, registry.Register{Instance: other, If: absent}, nil},
-		"create, but it exists":                 {version2, registry.Register{Instance: other, If: absent}, failed},
-		"create, but the same exists":           {version2, registry.Register{Instance: same, If: absent}, failed},
-		"replace":                               {version2, registry.Register{Instance: other, If: match(2)}, nil},
-		"replace another version":               {version2, registry.Register{Instance: other, If: match(1)}, failed},
-		"replace another version with the same": {version2, registry.Register{Instance: same, If: match(1)}, failed},
-		"replace what does not exist":           {empty, registry.Register{Instance: other, If: match(1)}, failed},
+		"create":                                {empty, operation.Register{Instance: other, If: absent}, nil},
+		"create, but it exists":                 {version2, operation.Register{Instance: other, If: absent}, failed},
+		"create, but the same exists":           {version2, operation.Register{Instance: same, If: absent}, failed},
+		"replace":                               {version2, operation.Register{Instance: other, If: match(2)}, nil},
+		"replace another version":               {version2, operation.Register{Instance: other, If: match(1)}, failed},
+		"replace another version with the same": {version2, operation.Register{Instance: same, If: match(1)}, failed},
+		"replace what does not exist":           {empty, operation.Register{Instance: other, If: match(1)}, failed},
 		"deregister":                            {version2, deregister(match(2)), nil},
 		"deregister another version":            {version2, deregister(match(3)), failed},
-		"deregister what does not exist":        {empty, deregister(registry.Precondition{}), registry.ErrInstanceNotFound},
+		"deregister what does not exist":        {empty, deregister(operation.Precondition{}), registry.ErrInstanceNotFound},
 		"deregister a version of nothing":       {empty, deregister(match(3)), registry.ErrInstanceNotFound},
 		"deregister only if absent":             {version2, deregister(absent), failed},
 	} {
@@ -245,15 +247,15 @@ func TestPreconditions(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
-	impossible := registry.Precondition{Match: 1, Absent: true}
-	wantInvalid(t, registry.Register{Instance: same, If: impossible}.Validate(), "if")
+	impossible := operation.Precondition{Match: 1, Absent: true}
+	wantInvalid(t, operation.Register{Instance: same, If: impossible}.Validate(), "if")
 	wantInvalid(t, deregister(impossible).Validate(), "if")
 }
 
 func TestDeregisterReturnsLastVersion(t *testing.T) {
 	before := stateAfter(t, register(instance()))
 	old, _ := before.Instance("payments", "p1")
-	after, result := apply(t, before, registry.Deregister{Service: "payments", ID: "p1"})
+	after, result := apply(t, before, operation.Deregister{Service: "payments", ID: "p1"})
 	if result.Instance != old || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
 		t.Errorf("got %+v, %d instances", result, after.Len())
 	}
@@ -315,20 +317,20 @@ func TestReportHealthErrors(t *testing.T) {
 	if !errors.Is(err, registry.ErrCheckNotFound) {
 		t.Errorf("unknown check: got %v", err)
 	}
-	_, err = registry.NewState().Txn().Apply(2, report("", registry.Healthy, ""))
+	_, err = catalog.NewState().Txn().Apply(2, report("", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrInstanceNotFound) {
 		t.Errorf("unknown instance: got %v", err)
 	}
 }
 
 func TestSetMaintenance(t *testing.T) {
-	set := func(enabled bool, reason string) registry.SetMaintenance {
-		return registry.SetMaintenance{Service: "payments", ID: "p1",
+	set := func(enabled bool, reason string) operation.SetMaintenance {
+		return operation.SetMaintenance{Service: "payments", ID: "p1",
 			Maintenance: registry.Maintenance{Enabled: enabled, Reason: reason}}
 	}
 	s := stateAfter(t, register(instance()))
 	for _, step := range []struct {
-		op      registry.SetMaintenance
+		op      operation.SetMaintenance
 		want    registry.Maintenance
 		changed bool
 	}{
@@ -340,7 +342,7 @@ func TestSetMaintenance(t *testing.T) {
 		{set(false, "done"), registry.Maintenance{}, true},
 	} {
 		before := s.Service("payments")
-		var result registry.Result
+		var result operation.Result
 		s, result = apply(t, s, step.op)
 		i, service := result.Instance, s.Service("payments")
 		if i.Maintenance != step.want || result.Changed != step.changed || i.Status != registry.Healthy {
@@ -353,15 +355,15 @@ func TestSetMaintenance(t *testing.T) {
 			t.Errorf("%+v: at index %d of %d", step.op, i.ModifyIndex, s.Index())
 		}
 	}
-	if _, err := registry.NewState().Txn().Apply(1, set(true, "")); !errors.Is(err, registry.ErrInstanceNotFound) {
+	if _, err := catalog.NewState().Txn().Apply(1, set(true, "")); !errors.Is(err, registry.ErrInstanceNotFound) {
 		t.Errorf("unknown instance: got %v", err)
 	}
 	wantInvalid(t, set(true, strings.Repeat("x", 1_024)).Validate(), "")
 	wantInvalid(t, set(true, strings.Repeat("x", 1_025)).Validate(), "reason")
 }
 
-func update(check string, status registry.Status) registry.UpdateCheck {
-	return registry.UpdateCheck{Service: "payments", ID: "p1", Incarnation: 1, Check: check,
+func update(check string, status registry.Status) operation.UpdateCheck {
+	return operation.UpdateCheck{Service: "payments", ID: "p1", Incarnation: 1, Check: check,
 		Report: registry.Report{Status: status}}
 }
 
@@ -373,7 +375,7 @@ func TestUpdateCheck(t *testing.T) {
 	preserved.Preserved = true
 	s := stateAfter(t, register(two))
 	for n, step := range []struct {
-		op        registry.Operation
+		op        operation.Operation
 		status    registry.Status
 		preserved int
 	}{
@@ -389,7 +391,7 @@ func TestUpdateCheck(t *testing.T) {
 		{report("tcp", registry.Warning, ""), registry.Healthy, 0},
 		{preserved, registry.Healthy, 1},
 	} {
-		var result registry.Result
+		var result operation.Result
 		s, result = apply(t, s, step.op)
 		if repeated := n == 6; result.Changed == repeated {
 			t.Errorf("step %d: changed = %t", n, result.Changed)
@@ -400,7 +402,7 @@ func TestUpdateCheck(t *testing.T) {
 			t.Errorf("step %d: got %s, %d preserved, %d healthy", n, i.Status, service.Preserved(), service.Healthy())
 		}
 	}
-	s, _ = apply(t, s, registry.Deregister{Service: "payments", ID: "p1"})
+	s, _ = apply(t, s, operation.Deregister{Service: "payments", ID: "p1"})
 	if got := s.Tombstone("payments").Preserved(); got != 0 {
 		t.Errorf("deregistered: %d preserved", got)
 	}
@@ -410,16 +412,58 @@ func TestOutdatedUpdateCheckHasNoEffect(t *testing.T) {
 	moved := checked()
 	moved.Port++
 	for name, c := range map[string]struct {
-		state *registry.State
+		state *catalog.State
 		check string
 	}{
 		"another registration": {stateAfter(t, register(checked()), register(moved)), "http"},
 		"removed check":        {stateAfter(t, register(checked())), "removed"},
-		"removed instance":     {registry.NewState(), "http"},
+		"removed instance":     {catalog.NewState(), "http"},
 	} {
 		after, result := apply(t, c.state, update(c.check, registry.Unhealthy))
 		if result.Changed || after.Service("payments") != c.state.Service("payments") {
 			t.Errorf("%s: got %+v", name, result)
 		}
+	}
+}
+
+func TestStatusIsTheWorst(t *testing.T) {
+	const h, w, k, u = registry.Healthy, registry.Warning, registry.Unknown, registry.Unhealthy
+	for _, c := range []struct {
+		reported registry.Status
+		checks   []registry.Status // empty if there is no result
+		want     registry.Status
+	}{
+		{"", nil, h}, {h, nil, h}, {k, nil, k}, {u, nil, u},
+		{"", []registry.Status{""}, k}, {h, []registry.Status{""}, k}, {u, []registry.Status{""}, u},
+		{"", []registry.Status{h, ""}, k}, {"", []registry.Status{h, h}, h}, {"", []registry.Status{h, w}, h},
+		{"", []registry.Status{h, k}, k}, {"", []registry.Status{u, ""}, u}, {h, []registry.Status{w, u}, u},
+		{u, []registry.Status{h, h}, u}, {k, []registry.Status{h, u}, u},
+	} {
+		i := instance(func(i *registry.Instance) {
+			for n := range c.checks {
+				i.Checks = append(i.Checks, registry.Check{Name: fmt.Sprint(n), Type: registry.CheckTCP})
+			}
+		})
+		ops := []operation.Operation{register(i)}
+		if c.reported != "" {
+			ops = append(ops, report("", c.reported, ""))
+		}
+		for n, status := range c.checks {
+			if status != "" {
+				ops = append(ops, report(fmt.Sprint(n), status, ""))
+			}
+		}
+		service := stateAfter(t, ops...).Service("payments")
+		got := service.Get("p1")
+		if got.Status != c.want || got.Discoverable() != (c.want == h) || (service.Healthy() == 1) != (c.want == h) {
+			t.Errorf("reported %q, checks %q: got %s, want %s", c.reported, c.checks, got.Status, c.want)
+		}
+	}
+
+	txn := catalog.NewState().Txn() // A restored check may have no status.
+	i := checked()
+	txn.Restore(&i)
+	if results, err := txn.Apply(1, report("", h, "")); err != nil || results[0].Instance.Status != k {
+		t.Errorf("restored: got %+v, %v", results, err)
 	}
 }

@@ -1,10 +1,12 @@
-package registry
+package operation
 
 import (
 	"cmp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/registry"
 )
 
 // Rule is the reason for a change, in the history of an instance. The numbers are part of the replicated state.
@@ -32,15 +34,6 @@ func (r Rule) String() string {
 		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored"}[r]
 }
 
-// Cause explains to users why the registry changed the status of an instance.
-type Cause struct {
-	Evidence string   `json:"evidence,omitempty"` // for example the output of a check
-	SeenBy   []string `json:"seen_by,omitempty"`  // the IDs of the nodes that made the observation
-
-	// Changes are the fields in which a registration differs from the one that it replaced. Only [Explain] sets them.
-	Changes []FieldChange `json:"-"`
-}
-
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.
 const MaxEvidenceBytes = 256
 
@@ -66,7 +59,7 @@ func Explain(change Change) (rule Rule, check string, cause Cause) {
 		rule, cause = RuleLeaseReaped, op.Cause
 	case UpdateCheck:
 		rule, check, cause = RuleCheckPassed, op.Check, op.Cause
-		if op.Report.Status == Unhealthy {
+		if op.Report.Status == registry.Unhealthy {
 			rule = RuleCheckFailed
 			if op.TimedOut {
 				rule = RuleCheckTimeout
@@ -90,8 +83,8 @@ const (
 )
 
 // changedFields compares the fields that clients set. It returns nil if one of the instances is nil.
-func changedFields(old, next *Instance) (changes []FieldChange) {
-	if old == nil || next == nil || old.sameDocument(next) && !next.Supersedes(old.RegistrationID) {
+func changedFields(old, next *registry.Instance) (changes []FieldChange) {
+	if old == nil || next == nil {
 		return nil
 	}
 	add := func(field, from, to string) {
@@ -111,17 +104,17 @@ func changedFields(old, next *Instance) (changes []FieldChange) {
 	if old.Weight != next.Weight {
 		add("weight", strconv.Itoa(old.Weight), strconv.Itoa(next.Weight))
 	}
-	if !sameTags(old.Tags, next.Tags) {
+	if !sameSet(old.Tags, next.Tags, func(a, b string) bool { return a == b }) {
 		add("tags", strings.Join(old.Tags, ","), strings.Join(next.Tags, ","))
 	}
-	from, to := cmp.Or(old.Lease, &Lease{}), cmp.Or(next.Lease, &Lease{})
+	from, to := cmp.Or(old.Lease, &registry.Lease{}), cmp.Or(next.Lease, &registry.Lease{})
 	if from.TTL != to.TTL {
 		add("lease.ttl", from.TTL.String(), to.TTL.String())
 	}
 	if from.DeregisterAfter != to.DeregisterAfter {
 		add("lease.deregister_after", from.DeregisterAfter.String(), to.DeregisterAfter.String())
 	}
-	if !sameSet(old.Checks, next.Checks, Check.SameDefinition) {
+	if !sameSet(old.Checks, next.Checks, registry.Check.SameDefinition) {
 		add("checks", "", "")
 	}
 	if next.Supersedes(old.RegistrationID) {
@@ -160,15 +153,15 @@ const (
 )
 
 // ConditionOf returns the condition of an instance, which may be nil.
-func ConditionOf(i *Instance) Condition {
+func ConditionOf(i *registry.Instance) Condition {
 	switch {
 	case i == nil:
 		return ConditionAbsent
 	case i.Maintenance.Enabled:
 		return ConditionMaintenance
-	case i.Status == Healthy:
+	case i.Status == registry.Healthy:
 		return ConditionHealthy
-	case i.Status == Unhealthy:
+	case i.Status == registry.Unhealthy:
 		return ConditionUnhealthy
 	default:
 		return ConditionUnknown
@@ -177,4 +170,19 @@ func ConditionOf(i *Instance) Condition {
 
 func (c Condition) String() string {
 	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
+}
+
+// sameSet reports whether two lists without duplicates have the same elements in any order.
+func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(x T) bool {
+		return !slices.ContainsFunc(b, func(y T) bool { return equal(x, y) })
+	})
+}
+
+// truncate shortens a text without cutting a character into pieces.
+func truncate(text string, maxBytes int) string {
+	if len(text) <= maxBytes {
+		return text
+	}
+	return strings.Clone(strings.ToValidUTF8(text[:maxBytes], "")) // A slice would keep the whole text in memory.
 }

@@ -1,4 +1,4 @@
-package registry_test
+package catalog_test
 
 import (
 	"fmt"
@@ -8,11 +8,13 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // describe formats diffs: each ID with the indexes of the previous versions, the newest first, and of the new one.
-func describe(diffs []registry.InstanceDiff) string {
+func describe(diffs []catalog.InstanceDiff) string {
 	var all []string
 	for _, d := range diffs {
 		var text strings.Builder
@@ -28,7 +30,7 @@ func describe(diffs []registry.InstanceDiff) string {
 	return strings.Join(all, ", ")
 }
 
-func wantDiff(t *testing.T, s *registry.Service, index uint64, want string) {
+func wantDiff(t *testing.T, s *catalog.Service, index uint64, want string) {
 	t.Helper()
 	got, known := s.DiffSince(index)
 	if known != (want != "unknown") || known && describe(got) != want {
@@ -40,20 +42,20 @@ func wantDiff(t *testing.T, s *registry.Service, index uint64, want string) {
 }
 
 func TestDiffSince(t *testing.T) {
-	status := func(output string) registry.Operation {
+	status := func(output string) operation.Operation {
 		unhealthy := registry.Report{Status: registry.Unhealthy, Output: output}
-		return registry.ReportHealth{Service: "a", ID: "2", Report: unhealthy}
+		return operation.ReportHealth{Service: "a", ID: "2", Report: unhealthy}
 	}
 	a := stateAfter(t,
 		register(named("a", "1")), // 1
 		register(named("a", "2")), // 2
-		registry.SetMaintenance{Service: "a", ID: "1", Maintenance: registry.Maintenance{Enabled: true}}, // 3
+		operation.SetMaintenance{Service: "a", ID: "1", Maintenance: registry.Maintenance{Enabled: true}}, // 3
 		status(""),             // 4
 		status("output alone"), // 5, not visible
-		registry.Deregister{Service: "a", ID: "1"}, // 6
-		register(named("a", "1")),                  // 7
-		registry.Deregister{Service: "a", ID: "2"}, // 8
-		register(named("b", "1")),                  // 9
+		operation.Deregister{Service: "a", ID: "1"}, // 6
+		register(named("a", "1")),                   // 7
+		operation.Deregister{Service: "a", ID: "2"}, // 8
+		register(named("b", "1")),                   // 9
 	).Service("a")
 	for index, want := range map[uint64]string{
 		0: "1 <3 <1 =7, 2 <4 <2",
@@ -87,7 +89,7 @@ func TestChangedSinceIgnoresOutputs(t *testing.T) {
 
 func TestOldChangesAreForgotten(t *testing.T) {
 	const changes = 100
-	s, i := registry.NewState(), named("a", "1")
+	s, i := catalog.NewState(), named("a", "1")
 	for port := range changes {
 		i.Port = port + 1
 		s, _ = apply(t, s, register(i))
@@ -99,7 +101,7 @@ func TestOldChangesAreForgotten(t *testing.T) {
 		}
 	}
 	if _, known := s.Service("a").DiffSince(1); known {
-		t.Error("the history has all changes")
+		t.Error("the change log has all changes")
 	}
 }
 
@@ -107,8 +109,8 @@ func TestTombstone(t *testing.T) {
 	s := stateAfter(t,
 		register(named("a", "1")),
 		register(named("a", "2")),
-		registry.Deregister{Service: "a", ID: "1"},
-		registry.Deregister{Service: "a", ID: "2"},
+		operation.Deregister{Service: "a", ID: "1"},
+		operation.Deregister{Service: "a", ID: "2"},
 	)
 	a := s.Tombstone("a")
 	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 || s.HistoryFloor() != 0 {
@@ -123,8 +125,8 @@ func TestTombstone(t *testing.T) {
 	}
 }
 
-func TestHistoryBeginsAtRestore(t *testing.T) {
-	txn := registry.NewState().Txn()
+func TestChangeLogBeginsAtRestore(t *testing.T) {
+	txn := catalog.NewState().Txn()
 	for service, index := range map[string]uint64{"a": 10, "b": 20} {
 		i := named(service, "1")
 		i.ModifyIndex = index
@@ -141,7 +143,7 @@ func TestHistoryBeginsAtRestore(t *testing.T) {
 	wantDiff(t, s.Service("b"), 15, "unknown")
 
 	s, _ = apply(t, s, register(named("c", "1")))
-	s, _ = apply(t, s, registry.Deregister{Service: "b", ID: "1"})
+	s, _ = apply(t, s, operation.Deregister{Service: "b", ID: "1"})
 	wantDiff(t, s.Service("a"), 11, "unknown")
 	wantDiff(t, s.Tombstone("b"), 19, "unknown")
 	wantDiff(t, s.Tombstone("b"), 20, "1 <20")
@@ -151,11 +153,11 @@ func TestHistoryBeginsAtRestore(t *testing.T) {
 
 func TestOldTombstonesAreRemoved(t *testing.T) {
 	const services = 5_000
-	s := registry.NewState()
+	s := catalog.NewState()
 	for n := range services {
 		name := fmt.Sprint("s", n)
 		s, _ = apply(t, s, register(named(name, "1")))
-		s, _ = apply(t, s, registry.Deregister{Service: name, ID: "1"})
+		s, _ = apply(t, s, operation.Deregister{Service: name, ID: "1"})
 	}
 	floor, tombstones := s.HistoryFloor(), 0
 	for n := range uint64(services) {
@@ -167,7 +169,7 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 			tombstones++
 		}
 	}
-	if tombstones > registry.MaxTombstones || tombstones < 2_000 || len(s.ChangedSince(floor)) != tombstones {
+	if tombstones > catalog.MaxTombstones || tombstones < 2_000 || len(s.ChangedSince(floor)) != tombstones {
 		t.Errorf("got %d tombstones, %d changed services", tombstones, len(s.ChangedSince(floor)))
 	}
 	s, _ = apply(t, s, register(named("s0", "1")))
@@ -175,10 +177,10 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 	wantDiff(t, s.Service("s0"), floor, "1 =10001")
 }
 
-func TestHistoryIsLimited(t *testing.T) {
+func TestChangeLogIsLimited(t *testing.T) {
 	const services, rounds = 1_500, 70
-	s := registry.NewState()
-	applyToAll := func(operation func(service string) registry.Operation) {
+	s := catalog.NewState()
+	applyToAll := func(operation func(service string) operation.Operation) {
 		txn := s.Txn()
 		for n := range services {
 			if _, err := txn.Apply(s.Index()+uint64(n)+1, operation(fmt.Sprint(n))); err != nil {
@@ -188,43 +190,43 @@ func TestHistoryIsLimited(t *testing.T) {
 		s = txn.Commit()
 	}
 	for round := range rounds {
-		applyToAll(func(service string) registry.Operation {
+		applyToAll(func(service string) operation.Operation {
 			return register(registry.Instance{Service: service, ID: "1", Port: round + 1})
 		})
 	}
-	counted, changes, changedServices := s.HistoryLen()
-	if counted != changes || changes > registry.MaxSmallChanges+2*services {
-		t.Errorf("%d changes counted, %d in the history", counted, changes)
+	counted, changes, changedServices := s.ChangeLogLen()
+	if counted != changes || changes > catalog.MaxSmallChanges+2*services {
+		t.Errorf("%d changes counted, %d in the change log", counted, changes)
 	}
-	if changedServices > 2*max(services/2, registry.MinChangedServices) {
-		t.Errorf("%d changed services in the history", changedServices)
+	if changedServices > 2*max(services/2, catalog.MinChangedServices) {
+		t.Errorf("%d changed services in the change log", changedServices)
 	}
 
-	applyToAll(func(service string) registry.Operation { return registry.Deregister{Service: service, ID: "1"} })
-	for n := range registry.MaxTombstones {
+	applyToAll(func(service string) operation.Operation { return operation.Deregister{Service: service, ID: "1"} })
+	for n := range catalog.MaxTombstones {
 		service := fmt.Sprint("t", n)
 		s, _ = apply(t, s, register(named(service, "1")))
-		s, _ = apply(t, s, registry.Deregister{Service: service, ID: "1"})
+		s, _ = apply(t, s, operation.Deregister{Service: service, ID: "1"})
 	}
-	if counted, changes, _ := s.HistoryLen(); counted != changes {
-		t.Errorf("after deregistrations, %d changes counted, %d in the history", counted, changes)
+	if counted, changes, _ := s.ChangeLogLen(); counted != changes {
+		t.Errorf("after deregistrations, %d changes counted, %d in the change log", counted, changes)
 	}
 }
 
 // A service with one instance could otherwise take 64 times the memory of the instance.
-func TestLargeInstancesHaveShortHistory(t *testing.T) {
+func TestLargeInstancesHaveShortChangeLog(t *testing.T) {
 	i := named("a", "1")
 	i.Metadata = map[string]string{}
 	for n := range registry.MaxMetadata {
 		i.Metadata[fmt.Sprint(n)] = strings.Repeat("x", registry.MaxMetadataValueBytes)
 	}
-	s := registry.NewState()
+	s := catalog.NewState()
 	for port := range 100 {
 		i.Port = port + 1
 		s, _ = apply(t, s, register(i))
 	}
-	if n := s.Service("a").HistoryLen(); n < 1 || n > 2 {
-		t.Errorf("got %d changes in the history", n)
+	if n := s.Service("a").ChangeLogLen(); n < 1 || n > 2 {
+		t.Errorf("got %d changes in the change log", n)
 	}
 }
 
@@ -235,11 +237,11 @@ type event struct {
 	old         *registry.Instance
 }
 
-// TestHistoryMatchesLog applies random operations to a State, restores the State now and then, and compares its history
-// with a complete log. The history may be shorter, but must not differ.
-func TestHistoryMatchesLog(t *testing.T) {
+// TestChangeLogMatchesLog applies random operations to a State, restores the State now and then, and compares its change log
+// with a complete log. The change log may be shorter, but must not differ.
+func TestChangeLogMatchesLog(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		state := registry.NewState()
+		state := catalog.NewState()
 		var log []event
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
 			if rapid.IntRange(0, 30).Draw(t, "restore") == 0 {
@@ -259,17 +261,17 @@ func TestHistoryMatchesLog(t *testing.T) {
 			}
 			txn.SetIndex(index)
 			state = txn.Commit()
-			checkHistory(t, state, log, rapid.Uint64Range(0, index+1).Draw(t, "position"))
+			checkChangeLog(t, state, log, rapid.Uint64Range(0, index+1).Draw(t, "position"))
 		}
 		for position := range state.Index() + 1 {
-			checkHistory(t, state, log, position)
+			checkChangeLog(t, state, log, position)
 		}
 	})
 }
 
-// checkHistory compares what the state knows about the changes after a position with the log.
-func checkHistory(t *rapid.T, s *registry.State, log []event, position uint64) {
-	changed := map[string]map[string]*registry.InstanceDiff{}
+// checkChangeLog compares what the state knows about the changes after a position with the log.
+func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) {
+	changed := map[string]map[string]*catalog.InstanceDiff{}
 	last := map[string]uint64{}
 	after := map[string]int{}
 	for _, e := range slices.Backward(log) {
@@ -279,11 +281,11 @@ func checkHistory(t *rapid.T, s *registry.State, log []event, position uint64) {
 		}
 		after[e.service]++
 		if changed[e.service] == nil {
-			changed[e.service] = map[string]*registry.InstanceDiff{}
+			changed[e.service] = map[string]*catalog.InstanceDiff{}
 		}
 		d := changed[e.service][e.id]
 		if d == nil {
-			d = &registry.InstanceDiff{ID: e.id}
+			d = &catalog.InstanceDiff{ID: e.id}
 			d.New, _ = s.Instance(e.service, e.id)
 			changed[e.service][e.id] = d
 		}
@@ -312,11 +314,11 @@ func checkHistory(t *rapid.T, s *registry.State, log []event, position uint64) {
 		case known != complete:
 			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t", name, position, complete, known)
 		case !complete && position >= s.HistoryFloor() && after[name] <= 32:
-			t.Fatalf("service %q since %d: %d changes are not in the history", name, position, after[name])
+			t.Fatalf("service %q since %d: %d changes are not in the change log", name, position, after[name])
 		case !complete:
 			continue
 		}
-		var want []registry.InstanceDiff
+		var want []catalog.InstanceDiff
 		for _, id := range []string{"1", "10", "2", "a/b"} {
 			if d := changed[name][id]; d != nil {
 				want = append(want, *d)

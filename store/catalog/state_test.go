@@ -1,4 +1,4 @@
-package registry_test
+package catalog_test
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestService(t *testing.T) {
@@ -26,11 +26,6 @@ func TestService(t *testing.T) {
 			break // The sequence must stop.
 		}
 	}
-	snapshot := s.Snapshot()
-	if snapshot.Service != "payments" || snapshot.Index != 12 || len(snapshot.Instances) != 7 ||
-		snapshot.Instances[3].ID != "m1" {
-		t.Errorf("got snapshot %+v", snapshot)
-	}
 }
 
 func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
@@ -39,7 +34,7 @@ func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
 	want := func(calledBefore int) {
 		t.Helper()
 		for range 3 {
-			got := string(s.Service("a").Encoded(func(s *registry.Service) []byte {
+			got := string(s.Service("a").Encoded(func(s *catalog.Service) []byte {
 				calls++
 				return []byte(s.Name())
 			}))
@@ -58,8 +53,8 @@ func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
 func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 	s := stateAfter(t, register(named("a", "1")))
 	var calls atomic.Int32
-	check := func(s *registry.State, key registry.EncodingKey) {
-		got := string(s.Service("a").EncodedAs(key, func(s *registry.Service) []byte {
+	check := func(s *catalog.State, key catalog.EncodingKey) {
+		got := string(s.Service("a").EncodedAs(key, func(s *catalog.Service) []byte {
 			calls.Add(1)
 			return fmt.Append(nil, s.Name(), key)
 		}))
@@ -69,16 +64,16 @@ func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 	}
 	var wg sync.WaitGroup
 	for n := range 100 {
-		wg.Go(func() { check(s, registry.EncodingKey{Kind: "delta", From: uint64(n % 3), Query: "q"}) })
+		wg.Go(func() { check(s, catalog.EncodingKey{Kind: "delta", From: uint64(n % 3), Query: "q"}) })
 	}
 	wg.Wait()
 	if calls.Load() != 3 {
 		t.Errorf("got %d calls for 3 keys", calls.Load())
 	}
-	check(s, registry.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
-	check(s, registry.EncodingKey{Kind: "delta", From: 1})
+	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
+	check(s, catalog.EncodingKey{Kind: "delta", From: 1})
 	next, _ := apply(t, s, register(named("a", "2")))
-	check(next, registry.EncodingKey{Kind: "delta", From: 1, Query: "q"})
+	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: "q"})
 	if calls.Load() != 6 {
 		t.Errorf("got %d calls for 6 keys", calls.Load())
 	}
@@ -98,8 +93,8 @@ func TestEncodingsAreLimited(t *testing.T) {
 		calls := 0
 		for range 2 {
 			for n := range c.keys {
-				key := registry.EncodingKey{Kind: c.kind, From: uint64(n)}
-				b := service.EncodedAs(key, func(*registry.Service) []byte {
+				key := catalog.EncodingKey{Kind: c.kind, From: uint64(n)}
+				b := service.EncodedAs(key, func(*catalog.Service) []byte {
 					calls++
 					return make([]byte, c.size)
 				})
@@ -115,7 +110,7 @@ func TestEncodingsAreLimited(t *testing.T) {
 
 	service, calls := stateAfter(t, register(named("a", "1"))).Service("a"), 0
 	for range 2 {
-		service.EncodedAs(registry.EncodingKey{}, func(*registry.Service) []byte {
+		service.EncodedAs(catalog.EncodingKey{}, func(*catalog.Service) []byte {
 			calls++
 			return make([]byte, 1<<20)
 		})

@@ -1,0 +1,65 @@
+package operation
+
+import (
+	"github.com/musterhq/muster/registry"
+)
+
+// LeaseName identifies the lease that an operation is about. The operation has no effect if the instance has another lease
+// by now, so it may be applied late or twice. Heartbeats are not operations; see package health/lease.
+type LeaseName struct {
+	Service, ID string
+	Index       uint64 // [registry.Instance.LeaseIndex]
+}
+
+// Target returns the instance that has the lease.
+func (l LeaseName) Target() (service, id string) { return l.Service, l.ID }
+
+// Validate returns nil: only the registry itself proposes operations on leases.
+func (l LeaseName) Validate() error { return nil }
+
+// isLeaseOf reports whether an instance still has this lease.
+func (l LeaseName) isLeaseOf(i *registry.Instance) bool {
+	return i != nil && i.Lease != nil && i.LeaseIndex == l.Index
+}
+
+// ExpireLease makes an instance unhealthy because no heartbeat arrived in time.
+type ExpireLease struct {
+	LeaseName
+	Cause Cause
+}
+
+// Next implements [Operation].
+func (e ExpireLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if !e.isLeaseOf(old) || old.Expired {
+		return old, nil
+	}
+	return at.SetExpired(old, true), nil
+}
+
+// ReviveLease replaces an expired lease after a late heartbeat.
+type ReviveLease struct {
+	LeaseName
+	Cause Cause
+}
+
+// Next implements [Operation].
+func (r ReviveLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if !r.isLeaseOf(old) || !old.Expired {
+		return old, nil
+	}
+	return at.SetExpired(old, false), nil
+}
+
+// DeregisterExpired deregisters an instance whose lease expired [registry.Lease.DeregisterAfter] ago.
+type DeregisterExpired struct {
+	LeaseName
+	Cause Cause
+}
+
+// Next implements [Operation].
+func (d DeregisterExpired) Next(old *registry.Instance, _ registry.Revision) (*registry.Instance, error) {
+	if !d.isLeaseOf(old) || !old.Expired {
+		return old, nil
+	}
+	return nil, nil
+}

@@ -1,0 +1,88 @@
+package operation_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestValidName(t *testing.T) {
+	for valid, names := range map[bool][]string{
+		true: {
+			"a", "payments", "Payments_v2.eu-1:8080", "-", "10.0.0.7:8080", "2001:db8::1:8080", "/from/consul",
+			"from//consul/", "a/..b/c..", strings.Repeat("n", 128),
+		},
+		false: {
+			"", strings.Repeat("n", 129), ".hidden", ".", "..", "../etc/passwd", "a/../../etc/passwd", "a/..", "/..",
+			"a/./b", `a\..\b`, "a%2F..%2Fb", "two words", "tab\t", "line\n", "nul\x00", "bell\a", "del\x7f",
+			"zahlungen-ü", "p\u0430yments", "支払い", "right\u202eleft", "zero\u200bwidth", "bom\ufeff", "half\xff", "a?b",
+			"a#b", "a*", "a;b", "a@b", "[::1]:80", "fe80::1%eth0:80", "<script>", "${jndi:ldap://x}",
+			strings.Repeat("../", 1_000_000),
+		},
+	} {
+		for _, name := range names {
+			if registry.ValidName(name) != valid {
+				t.Errorf("ValidName(%.40q) = %t", name, !valid)
+			}
+			for field, other := range map[string]string{"service": "id", "id": "service"} {
+				names := map[string]string{field: name, other: "fine"}
+				i := instance()
+				i.Service, i.ID = names["service"], names["id"]
+				report := registry.Report{Status: registry.Healthy}
+				if valid {
+					field = ""
+				}
+				wantInvalid(t, i.Validate(), field)
+				wantInvalid(t, operation.Deregister{Service: i.Service, ID: i.ID}.Validate(), field)
+				wantInvalid(t, operation.ReportHealth{Service: i.Service, ID: i.ID, Report: report}.Validate(), field)
+				wantInvalid(t, operation.SetMaintenance{Service: i.Service, ID: i.ID}.Validate(), field)
+			}
+		}
+	}
+}
+
+func TestValidateText(t *testing.T) {
+	for valid, texts := range map[bool][]string{
+		true: {
+			"v2", "two words", "Zürich – 東京 🚀", "e\u0301", "a\u00a0b",
+		},
+		false: {
+			"null\x00", "escape\x1b[31m", "tab\t", "line\nline", "del\x7f", "c1\u0085", "embedded right\u202aleft",
+			"override\u202eevil", "isolate\u2066x\u2069", "mark\u200f", "arabic mark\u061c", "zero\u200bwidth",
+			"bom\ufeff", "tag\U000e0041", "line\u2028separator", "private\ue000", "unassigned\U000fffff", "half\xff",
+			"surrogate\xed\xa0\x80",
+		},
+	} {
+		for _, text := range texts {
+			t.Run(fmt.Sprintf("%+q", text), func(t *testing.T) {
+				maintenance := registry.Maintenance{Enabled: true, Reason: text}
+				for field, v := range map[string]interface{ Validate() error }{
+					"reason":  operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
+					"zone":    register(instance(func(i *registry.Instance) { i.Zone = text })),
+					"tags[1]": register(instance(func(i *registry.Instance) { i.Tags = []string{"fine", text} })),
+					fmt.Sprintf("metadata[%q]", text): register(instance(func(i *registry.Instance) {
+						i.Metadata = map[string]string{text: "fine"}
+					})),
+					`metadata["key"]`: register(instance(func(i *registry.Instance) {
+						i.Metadata = map[string]string{"key": text}
+					})),
+					"checks[0].name": register(checked(func(c *registry.Check) { c.Name = text })),
+					`checks[0].headers["H"]`: register(checked(func(c *registry.Check) {
+						c.Headers = map[string]string{"H": text}
+					})),
+					"checks[0].grpc_service": register(checked(func(c *registry.Check) {
+						c.Type, c.GRPCService = registry.CheckGRPC, text
+					})),
+				} {
+					if valid {
+						field = ""
+					}
+					wantInvalid(t, v.Validate(), field)
+				}
+			})
+		}
+	}
+}

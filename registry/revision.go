@@ -1,0 +1,154 @@
+package registry
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// Revision is the index and the time of a change. Its methods are the rules for one instance, which a [Registry] shares with
+// the Muster server. Programs that only use a registry do not need it.
+//
+// Each method returns the next version of an instance, or old itself if nothing changes. It neither modifies old nor
+// validates its arguments. [Instance.ModifyIndex] changes only if watchers must see the change.
+type Revision struct {
+	Index uint64
+	Time  Time
+}
+
+// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new. The error is
+// [ErrSuperseded].
+func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
+	if err := i.setRegistrationIDs(old); err != nil {
+		return nil, err
+	}
+	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
+		return r.SetExpired(old, false), nil
+	}
+
+	i.Checks = slices.Clone(i.Checks) // The only part that is changed below.
+	i.CreateIndex, i.Incarnation = r.Index, r.Index
+	i.Reported, i.Maintenance = Report{}, Maintenance{}
+	i.Expired, i.LeaseIndex = false, 0
+	if i.Lease != nil {
+		i.LeaseIndex = r.Index
+	}
+	if old != nil {
+		i.CreateIndex, i.Maintenance = old.CreateIndex, old.Maintenance
+	}
+	sameEndpoint := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
+	if sameEndpoint {
+		i.Reported = old.Reported
+	}
+	for n := range i.Checks {
+		c := &i.Checks[n]
+		c.setResult(checkResult{status: Unknown})
+		if !sameEndpoint {
+			continue
+		}
+		if before := old.checkIndex(c.Name); before >= 0 && old.Checks[before].SameDefinition(*c) {
+			c.setResult(old.Checks[before].result())
+		}
+	}
+	r.markModified(old, &i)
+	return &i, nil
+}
+
+// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved]. The error is
+// [ErrCheckNotFound].
+func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
+	if check != "" {
+		return r.setCheckResult(old, check, checkResult{status: report.Status, output: report.Output, preserved: preserved})
+	}
+	if report == old.Reported {
+		return old, nil
+	}
+	next := *old
+	next.Reported = report
+	if report.Status != old.Reported.Status {
+		r.markModified(old, &next)
+	}
+	return &next, nil
+}
+
+func (r Revision) setCheckResult(old *Instance, check string, result checkResult) (*Instance, error) {
+	n := old.checkIndex(check)
+	if n < 0 {
+		return nil, fmt.Errorf("%w: %q of instance %q of service %q", ErrCheckNotFound, check, old.ID, old.Service)
+	}
+	before := old.Checks[n].result()
+	visible := before.status != result.status || before.preserved != result.preserved
+	if !visible {
+		result.changedAt = before.changedAt
+	}
+	if before == result {
+		return old, nil
+	}
+	next := *old
+	next.Checks = slices.Clone(old.Checks)
+	next.Checks[n].setResult(result)
+	if visible {
+		r.markModified(old, &next)
+	}
+	return &next, nil
+}
+
+// SetMaintenance starts or ends a maintenance. One that has ended has no reason.
+func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
+	if !m.Enabled {
+		m.Reason = ""
+	}
+	if old.Maintenance == m {
+		return old
+	}
+	next := *old
+	next.Maintenance = m
+	r.markModified(old, &next)
+	return &next
+}
+
+// SetExpired lets the lease expire, or starts a new one. Watchers see a new lease only if the old one had expired.
+func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
+	if old.Lease == nil || old.Expired && expired {
+		return old
+	}
+	next := *old
+	next.Expired = expired
+	if !expired {
+		next.LeaseIndex = r.Index
+	}
+	if expired != old.Expired {
+		r.markModified(old, &next)
+	}
+	return &next
+}
+
+// markModified completes a version that watchers must see.
+func (r Revision) markModified(old, next *Instance) {
+	next.ModifyIndex = r.Index
+	next.updateStatus()
+	next.updateTimes(old, r.Time)
+}
+
+// updateTimes sets the times of a new version of an instance. The old version is nil if the instance was created.
+func (i *Instance) updateTimes(old *Instance, now Time) {
+	i.StatusSince = now
+	if old != nil && old.Status == i.Status && old.Maintenance.Enabled == i.Maintenance.Enabled {
+		i.StatusSince = old.StatusSince
+	}
+	if i.Lease != nil && i.Expired != (i.Lease.ExpiredAt != 0) {
+		lease := *i.Lease // The versions share it.
+		lease.ExpiredAt = 0
+		if i.Expired {
+			lease.ExpiredAt = now
+		}
+		i.Lease = &lease
+	}
+	// A check with a new status has no time yet.
+	if slices.ContainsFunc(i.Checks, func(c Check) bool { return c.ChangedAt == 0 }) {
+		i.Checks = slices.Clone(i.Checks)
+		for n := range i.Checks {
+			i.Checks[n].ChangedAt = cmp.Or(i.Checks[n].ChangedAt, now)
+		}
+	}
+}

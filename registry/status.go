@@ -1,0 +1,112 @@
+package registry
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// Status is the health of an instance or of a check. It is empty if nothing was reported.
+type Status string
+
+// The statuses.
+const (
+	Healthy   Status = "healthy"
+	Unhealthy Status = "unhealthy"
+	Unknown   Status = "unknown"
+	Warning   Status = "warning" // only of checks; the instance counts as healthy
+)
+
+// updateStatus sets Status to the worst of what is known about the instance. A check without a result is unknown.
+func (i *Instance) updateStatus() {
+	i.Status = cmp.Or(i.Reported.Status, Healthy)
+	if i.Expired {
+		i.Status = Unhealthy
+	}
+	for n := range i.Checks {
+		switch i.Checks[n].Status {
+		case Unhealthy:
+			i.Status = Unhealthy
+		case Unknown, "":
+			if i.Status != Unhealthy {
+				i.Status = Unknown
+			}
+		}
+	}
+}
+
+// Discoverable reports whether a plain discovery returns the instance: it is healthy and not in maintenance.
+func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
+
+// Preserved reports whether self-preservation keeps the instance in discovery; see [Check.Preserved].
+func (i *Instance) Preserved() bool {
+	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
+}
+
+// problem explains why an instance is not discoverable.
+func (i *Instance) problem() string {
+	withOutput := func(problem, output string) string {
+		if output == "" {
+			return problem
+		}
+		return problem + ": " + output
+	}
+	switch {
+	case i.Maintenance.Enabled:
+		return withOutput("in maintenance", i.Maintenance.Reason)
+	case i.Expired:
+		return "its lease has expired"
+	case i.Reported.Status == Unhealthy:
+		return withOutput("reported unhealthy", i.Reported.Output)
+	}
+	for _, c := range i.Checks {
+		if c.Status == Unhealthy {
+			return withOutput(fmt.Sprintf("check %q fails", c.Name), c.Output)
+		}
+	}
+	return string(cmp.Or(i.Status, Unknown))
+}
+
+// Report is a statement about the health of an instance or of one of its checks.
+type Report struct {
+	Status Status `json:"status,omitempty" bexpr:"status"`
+	Output string `json:"output,omitempty" bexpr:"output"`
+}
+
+// Normalize shortens the output to [MaxOutputBytes] and makes it valid UTF-8, so that no output makes a report invalid.
+func (r Report) Normalize() Report {
+	r.Output = truncate(strings.ToValidUTF8(r.Output, string(utf8.RuneError)), MaxOutputBytes)
+	return r
+}
+
+// Validate checks a normalized report about the named check, or about the instance itself if check is empty. The error is an
+// [InvalidError].
+func (r Report) Validate(check string) error {
+	statuses := []Status{Healthy, Unhealthy, Unknown}
+	if check != "" {
+		statuses = append(statuses, Warning)
+	}
+	switch output := r.Output; {
+	case !slices.Contains(statuses, r.Status):
+		return invalid("status", "must be one of %q, not %q", statuses, r.Status)
+	case len(output) > MaxOutputBytes:
+		return tooLong("output", len(output), MaxOutputBytes)
+	case !utf8.ValidString(output):
+		return invalid("output", "is not valid UTF-8")
+	}
+	return nil
+}
+
+// truncate shortens a text without cutting a character into pieces.
+func truncate(text string, maxBytes int) string {
+	if len(text) <= maxBytes {
+		return text
+	}
+	end := maxBytes
+	for !utf8.RuneStart(text[end]) {
+		end--
+	}
+	return strings.Clone(text[:end]) // A slice would keep the whole text in memory.
+}

@@ -1,0 +1,111 @@
+package catalog
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+// MaxRetained limits the number of retained maintenances. Beyond it, the one that ends first is removed.
+const MaxRetained = 10_000
+
+// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in
+// time, so that the restart of a program does not undo the decision of an operator.
+type RetainedMaintenance struct {
+	Service, ID string
+	Reason      string
+	Until       registry.Time
+}
+
+// Compare orders retained maintenances by service and ID.
+func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
+	return cmp.Or(strings.Compare(m.Service, other.Service), strings.Compare(m.ID, other.ID))
+}
+
+// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove them,
+// so that all nodes have the same state. Do not change the result.
+func (s *State) Retained() []*RetainedMaintenance { return s.retained }
+
+// SetMaintenanceRetention sets how long the following deregistrations retain a maintenance. 0 means
+// [registry.DefaultMaintenanceRetention].
+func (t *Txn) SetMaintenanceRetention(d time.Duration) { t.retention = d }
+
+// RestoreRetained sets the retained maintenances of a snapshot or checkpoint. They must be sorted.
+func (t *Txn) RestoreRetained(all []*RetainedMaintenance) { t.next.retained = all }
+
+// TakeRetainedChanges returns the retained maintenances that operations have added and removed since the last call.
+func (t *Txn) TakeRetainedChanges() (added, removed []*RetainedMaintenance) {
+	added, removed, t.added, t.removed = t.added, t.removed, nil, nil
+	return added, removed
+}
+
+// findRetained returns the position of the target of an operation among the retained maintenances.
+func (t *Txn) findRetained(op operation.Operation) (position int, found bool) {
+	service, id := op.Target()
+	return sort.Find(len(t.next.retained), func(n int) int {
+		return (&RetainedMaintenance{Service: service, ID: id}).Compare(t.next.retained[n])
+	})
+}
+
+// retainedFor returns the retained maintenance of the target of an operation. It is disabled if there is none.
+func (t *Txn) retainedFor(op operation.Operation) registry.Maintenance {
+	if n, found := t.findRetained(op); found && t.now < t.next.retained[n].Until {
+		return registry.Maintenance{Enabled: true, Reason: t.next.retained[n].Reason}
+	}
+	return registry.Maintenance{}
+}
+
+// endsRetained reports whether an operation ends the maintenance of an instance that is not registered.
+func (t *Txn) endsRetained(op operation.Operation) bool {
+	set, ok := op.(operation.SetMaintenance)
+	return ok && !set.Maintenance.Enabled && t.retainedFor(op).Enabled
+}
+
+// updateRetained retains the maintenance of a removed instance, and releases that of a created one.
+func (t *Txn) updateRetained(c operation.Change) {
+	switch {
+	case c.Old == nil:
+		t.release(c.Op)
+	case c.New == nil && c.Old.Maintenance.Enabled:
+		t.removeRetained(func(m *RetainedMaintenance) bool { return m.Until <= t.now })
+		if len(t.next.retained) >= MaxRetained {
+			first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
+			t.removeRetained(func(m *RetainedMaintenance) bool { return m == first })
+		}
+		m := &RetainedMaintenance{ // The texts may be parts of a whole registration.
+			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
+			Until: t.now + registry.Time(cmp.Or(t.retention, registry.DefaultMaintenanceRetention).Milliseconds()),
+		}
+		n, _ := t.findRetained(c.Op)
+		t.next.retained = slices.Insert(t.next.retained, n, m)
+		t.added = append(t.added, m)
+	}
+}
+
+// release removes the retained maintenance of the target of an operation.
+func (t *Txn) release(op operation.Operation) {
+	if n, found := t.findRetained(op); found {
+		released := t.next.retained[n]
+		t.removeRetained(func(m *RetainedMaintenance) bool { return m == released })
+	}
+}
+
+// removeRetained removes the retained maintenances that match. Afterwards the list may be changed, because the transaction
+// no longer shares it with earlier states.
+func (t *Txn) removeRetained(match func(*RetainedMaintenance) bool) {
+	if !t.ownsRetained {
+		t.next.retained, t.ownsRetained = slices.Clone(t.next.retained), true
+	}
+	t.next.retained = slices.DeleteFunc(t.next.retained, func(m *RetainedMaintenance) bool {
+		if !match(m) {
+			return false
+		}
+		t.removed = append(t.removed, m)
+		return true
+	})
+}

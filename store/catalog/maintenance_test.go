@@ -1,0 +1,71 @@
+package catalog_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+func TestRetainedMaintenanceEnds(t *testing.T) {
+	s, now := catalog.NewState(), time.Unix(1, 0)
+	do := func(op operation.Operation) *registry.Instance {
+		t.Helper()
+		txn := s.Txn()
+		txn.SetTime(now)
+		results, err := txn.Apply(s.Index()+1, op)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = txn.Commit()
+		return results[0].Instance
+	}
+	start := func(id string) (inMaintenance bool) { return do(register(named("web", id))).Maintenance.Enabled }
+	for _, id := range []string{"early", "ended", "gone", "late"} {
+		start(id)
+		do(operation.SetMaintenance{Service: "web", ID: id, Maintenance: registry.Maintenance{Enabled: true}})
+		do(operation.Deregister{Service: "web", ID: id})
+	}
+	before := s
+	if do(operation.SetMaintenance{Service: "web", ID: "ended"}); start("ended") {
+		t.Error("the operator can't end the maintenance")
+	}
+	if now = now.Add(24*time.Hour - time.Second); !start("early") {
+		t.Error("the maintenance has ended early")
+	}
+	if now = now.Add(time.Second); start("late") {
+		t.Error("the maintenance has not ended")
+	}
+	if do(operation.Deregister{Service: "web", ID: "early"}); len(s.Retained()) != 1 {
+		t.Errorf("%d are retained, want 1", len(s.Retained()))
+	}
+	if before.Retained()[1].ID != "ended" {
+		t.Error("an earlier state has changed")
+	}
+}
+
+func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
+	var full []*catalog.RetainedMaintenance
+	for n := range catalog.MaxRetained {
+		full = append(full, &catalog.RetainedMaintenance{Service: "web", ID: fmt.Sprintf("%05d", n), Until: registry.Time(1 + n)})
+	}
+	txn := catalog.NewState().Txn()
+	txn.RestoreRetained(full)
+	lease := operation.LeaseName{Service: "payments", ID: "p1", Index: 1}
+	for n, op := range []operation.Operation{
+		register(instance(func(i *registry.Instance) { i.Lease = &registry.Lease{} })),
+		operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: registry.Maintenance{Enabled: true}},
+		operation.ExpireLease{LeaseName: lease},
+		operation.DeregisterExpired{LeaseName: lease},
+	} {
+		if _, err := txn.Apply(uint64(n+1), op); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := txn.Commit().Retained(); len(got) != len(full) || got[0].ID != "p1" || got[1] != full[1] {
+		t.Errorf("%d are retained, beginning with %+v and %+v", len(got), got[0], got[1])
+	}
+}
