@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/subprocess"
 )
 
 func TestMain(m *testing.M) {
-	if !testutil.RunRole(map[string]testutil.Role{roleServer: runServer, roleCaller: runCaller}) {
+	if !subprocess.RunRole(map[string]subprocess.Role{roleServer: runServer, roleCaller: runCaller}) {
 		m.Run()
 	}
 }
@@ -49,12 +50,12 @@ type measurement struct {
 // measure runs a strategy in a scenario with new processes.
 func (s setup) measure(t *testing.T, strategy string, in scenario) measurement {
 	t.Helper()
-	var servers, callers []*testutil.Process
+	var servers, callers []*subprocess.Process
 	for range s.servers {
-		servers = append(servers, testutil.StartProcess(t, roleServer))
+		servers = append(servers, subprocess.Start(t, roleServer))
 	}
 	for range s.callers {
-		callers = append(callers, testutil.StartProcess(t, roleCaller))
+		callers = append(callers, subprocess.Start(t, roleCaller))
 	}
 	var instances []registry.Instance
 	for i, p := range servers {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/subprocess"
 )
 
 const (
@@ -126,7 +126,7 @@ func drain(r *client.Registration, timeout time.Duration) error {
 
 // instance is a running instance process.
 type instance struct {
-	*testutil.Process
+	*subprocess.Process
 	id, address string
 }
 
@@ -153,7 +153,7 @@ func startInstances(t *testing.T, n int, c config) *instances {
 // start starts an instance and waits until it is registered.
 func (all *instances) start() *instance {
 	all.t.Helper()
-	i := &instance{Process: testutil.StartProcess(all.t, roleInstance)}
+	i := &instance{Process: subprocess.Start(all.t, roleInstance)}
 	if err := i.Send(all.config); err != nil {
 		all.t.Fatal(err)
 	}

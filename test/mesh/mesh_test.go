@@ -12,11 +12,12 @@ import (
 
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestMain(m *testing.M) {
-	if !testutil.RunRole(map[string]testutil.Role{roleInstance: runInstance}) {
+	if !subprocess.RunRole(map[string]subprocess.Role{roleInstance: runInstance}) {
 		testcluster.RunTests(m)
 	}
 }

@@ -9,13 +9,14 @@ import (
 
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 const roleWorker = "worker"
 
 func TestMain(m *testing.M) {
-	if !testutil.RunRole(map[string]testutil.Role{roleWorker: runWorker}) {
+	if !subprocess.RunRole(map[string]subprocess.Role{roleWorker: runWorker}) {
 		testcluster.RunTests(m)
 	}
 }
@@ -26,7 +27,7 @@ type clients struct {
 	n       int
 	ttl     time.Duration
 	cluster *testcluster.Processes
-	workers []*testutil.Process
+	workers []*subprocess.Process
 }
 
 // clientsPerWorker is limited by the number of files that a process can open.
@@ -41,7 +42,7 @@ func startClients(t *testing.T) *clients {
 	}
 	c.cluster = testcluster.StartProcesses(t, 3)
 	for first := 0; first < c.n; first += clientsPerWorker {
-		worker := testutil.StartProcess(t, roleWorker)
+		worker := subprocess.Start(t, roleWorker)
 		if err := worker.Send(job{c.cluster.URLs(), first, min(clientsPerWorker, c.n-first), c.ttl}); err != nil {
 			t.Fatal(err)
 		}

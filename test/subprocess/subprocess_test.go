@@ -1,4 +1,4 @@
-package testutil_test
+package subprocess_test
 
 import (
 	"encoding/json"
@@ -9,11 +9,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/subprocess"
 )
 
 func TestMain(m *testing.M) {
-	if !testutil.RunRole(map[string]testutil.Role{"echo": echo, "waiter": waitForSignal}) {
+	if !subprocess.RunRole(map[string]subprocess.Role{"echo": echo, "waiter": waitForSignal}) {
 		m.Run()
 	}
 }
@@ -46,7 +46,7 @@ func waitForSignal(_ *json.Decoder, out *json.Encoder) error {
 	return out.Encode("terminated")
 }
 
-func receive(t *testing.T, p *testutil.Process, want string) {
+func receive(t *testing.T, p *subprocess.Process, want string) {
 	t.Helper()
 	var got string
 	if err := p.Receive(&got); err != nil || got != want {
@@ -55,7 +55,7 @@ func receive(t *testing.T, p *testutil.Process, want string) {
 }
 
 func TestProcessStop(t *testing.T) {
-	p := testutil.StartProcess(t, "echo")
+	p := subprocess.Start(t, "echo")
 	if err := p.Send("hello"); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestProcessStop(t *testing.T) {
 }
 
 func TestProcessStopReturnsFailure(t *testing.T) {
-	p := testutil.StartProcess(t, "echo", "GOTRACEBACK=none")
+	p := subprocess.Start(t, "echo", "GOTRACEBACK=none")
 	if err := p.Send("fail"); err != nil {
 		t.Fatal(err)
 	}
@@ -80,14 +80,14 @@ func TestProcessStopReturnsFailure(t *testing.T) {
 }
 
 func TestProcessSignals(t *testing.T) {
-	p := testutil.StartProcess(t, "waiter")
+	p := subprocess.Start(t, "waiter")
 	receive(t, p, "waiting")
 	if err := p.Terminate(); err != nil {
 		t.Errorf("Terminate: %v", err)
 	}
 	receive(t, p, "terminated")
 
-	p = testutil.StartProcess(t, "waiter")
+	p = subprocess.Start(t, "waiter")
 	receive(t, p, "waiting")
 	p.Kill()
 	if err := p.Receive(new(string)); !errors.Is(err, io.EOF) {

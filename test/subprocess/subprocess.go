@@ -1,4 +1,5 @@
-package testutil
+// Package subprocess starts the test binary again as a child process with a role, such as a service instance that a test kills.
+package subprocess
 
 import (
 	"context"
@@ -25,7 +26,7 @@ const (
 // It should return when in reaches its end.
 type Role func(in *json.Decoder, out *json.Encoder) error
 
-// RunRole runs the role of this process if [StartProcess] has started it, and returns false otherwise. Call it first in
+// RunRole runs the role of this process if [Start] has started it, and returns false otherwise. Call it first in
 // TestMain, and return if it returns true. If the role fails, RunRole panics, so that the exit status is not 0.
 func RunRole(roles map[string]Role) bool {
 	name, ok := os.LookupEnv(roleVariable)
@@ -54,9 +55,9 @@ type Process struct {
 	err      error
 }
 
-// StartProcess starts a child process with a role and with more environment variables. Its standard error is that of the
+// Start starts a child process with a role and with more environment variables. Its standard error is that of the
 // test. It is killed at the end of the test.
-func StartProcess(t testing.TB, role string, environment ...string) *Process {
+func Start(t testing.TB, role string, environment ...string) *Process {
 	t.Helper()
 	command := exec.CommandContext(context.Background(), os.Args[0])
 	command.Env = append(append(os.Environ(), roleVariable+"="+role), environment...)
