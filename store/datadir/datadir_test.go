@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -31,40 +30,6 @@ func TestOpenCreatesPrivateDirectory(t *testing.T) {
 	}
 	if mode, exposed, err := d.Exposed(); mode != 0o750 || !exposed || err != nil {
 		t.Errorf("mode %v, exposed %v, %v", mode, exposed, err)
-	}
-}
-
-func TestBecomeOwner(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can change the user")
-	}
-	const uid, gid = 4711, 4712
-	parent := t.TempDir()
-	for folder := parent; folder != os.TempDir(); folder = filepath.Dir(folder) {
-		if err := os.Chmod(folder, 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.Chown(parent, uid, gid); err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(parent, "missing", "data")
-	err := BecomeOwner(path)
-	defer func() {
-		if err := errors.Join(syscall.Seteuid(0), syscall.Setegid(0)); err != nil {
-			t.Fatal(err)
-		}
-	}()
-	if err != nil {
-		t.Fatal(err)
-	}
-	open(t, path)
-	info, err := os.Stat(filepath.Join(path, lockName))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if owner := info.Sys().(*syscall.Stat_t); owner.Uid != uid || owner.Gid != gid {
-		t.Errorf("the file belongs to %d:%d", owner.Uid, owner.Gid)
 	}
 }
 

@@ -31,9 +31,8 @@ type example struct {
 func buildExample(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", path, "../../examples/"+name)
-	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", name, err, output)
+	if err := testcluster.Build(t.Context(), "./examples/"+name, path, ""); err != nil {
+		t.Fatal(err)
 	}
 	return path
 }

@@ -129,12 +129,11 @@ func (p productTest) run(ctx context.Context, overlay string, timeout time.Durat
 	if testutil.RaceDetector {
 		args = append(args, "-race") // It shares the build cache with this test.
 	}
-	args = append(args, "./"+p.folder)
 	if p.rapid {
 		args = append(args, "-rapid.nofailfile")
 	}
 	command := exec.CommandContext(ctx, "go", args...)
-	command.Dir = root
+	command.Dir = filepath.Join(root, p.folder) // It may be in either module.
 	command.Env = slices.Concat(os.Environ(), p.env)
 	if overlay != "" {
 		command.Env = append(command.Env, "GOFLAGS="+strings.TrimSpace(os.Getenv("GOFLAGS")+" -overlay="+overlay))

@@ -64,7 +64,7 @@ func simulate(t *testing.T, seed uint64, length time.Duration, stats *statistics
 			stats.addSimulated(time.Since(start))
 			if t.Failed() {
 				t.Logf("to repeat the same faults at the same times: "+
-					"MUSTER_SEED=%d MUSTER_SIMULATE_MINUTES=%.0f go test -count=1 -v ./test/simulation", seed, length.Minutes())
+					"MUSTER_SEED=%d MUSTER_SIMULATE_MINUTES=%.0f go -C test test -count=1 -v ./simulation", seed, length.Minutes())
 			}
 		})
 	})

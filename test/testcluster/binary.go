@@ -6,10 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime/debug"
-	"slices"
 	"sync"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // programs has the muster programs that this test process has built, because a build takes longer than most tests.
@@ -59,18 +59,24 @@ func build(overlay string) program {
 		programs.dir = dir
 	}
 	path := filepath.Join(programs.dir, fmt.Sprint(len(programs.built)), "muster")
-	args := []string{"build", "-ldflags=-w", "-o", path} // Linking is faster without DWARF.
+	return program{path, Build(context.Background(), "./cmd/muster", path, overlay)}
+}
+
+// Build builds a package of the root module into a file. The overlay may be empty. Build uses the compiler flags of the test, so
+// that it finds the dependencies in the build cache.
+func Build(ctx context.Context, pkg, file, overlay string) error {
+	// Linking is faster without DWARF, and the version would need git.
+	command := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-buildvcs=false", fmt.Sprintf("-race=%t", testutil.RaceDetector),
+		"-o", file)
 	if overlay != "" {
-		args = append(args, "-overlay", overlay)
+		command.Args = append(command.Args, "-overlay", overlay)
 	}
-	if raceEnabled() {
-		args = append(args, "-race")
-	}
-	command := exec.CommandContext(context.Background(), "go", append(args, "github.com/musterhq/muster/cmd/muster")...)
+	command.Args = append(command.Args, pkg)
+	command.Dir = "../.." // A test runs in the folder of its package.
 	if output, err := command.CombinedOutput(); err != nil {
-		return program{err: fmt.Errorf("build muster: %w\n%s", err, output)}
+		return fmt.Errorf("build %s: %w\n%s", pkg, err, output)
 	}
-	return program{path: path}
+	return nil
 }
 
 // RunTests runs the tests of a package, and then deletes the programs that they have built. TestMain must return after it; the
@@ -85,10 +91,4 @@ func RunTests(m *testing.M) {
 	if err := os.RemoveAll(programs.dir); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
-}
-
-// raceEnabled reports whether this test uses the race detector.
-func raceEnabled() bool {
-	info, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }

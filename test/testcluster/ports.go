@@ -54,15 +54,15 @@ func reserveAll(t testing.TB, first int, offsets []int) bool {
 	return true
 }
 
-// reserve reserves a port with a lock on a file that all test processes of the machine use.
+// reserve reserves a port with a lock on a file that all test processes of this user share.
 func reserve(t testing.TB, port int) (release func(), ok bool) {
-	dir := filepath.Join(os.TempDir(), "muster-test-ports")
-	if err := os.MkdirAll(dir, 0o777); err != nil { //nolint:gosec // shared with the tests of other users
+	dir := filepath.Join(os.TempDir(), fmt.Sprintf("muster-test-ports-%d", os.Getuid()))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(port)), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, false // created by another user
+		t.Fatal(err)
 	}
 	release = func() { _ = f.Close() } // also releases the lock
 	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil || !isFree(address(port)) {

@@ -158,8 +158,7 @@ func (p *Process) Start() {
 	if p.clock != "" {
 		p.command.Env = append(p.command.Env, clockVariable+"="+p.clock)
 	}
-	// The kernel kills the process if the test process dies.
-	p.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	p.command.SysProcAttr = processAttributes()
 	if err := p.command.Start(); err != nil {
 		p.t.Fatal(err)
 	}
