@@ -53,7 +53,7 @@ var (
 
 func newNode(url string) *node {
 	n := &node{url: url, clusterID: rand.Text(), watchers: drain.NewWatchers(time.Now())}
-	n.Machine = fsm.NewMachine(store.State{Registry: catalog.NewState()}, n.ClusterID)
+	n.Machine = fsm.NewMachine(store.NewState(), n.ClusterID)
 	lessor := lease.NewLessor(nodeID)
 	n.Observe(lessor)
 	n.leases = lease.NewManager(n, lessor, n.decide, n.State, slog.New(slog.DiscardHandler))
@@ -70,7 +70,7 @@ func (n *node) run(ctx context.Context) {
 	running.Wait()
 }
 
-func (n *node) write(w fsm.Write) (fsm.Outcome, error) {
+func (n *node) write(w fsm.Write) (fsm.Result, error) {
 	n.writing.Lock()
 	defer n.writing.Unlock()
 	entry := &raft.Log{
@@ -78,12 +78,12 @@ func (n *node) write(w fsm.Write) (fsm.Outcome, error) {
 		Data: n.EncodeEntry(w.MinVersion(), nodeID, [][]byte{w.Command()}),
 	}
 	switch result := n.Apply(entry).([]any)[0].(type) {
-	case fsm.Outcome:
+	case fsm.Result:
 		return result, nil
 	case error:
-		return fsm.Outcome{Index: entry.Index}, result
+		return fsm.Result{Index: entry.Index}, result
 	default:
-		return fsm.Outcome{}, fmt.Errorf("clienttest: unexpected result %T", result)
+		return fsm.Result{}, fmt.Errorf("clienttest: unexpected result %T", result)
 	}
 }
 
@@ -102,7 +102,7 @@ func (n *node) Subscribe(services ...string) *catalog.Subscription {
 
 func (n *node) SubscribeAll() *catalog.Subscription { return n.Catalog().SubscribeAll() }
 
-func (n *node) Submit(_ context.Context, w fsm.Write) (fsm.Outcome, error) { return n.write(w) }
+func (n *node) Submit(_ context.Context, w fsm.Write) (fsm.Result, error) { return n.write(w) }
 
 func (n *node) Heartbeat(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
 	return n.heartbeats.Send(ctx, heartbeats)
@@ -140,8 +140,8 @@ func (n *node) Cluster(context.Context) (api.Cluster, error) {
 	}, nil
 }
 
-func (n *node) Restore(context.Context, codec.Client, io.Reader) (fsm.RestoreResult, error) {
-	return fsm.RestoreResult{}, errUnsupported
+func (n *node) Restore(context.Context, codec.Client, io.Reader) (fsm.Result, error) {
+	return fsm.Result{}, errUnsupported
 }
 
 func (n *node) InitCluster(context.Context, bool) (api.InitClusterResponse, error) {

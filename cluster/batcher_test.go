@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // batchLog is a log that commits entries one by one, each after a delay.
@@ -241,7 +240,7 @@ func TestProposeOnAnyNode(t *testing.T) {
 func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		machine := fsm.NewMachine(store.State{Registry: catalog.NewState()}, func() string { return "cluster" })
+		machine := fsm.NewMachine(store.NewState(), func() string { return "cluster" })
 		var mu sync.Mutex
 		index := uint64(0)
 		b := newBatcher(machine, "leader", func(_ context.Context, entry []byte) (any, error) {
@@ -269,7 +268,7 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 		var succeeded atomic.Int32
 		for n := range 20 {
 			writers.Go(func() {
-				switch _, err := register(1001+n, created.(fsm.Outcome).Index); {
+				switch _, err := register(1001+n, created.(fsm.Result).Index); {
 				case err == nil:
 					succeeded.Add(1)
 				case !errors.Is(err, registry.ErrPreconditionFailed) || fault.IndexOf(err) == 0:

@@ -181,10 +181,10 @@ func BenchmarkRestoreCommit(b *testing.B) {
 		mustApply(b, m, stepEntry(uint64(i+1), s))
 	}
 	staged := m.current.Load()
-	entry := &raft.Log{Index: uint64(len(steps)), Term: 1}
+	entry := &logEntry{index: uint64(len(steps)), term: 1}
 	b.ReportAllocs()
 	for b.Loop() {
-		restored, err := restoredState(staged, entry, &command{step: &steps[len(steps)-1]})
+		restored, err := restoredState(staged, entry, steps[len(steps)-1])
 		if err != nil || restored.Registry.Len() != n {
 			b.Fatal(err)
 		}

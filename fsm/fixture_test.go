@@ -18,12 +18,11 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // newMachine returns a machine with an empty state.
 func newMachine() *Machine {
-	return NewMachine(store.State{Registry: catalog.NewState()}, func() string { return "test-cluster" })
+	return NewMachine(store.NewState(), func() string { return "test-cluster" })
 }
 
 // writeOf returns a write without an idempotency key.
@@ -131,9 +130,8 @@ func applyInBatches(t *rapid.T, m *Machine, entries []*raft.Log) {
 
 // reply is the result of one command.
 type reply struct {
-	outcome  Outcome
-	restored RestoreResult
-	err      error
+	outcome Result
+	err     error
 }
 
 func mustApply(t testing.TB, m *Machine, entry *raft.Log) []reply {
@@ -149,10 +147,9 @@ func mustApply(t testing.TB, m *Machine, entry *raft.Log) []reply {
 func repliesOf(response []any) []reply {
 	replies := make([]reply, len(response))
 	for i, result := range response {
-		replies[i].outcome, _ = result.(Outcome)
-		replies[i].restored, _ = result.(RestoreResult)
+		replies[i].outcome, _ = result.(Result)
 		if err, ok := result.(error); ok {
-			replies[i] = reply{outcome: Outcome{Index: fault.IndexOf(err)}, err: err}
+			replies[i] = reply{outcome: Result{Index: fault.IndexOf(err)}, err: err}
 		}
 	}
 	return replies
@@ -195,7 +192,7 @@ func stepEntry(index uint64, s restoreStep) *raft.Log {
 		Index: index,
 		Term:  1 + index/50,
 		Type:  raft.LogCommand,
-		Data:  encodeEntry(1, time.Unix(int64(index), 0), "leader", [][]byte{s.command()}),
+		Data:  encodeEntry(1, time.Unix(int64(index), 0), "leader", [][]byte{s.Command()}),
 	}
 }
 
@@ -349,3 +346,5 @@ func instancesOf(m *Machine) []registry.Instance {
 	}
 	return all
 }
+
+func decodeEntry(data []byte) (*logEntry, error) { return operations().entry(&raft.Log{Data: data}) }

@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
@@ -172,13 +170,13 @@ func (x *historyIndex) newestFirst(key instanceKey) []uint64 {
 // recordTransition adds a change to the history if it changes the condition of the instance, its registration or the reason
 // of its maintenance. The caller must hold the lock of the history index.
 func (m *Machine) recordTransition(
-	history store.History, entry *raft.Log, c *command, by codec.Client, change operation.Change,
+	history store.History, e *logEntry, by codec.Client, change operation.Change,
 ) store.History {
 	from, to := operation.ConditionOf(change.Old), operation.ConditionOf(change.New)
 	if from == to && !change.Visible() {
 		return history
 	}
-	cause := codec.Cause{By: by, Term: entry.Term}
+	cause := codec.Cause{By: by, Term: e.term}
 	cause.Rule, cause.Check, cause.Cause = operation.Explain(change)
 	if from == to && cause.Changes == nil && cause.Rule != operation.RuleMaintenance {
 		return history
@@ -186,25 +184,25 @@ func (m *Machine) recordTransition(
 	m.transitions[to][cause.Rule].Add(1)
 	instance := change.Instance()
 	return m.history.record(history, codec.Transition{
-		Service: instance.Service, ID: instance.ID, Index: entry.Index, Time: c.proposedAt.UnixNano(), From: from, To: to,
+		Service: instance.Service, ID: instance.ID, Index: e.index, Time: e.proposedAt.UnixNano(), From: from, To: to,
 	}, cause)
 }
 
 // recordRestore returns the history with the differences between two states.
-func (m *Machine) recordRestore(before, next *store.State, entry *raft.Log, c *command) store.History {
+func (m *Machine) recordRestore(before, next *store.State, e *logEntry, by codec.Client) store.History {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	history, old, restored := before.History, before.Registry.Txn(), next.Registry.Txn()
 	for service := range before.Registry.Services() {
 		for i := range service.Instances() {
 			change := operation.Change{Old: i, New: restored.Instance(i.Service, i.ID)}
-			history = m.recordTransition(history, entry, c, c.step.by, change)
+			history = m.recordTransition(history, e, by, change)
 		}
 	}
 	for service := range next.Registry.Services() {
 		for i := range service.Instances() {
 			if old.Instance(i.Service, i.ID) == nil {
-				history = m.recordTransition(history, entry, c, c.step.by, operation.Change{New: i})
+				history = m.recordTransition(history, e, by, operation.Change{New: i})
 			}
 		}
 	}

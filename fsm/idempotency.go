@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
@@ -24,8 +22,8 @@ func recordsByKey(records store.IdempotencyRecords) map[string]*codec.Idempotenc
 }
 
 // remember keeps the result of a write with an idempotency key.
-func (t *txn) remember(entry *raft.Log, w Write, results []operation.Result, err error) {
-	record := &codec.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: entry.Index}
+func (t *txn) remember(w Write, results []operation.Result, err error) {
+	record := &codec.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: t.entry.index}
 	if err != nil {
 		record.Error = codec.ErrorCodeOf(err)
 		if op, ok := errors.AsType[*operation.Error](err); ok {
@@ -44,25 +42,25 @@ func (t *txn) remember(entry *raft.Log, w Write, results []operation.Result, err
 
 // repeat returns the result of the first write with an idempotency key to another write with the same key. The status and
 // the indexes of an instance in the result may be newer than they were.
-func (t *txn) repeat(entry *raft.Log, record *codec.IdempotencyRecord, w Write) any {
+func (t *txn) repeat(record *codec.IdempotencyRecord, w Write) (Result, error) {
 	switch {
 	case record.Request != requestHash(w):
 		err := fmt.Errorf("%w: the idempotency key %q was used for another write at index %d; use a new key for each write",
 			fault.ErrConflict, record.Key, record.Index)
-		return fault.AtIndex(err, entry.Index)
+		return Result{}, err
 	case record.Error != 0:
 		err := fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
 			record.Error.Err(), record.Key, record.Index)
 		if len(w.Operations) > 1 {
 			err = &operation.Error{Position: record.FailedOperation, Err: err}
 		}
-		return fault.AtIndex(err, record.Index)
+		return Result{Index: record.Index}, err
 	}
-	outcome := Outcome{Index: record.Index}
+	result := Result{Index: record.Index}
 	for i, op := range w.Operations {
-		outcome.Results = append(outcome.Results, record.Effects[i].Result(t.resultInstance(op, record.Index)))
+		result.Results = append(result.Results, record.Effects[i].Result(t.resultInstance(op, record.Index)))
 	}
-	return outcome
+	return result, nil
 }
 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the

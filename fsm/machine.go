@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -24,6 +25,7 @@ import (
 // time. All other methods are safe for concurrent use.
 type Machine struct {
 	clusterID func() string
+	decoders  decoders
 	catalog   *catalog.Catalog
 	observer  Observer
 	retention time.Duration // of maintenances
@@ -48,7 +50,7 @@ type Machine struct {
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
 		clusterID: clusterID, catalog: catalog.New(state.Registry), observer: noObserver{}, loaded: state.Index,
-		failed: make(chan error, 1),
+		decoders: operations(), failed: make(chan error, 1),
 	}
 	m.setState(&state)
 	m.hashes.reset(state.Index, state.Hash)
@@ -139,8 +141,8 @@ func (m *Machine) fail(err error) {
 // Apply applies one entry; see [Machine.ApplyBatch].
 func (m *Machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch applies committed entries and then publishes the state. A step of a restore is published by itself. The
-// response to an entry is an []any with a result for each command: an [Outcome], a [RestoreResult] or an error.
+// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published by itself. The
+// response to an entry is an []any with a result for each operation: a [Result] or an error.
 // [fault.IndexOf] returns the index at which the error was decided. The response is nil if the entry was not applied.
 func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
@@ -152,18 +154,16 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 		if m.Healthy() != nil || entry.Type != raft.LogCommand || entry.Index <= t.state.Index {
 			continue
 		}
-		c, err := decodeEntry(entry.Data)
+		e, err := m.decoders.entry(entry)
 		if err != nil {
 			m.fail(fmt.Errorf("entry %d: %w", entry.Index, err))
 			continue
 		}
-		if c.step != nil {
+		if t.replaced || slices.ContainsFunc(e.operations, commitsRestore) {
 			t.publish()
-			responses[i] = []any{m.applyRestoreStep(entry, c)}
 			t = m.newTxn()
-			continue
 		}
-		responses[i] = t.apply(entry, c)
+		responses[i] = t.apply(e)
 		m.hashes.add(entry.Index, t.hash())
 	}
 	t.publish() // Also after an unreadable entry: the writers of the entries before it get their results.
@@ -195,7 +195,9 @@ type txn struct {
 	machine  *Machine
 	state    store.State // without the changes in registry; its hash covers the registry and the staged restore only
 	registry *catalog.Txn
-	counted  int // the changes that are in the hash and the history
+	entry    *logEntry // that is being applied
+	replaced bool      // a restore has replaced the state
+	counted  int       // the changes that are in the hash and the history
 }
 
 func (m *Machine) newTxn() *txn {
@@ -216,54 +218,43 @@ func (t *txn) hash() codec.Hash {
 	return hash
 }
 
-// apply applies the commands of an entry and returns their results.
-func (t *txn) apply(entry *raft.Log, c *command) []any {
-	t.registry.SetIndex(entry.Index)
-	t.registry.SetTime(c.proposedAt)
-	t.registry.SetMaintenanceRetention(c.retention)
-	t.state.Index, t.state.Term, t.state.Commands = entry.Index, entry.Term, max(t.state.Commands, c.version)
-	if c.events != nil {
-		return []any{t.recordEvents(entry, c)}
+// apply applies the operations of an entry and returns a [Result] or an error for each.
+func (t *txn) apply(e *logEntry) []any {
+	t.entry = e
+	t.registry.SetIndex(e.index)
+	t.registry.SetTime(e.proposedAt)
+	t.registry.SetMaintenanceRetention(e.retention)
+	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
+	responses := make([]any, len(e.operations))
+	for n, op := range e.operations {
+		result, err := op.apply(t)
+		result.Index = cmp.Or(result.Index, e.index)
+		if err != nil {
+			responses[n] = fault.AtIndex(err, result.Index)
+		} else {
+			responses[n] = result
+		}
 	}
-	results := make([]any, len(c.writes))
+	return responses
+}
+
+// recordChanges adds the newest changes of instances to the hash and the history.
+func (t *txn) recordChanges(by codec.Client) {
 	t.machine.history.mu.Lock()
 	defer t.machine.history.mu.Unlock()
-	for i, w := range c.writes {
-		results[i] = t.write(entry, w)
-		for change := range t.registry.ChangesFrom(t.counted) {
-			if change.Old != nil {
-				t.state.Hash.Remove(change.Old)
-			}
-			if change.New != nil {
-				t.state.Hash.Add(change.New)
-			}
-			t.state.History = t.machine.recordTransition(t.state.History, entry, c, w.By, change)
-			t.counted++
+	for change := range t.registry.ChangesFrom(t.counted) {
+		if change.Old != nil {
+			t.state.Hash.Remove(change.Old)
 		}
+		if change.New != nil {
+			t.state.Hash.Add(change.New)
+		}
+		t.state.History = t.machine.recordTransition(t.state.History, t.entry, by, change)
+		t.counted++
 	}
 	added, removed := t.registry.TakeRetainedChanges()
 	t.state.Hash.AddAll(codec.RetainedHash(added))
 	t.state.Hash.RemoveAll(codec.RetainedHash(removed))
-	return results
-}
-
-var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)
-
-func (t *txn) write(entry *raft.Log, w Write) any {
-	if w.Term != 0 && w.Term != entry.Term {
-		return fault.AtIndex(errTermOver, entry.Index)
-	}
-	if record := t.machine.records[w.Key]; record != nil {
-		return t.repeat(entry, record, w)
-	}
-	results, err := t.registry.Apply(entry.Index, w.Operations...)
-	if w.Key != "" {
-		t.remember(entry, w, results, err)
-	}
-	if err != nil {
-		return fault.AtIndex(err, entry.Index)
-	}
-	return Outcome{entry.Index, results}
 }
 
 // publish shows the new state to readers.
@@ -274,6 +265,10 @@ func (t *txn) publish() {
 	}
 	next := t.state
 	next.Hash, next.Registry = t.hash(), t.registry.Commit()
+	if t.replaced {
+		m.replace(&next)
+		return
+	}
 	m.current.Store(&next)
 	m.catalog.Publish(next.Registry, t.registry.Changed())
 	m.observer.Applied(t.registry.ChangesFrom(0))

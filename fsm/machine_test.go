@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
 )
 
 // stateBytes returns the snapshot of a machine.
@@ -69,23 +70,23 @@ func TestReplayOverCheckpointGivesSameState(t *testing.T) {
 // throughFile saves a state in a checkpoint and loads it again.
 func throughFile(t *rapid.T, image store.State) store.State {
 	path := filepath.Join(tempDir(t), "state.db")
-	open := func() (*store.Checkpoint, store.State) {
-		checkpoint, err := store.OpenCheckpoint(path)
+	open := func() (*checkpoint.File, store.State) {
+		file, err := checkpoint.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		loaded, err := checkpoint.Load()
+		loaded, err := file.Load()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return checkpoint, loaded
+		return file, loaded
 	}
-	checkpoint, _ := open()
-	if err := errors.Join(checkpoint.Save(image), checkpoint.Close()); err != nil {
+	file, _ := open()
+	if err := errors.Join(file.Save(image), file.Close()); err != nil {
 		t.Fatal(err)
 	}
-	checkpoint, loaded := open()
-	if err := checkpoint.Close(); err != nil {
+	file, loaded := open()
+	if err := file.Close(); err != nil {
 		t.Fatal(err)
 	}
 	return loaded

@@ -10,7 +10,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/codec"
@@ -38,7 +37,9 @@ const (
 	abortTimeout = 10 * time.Second
 )
 
-// restoreStep is a command of a restore.
+const kindRestoreStep = 'R'
+
+// restoreStep is an operation of a restore.
 type restoreStep struct {
 	id     string // of the restore
 	kind   stepKind
@@ -63,17 +64,31 @@ const (
 	stepFieldBy     protowire.Number = 5
 )
 
-func (s restoreStep) command() []byte {
+func (restoreStep) Keys() []string  { return nil }
+func (restoreStep) MinVersion() int { return 1 }
+
+// Idempotent returns false: a repeated step has no effect, but it fails if another restore has begun. [Restore] repeats steps
+// itself, so that it knows when the outcome is unknown.
+func (restoreStep) Idempotent() bool { return false }
+
+func (s restoreStep) Validate() error {
+	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
+		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
+	}
+	return nil
+}
+
+func (s restoreStep) Command() []byte {
 	b := appendBytes(nil, stepFieldID, []byte(s.id))
 	b = appendVarint(b, stepFieldKind, uint64(s.kind))
 	b = appendVarint(b, stepFieldNumber, s.number)
 	b = codec.AppendClient(b, stepFieldBy, s.by)
-	return appendBytes(nil, entryRestoreStep, appendBytes(b, stepFieldData, s.data))
+	return command(kindRestoreStep, appendBytes(b, stepFieldData, s.data))
 }
 
 // decodeRestoreStep returns a step whose data is a part of b.
-func decodeRestoreStep(b []byte) (*restoreStep, error) {
-	s := new(restoreStep)
+func decodeRestoreStep(b []byte) (Operation, error) {
+	var s restoreStep
 	err := codec.EachField(b, func(f codec.Field) (err error) {
 		switch f.Number {
 		case stepFieldID:
@@ -95,61 +110,49 @@ func decodeRestoreStep(b []byte) (*restoreStep, error) {
 	return s, err
 }
 
-// applyRestoreStep applies and publishes one step. It returns the result of the step.
-func (m *Machine) applyRestoreStep(entry *raft.Log, c *command) any {
-	before, s := m.current.Load(), c.step
-	staging, last := before.Restore, before.Restore.LastResult()
-	var err error
-	switch {
+// commitsRestore reports whether an operation may replace the state.
+func commitsRestore(op Operation) bool {
+	s, ok := op.(restoreStep)
+	return ok && s.kind == stepCommit
+}
+
+func (s restoreStep) apply(t *txn) (_ Result, err error) {
+	staging := t.state.Restore
+	switch last := staging.LastResult(); {
 	case s.kind == stepChunk:
 		staging, err = addChunk(staging, s)
 	case s.id == last.ID: // The step was repeated, because its result was lost.
+		return restoreResult(last), nil
 	case s.id != staging.ID():
 		err = errRestoreEnded(s.id)
 	case s.kind == stepAbort:
 		staging = staging.Discard()
 	default:
 		var next *store.State
-		if next, err = restoredState(before, entry, c); err == nil {
-			next.Events = addEvents(before.Events, entry, c, store.ClusterEvent{
+		if next, err = restoredState(&t.state, t.entry, s); err == nil {
+			next.Events, next.History = t.state.Events, t.machine.recordRestore(&t.state, next, t.entry, s.by)
+			t.state, t.registry, t.replaced = *next, next.Registry.Txn(), true
+			t.addEvents(store.ClusterEvent{
 				Type:   store.Restored,
 				Reason: fmt.Sprintf("%d instances, requested by %s %s", next.Registry.Len(), s.by.UserAgent, s.by.Address),
 			})
-			next.Hash.AddAll(next.Events.Hash())
-			next.History = m.recordRestore(before, next, entry, c)
-			next.Hash.AddAll(next.History.Hash())
-			m.hashes.add(entry.Index, next.Hash)
-			m.replace(next)
-			return restoreResult(next.Restore.LastResult())
+			return restoreResult(next.Restore.LastResult()), nil
 		}
 		staging = staging.Discard()
 	}
-
-	next := *before
-	txn := before.Registry.Txn()
-	txn.SetIndex(entry.Index)
-	next.Registry, next.Index, next.Term, next.Restore = txn.Commit(), entry.Index, entry.Term, staging
-	next.Hash.RemoveAll(before.Restore.Hash())
-	next.Hash.AddAll(staging.Hash())
-	m.hashes.add(entry.Index, next.Hash)
-	m.current.Store(&next)
-	m.catalog.Publish(next.Registry, nil)
-	switch {
-	case err != nil:
-		return fault.AtIndex(err, entry.Index)
-	case s.kind != stepChunk && s.id == last.ID:
-		return restoreResult(last)
-	default:
-		return Outcome{Index: entry.Index}
-	}
+	t.state.Hash.RemoveAll(t.state.Restore.Hash())
+	t.state.Hash.AddAll(staging.Hash())
+	t.state.Restore = staging
+	return Result{}, err
 }
 
 // addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again.
-func addChunk(staging store.RestoreStaging, s *restoreStep) (store.RestoreStaging, error) {
+func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
+	if err := s.Validate(); err != nil { // A snapshot could not hold such a chunk.
+		return staging, err
+	}
 	next := uint64(len(staging.Chunks()))
 	switch {
-	case len(s.data) == 0 || len(s.data) > maxChunkSize:
-		return staging, fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
 	case s.id == staging.LastResult().ID:
 		return staging, fmt.Errorf("%w: restore %s is finished", fault.ErrConflict, s.id)
 	case s.id != staging.ID() && s.number > 0:
@@ -173,8 +176,8 @@ func errRestoreEnded(id string) error {
 
 // restoredState returns the state of the staged snapshot, without the history and the events of the cluster. All indexes are
 // those of the entry. There are no idempotency records, because they describe writes that the restore has undone.
-func restoredState(before *store.State, entry *raft.Log, c *command) (*store.State, error) {
-	s, chunks := c.step, before.Restore.Chunks()
+func restoredState(before *store.State, e *logEntry, s restoreStep) (*store.State, error) {
+	chunks := before.Restore.Chunks()
 	sum := sha256.New()
 	readers := make([]io.Reader, len(chunks))
 	for i, chunk := range chunks {
@@ -186,17 +189,17 @@ func restoredState(before *store.State, entry *raft.Log, c *command) (*store.Sta
 			fault.ErrConflict)
 	}
 	next := &store.State{
-		Index: entry.Index, Term: entry.Term, Commands: before.Commands,
+		Index: e.index, Term: e.term, Commands: before.Commands,
 		Idempotency: before.Idempotency.Clear(),
 	}
 	txn := catalog.NewState().Txn()
-	txn.FinishRestore(entry.Index)
-	txn.SetTime(c.proposedAt)
+	txn.FinishRestore(e.index)
+	txn.SetTime(e.proposedAt)
 	r, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {
-		i.CreateIndex, i.ModifyIndex, i.Incarnation = entry.Index, entry.Index, entry.Index
+		i.CreateIndex, i.ModifyIndex, i.Incarnation = e.index, e.index, e.index
 		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
 		if i.Lease != nil {
-			i.LeaseIndex = entry.Index
+			i.LeaseIndex = e.index
 		}
 		for n := range i.Checks {
 			i.Checks[n].Preserved = false // The health checks decide it again.
@@ -215,25 +218,15 @@ func restoredState(before *store.State, entry *raft.Log, c *command) (*store.Sta
 		services++
 	}
 	next.Restore = before.Restore.Finish(store.RestoreResult{
-		ID: s.id, Index: entry.Index, Instances: next.Registry.Len(), Services: services,
+		ID: s.id, Index: e.index, Instances: next.Registry.Len(), Services: services,
 	})
 	next.Hash.AddAll(next.Restore.Hash())
 	return next, nil
 }
 
-// RestoreResult describes the state after a restore.
-type RestoreResult struct {
-	Index     uint64 // of the log entry that replaced the state; all instances have this index
-	Instances int
-	Services  int
+func restoreResult(r store.RestoreResult) Result {
+	return Result{Index: r.Index, Restored: true, Instances: r.Instances, Services: r.Services}
 }
-
-func restoreResult(r store.RestoreResult) RestoreResult {
-	return RestoreResult{r.Index, r.Instances, r.Services}
-}
-
-// Propose has the leader apply a command, and returns the result of the state machine.
-type Propose func(ctx context.Context, command []byte) (any, error)
 
 // Restore replaces the state of all nodes with a snapshot, at the same index. The history names the client that requested it.
 // Call [Inspect] first: the nodes refuse a snapshot with another checksum than sum. Restore waits if there is no leader for a
@@ -243,7 +236,7 @@ type Propose func(ctx context.Context, command []byte) (any, error)
 // has begun.
 func Restore(
 	ctx context.Context, propose Propose, by codec.Client, snapshot io.Reader, sum Checksum,
-) (RestoreResult, error) {
+) (Result, error) {
 	id := rand.Text()
 	err := propose.chunks(ctx, id, snapshot)
 	if err == nil {
@@ -281,27 +274,25 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 // step commits a step. It tries again after a temporary error and after an unknown outcome, because a repeated step has no
 // effect. If it returns an error, unknown reports whether any attempt may have been applied: a later attempt may have failed
 // only because another restore had begun.
-func (propose Propose) step(ctx context.Context, s restoreStep) (_ RestoreResult, unknown bool, _ error) {
-	command := s.command()
+func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unknown bool, _ error) {
 	patience := time.After(stepPatience)
 	for {
 		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
-		result, err := propose(attempt, command)
+		result, err := propose(attempt, s)
 		cancel()
 		if err == nil {
-			restored, _ := result.(RestoreResult)
-			return restored, false, nil
+			return result, false, nil
 		}
 		unknown = unknown || fault.IsUnknown(err)
 		if !isTemporary(err) {
-			return RestoreResult{}, unknown, err
+			return Result{}, unknown, err
 		}
 		select {
 		case <-time.After(stepRetryInterval):
 		case <-patience:
-			return RestoreResult{}, unknown, err
+			return Result{}, unknown, err
 		case <-ctx.Done():
-			return RestoreResult{}, unknown, err
+			return Result{}, unknown, err
 		}
 	}
 }
@@ -332,16 +323,16 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 
 // abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome of the commit: either the
 // state was replaced, or it never will be. If the abort fails as well, the outcome stays unknown.
-func (propose Propose) abort(ctx context.Context, id string, failure error) (RestoreResult, error) {
+func (propose Propose) abort(ctx context.Context, id string, failure error) (Result, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
 	result, _, err := propose.step(ctx, restoreStep{id: id, kind: stepAbort})
 	switch {
-	case err == nil && result != (RestoreResult{}):
+	case err == nil && result.Restored:
 		return result, nil
 	case err == nil && fault.IsUnknown(failure):
 		failure = fmt.Errorf("%w: the restore could not be committed within %s; nothing was changed",
 			fault.ErrTimeout, stepPatience)
 	}
-	return RestoreResult{}, failure
+	return Result{}, failure
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
 )
 
 func TestRestoreGivesSameStateOnAllNodes(t *testing.T) {
@@ -78,8 +79,8 @@ func TestRestoreCommitStampsNewIndexes(t *testing.T) {
 			commit := c.index + uint64(len(steps)) - 1
 
 			r := apply(t, m, c.index, steps...)
-			if want := (RestoreResult{Index: commit, Instances: 25, Services: 3}); r.err != nil || r.restored != want {
-				t.Fatalf("restored %+v with error %v, want %+v", r.restored, r.err, want)
+			if want := (Result{Index: commit, Restored: true, Instances: 25, Services: 3}); r.err != nil || !cmp.Equal(r.outcome, want) {
+				t.Fatalf("restored %+v with error %v, want %+v", r.outcome, r.err, want)
 			}
 			if diff := cmp.Diff(instancesOf(backup), instancesOf(m)); diff != "" {
 				t.Errorf("the instances (-backup +restored):\n%s", diff)
@@ -217,8 +218,8 @@ func TestCommitOfDamagedSnapshotDiscardsIt(t *testing.T) {
 			mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i0", "1"))))
 			before := m.Catalog().State().Service("orders")
 			r := apply(t, m, 2, c...)
-			if !errors.Is(r.err, fault.ErrConflict) || r.restored != (RestoreResult{}) {
-				t.Fatalf("committed with %+v, error %v", r.restored, r.err)
+			if !errors.Is(r.err, fault.ErrConflict) || r.outcome.Restored {
+				t.Fatalf("committed with %+v, error %v", r.outcome, r.err)
 			}
 			if m.Catalog().State().Service("orders") != before || m.current.Load().Restore.ID() != "" {
 				t.Error("something was changed, or is still staged")
@@ -235,21 +236,21 @@ func TestRepeatedRestoreStepsHaveNoEffect(t *testing.T) {
 	m := newMachine()
 	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 600)
 	index := uint64(10)
-	var restored RestoreResult
+	var restored Result
 	for _, s := range steps {
 		for range 2 {
 			r := apply(t, m, index, s)
 			if r.err != nil {
 				t.Fatalf("step %d: %v", s.number, r.err)
 			}
-			restored, index = r.restored, index+1
+			restored, index = r.outcome, index+1
 		}
 	}
-	if want := (RestoreResult{Index: index - 2, Instances: 20, Services: 2}); restored != want {
+	if want := (Result{Index: index - 2, Restored: true, Instances: 20, Services: 2}); !cmp.Equal(restored, want) {
 		t.Errorf("the second answer is %+v, the first was %+v", restored, want)
 	}
-	if r := apply(t, m, index, restoreStep{id: "r", kind: stepAbort}); r.err != nil || r.restored != restored {
-		t.Errorf("giving it up afterwards says %+v, error %v; it went through", r.restored, r.err)
+	if r := apply(t, m, index, restoreStep{id: "r", kind: stepAbort}); r.err != nil || !cmp.Equal(r.outcome, restored) {
+		t.Errorf("giving it up afterwards says %+v, error %v; it went through", r.outcome, r.err)
 	}
 	if m.Catalog().State().Len() != 20 {
 		t.Error("it did not stay")
@@ -280,7 +281,7 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 	for range maxChunks {
 		small = small.Add("r", chunk[:1])
 	}
-	if _, err := addChunk(small, &restoreStep{id: "r", kind: stepChunk, number: maxChunks, data: chunk[:1]}); !errors.Is(
+	if _, err := addChunk(small, restoreStep{id: "r", kind: stepChunk, number: maxChunks, data: chunk[:1]}); !errors.Is(
 		err,
 		registry.ErrInvalid,
 	) {
@@ -290,7 +291,7 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 	for large.Size()+maxChunkSize <= MaxSnapshotSize {
 		large = large.Add("r", chunk) // one chunk's memory, many times
 	}
-	if _, err := addChunk(large, &restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(
+	if _, err := addChunk(large, restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(
 		err,
 		registry.ErrInvalid,
 	) {
@@ -354,40 +355,37 @@ type fakeLog struct {
 	index    uint64
 }
 
-func (l *fakeLog) propose(ctx context.Context, command []byte) (any, error) {
+func (l *fakeLog) propose(ctx context.Context, op Operation) (Result, error) {
 	waited := time.Duration(0)
 	for ; l.noLeader.Load() && waited < electionLimit && ctx.Err() == nil; waited += time.Millisecond {
 		time.Sleep(time.Millisecond)
 	}
 	if ctx.Err() != nil {
-		return nil, fault.ErrTimeout
+		return Result{}, fault.ErrTimeout
 	}
 	if l.noLeader.Load() {
-		return nil, fault.ErrNoLeader
+		return Result{}, fault.ErrNoLeader
 	}
 	time.Sleep(time.Millisecond)
 	l.index++
-	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{command})
+	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{op.Command()})
 	result := l.machine.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: entry}).([]any)[0]
 	err, _ := result.(error)
-	return result, err
+	applied, _ := result.(Result)
+	return applied, err
 }
 
 // restoring restores a snapshot over a registry with one instance. The function pass decides what happens to each step.
-func restoring(t *testing.T, pass func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error),
-	look func(t *testing.T, m *Machine, restored RestoreResult, err error)) {
+func restoring(t *testing.T, pass func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error),
+	look func(t *testing.T, m *Machine, restored Result, err error)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeLog{machine: newMachine()}
-		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1")).Command()); err != nil {
+		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1"))); err != nil {
 			t.Fatal(err)
 		}
-		propose := func(ctx context.Context, data []byte) (any, error) {
-			var c command
-			if err := c.decode(data); err != nil || c.step == nil {
-				t.Errorf("proposed %+v, error %v", c, err)
-			}
-			return pass(log, c.step, func() (any, error) { return log.propose(ctx, data) })
+		propose := func(ctx context.Context, op Operation) (Result, error) {
+			return pass(log, op.(restoreStep), func() (Result, error) { return log.propose(ctx, op) })
 		}
 		snapshot := largeBackup(t)
 		restored, err := Restore(t.Context(), propose, codec.Client{}, bytes.NewReader(snapshot), sha256.Sum256(snapshot))
@@ -414,7 +412,7 @@ func largeBackup(t *testing.T) []byte {
 	return b
 }
 
-func wantRestored(t *testing.T, m *Machine, restored RestoreResult, err error) {
+func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 	t.Helper()
 	state := m.Catalog().State()
 	if err != nil || restored.Instances != 2000 || restored.Services != 1 || restored.Index != state.Service("orders").Index() {
@@ -428,23 +426,23 @@ func wantRestored(t *testing.T, m *Machine, restored RestoreResult, err error) {
 	}
 }
 
-func wantUntouched(t *testing.T, m *Machine, restored RestoreResult) {
+func wantUntouched(t *testing.T, m *Machine, restored Result) {
 	t.Helper()
-	if state := m.Catalog().State(); state.Len() != 1 || state.Service("old") == nil || restored != (RestoreResult{}) {
+	if state := m.Catalog().State(); state.Len() != 1 || state.Service("old") == nil || restored.Restored {
 		t.Errorf("the state has %d instances, and %+v is said", state.Len(), restored)
 	}
 }
 
 func TestRestore(t *testing.T) {
-	restoring(t, func(_ *fakeLog, _ *restoreStep, carry func() (any, error)) (any, error) { return carry() }, wantRestored)
+	restoring(t, func(_ *fakeLog, _ restoreStep, carry func() (Result, error)) (Result, error) { return carry() }, wantRestored)
 }
 
 func TestRestoreRetriesAfterLostResults(t *testing.T) {
 	lost := map[stepKind]int{}
-	restoring(t, func(_ *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		answer, err := carry()
 		if lost[s.kind<<32|stepKind(s.number)]++; lost[s.kind<<32|stepKind(s.number)] < 3 {
-			return nil, errLost
+			return Result{}, errLost
 		}
 		return answer, err
 	}, wantRestored)
@@ -452,9 +450,9 @@ func TestRestoreRetriesAfterLostResults(t *testing.T) {
 
 func TestRestoreRetriesAfterLostSteps(t *testing.T) {
 	lost := map[stepKind]int{}
-	restoring(t, func(_ *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if lost[s.kind<<32|stepKind(s.number)]++; lost[s.kind<<32|stepKind(s.number)] < 3 {
-			return nil, errLost
+			return Result{}, errLost
 		}
 		return carry()
 	}, wantRestored)
@@ -462,7 +460,7 @@ func TestRestoreRetriesAfterLostSteps(t *testing.T) {
 
 func TestRestoreWaitsForALeader(t *testing.T) {
 	elections := 0
-	restoring(t, func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.number == 2 && elections == 0 {
 			elections++
 			log.noLeader.Store(true)
@@ -474,13 +472,13 @@ func TestRestoreWaitsForALeader(t *testing.T) {
 
 func TestRestoreWithoutALeaderFails(t *testing.T) {
 	var began time.Time
-	restoring(t, func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.number == 2 && began.IsZero() {
 			began = time.Now()
 			log.noLeader.Store(true)
 		}
 		return carry()
-	}, func(t *testing.T, m *Machine, restored RestoreResult, err error) {
+	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
 			t.Errorf("error %v", err)
@@ -492,12 +490,12 @@ func TestRestoreWithoutALeaderFails(t *testing.T) {
 }
 
 func TestRestoreIsUnknownWithoutResultOfCommit(t *testing.T) {
-	restoring(t, func(_ *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.kind != stepChunk {
-			return nil, errLost
+			return Result{}, errLost
 		}
 		return carry()
-	}, func(t *testing.T, m *Machine, restored RestoreResult, err error) {
+	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !fault.IsUnknown(err) {
 			t.Errorf("error %v", err)
@@ -507,14 +505,14 @@ func TestRestoreIsUnknownWithoutResultOfCommit(t *testing.T) {
 
 func TestRestoreIsUnknownIfAnyCommitAttemptWas(t *testing.T) {
 	sent := false
-	restoring(t, func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.kind == stepCommit && !sent {
 			sent = true
 			log.noLeader.Store(true)
-			return nil, errLost
+			return Result{}, errLost
 		}
 		return carry()
-	}, func(t *testing.T, m *Machine, restored RestoreResult, err error) {
+	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !fault.IsUnknown(err) {
 			t.Errorf("error %v", err)
@@ -524,21 +522,21 @@ func TestRestoreIsUnknownIfAnyCommitAttemptWas(t *testing.T) {
 
 func TestAbortDecidesUnknownCommit(t *testing.T) {
 	t.Run("it went through", func(t *testing.T) {
-		restoring(t, func(_ *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+		restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 			answer, err := carry()
 			if s.kind == stepCommit {
-				return nil, errLost
+				return Result{}, errLost
 			}
 			return answer, err
 		}, wantRestored)
 	})
 	t.Run("it never will", func(t *testing.T) {
-		restoring(t, func(_ *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+		restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 			if s.kind == stepCommit {
-				return nil, errLost
+				return Result{}, errLost
 			}
 			return carry()
-		}, func(t *testing.T, m *Machine, restored RestoreResult, err error) {
+		}, func(t *testing.T, m *Machine, restored Result, err error) {
 			wantUntouched(t, m, restored)
 			if !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
 				t.Errorf("error %v", err)
@@ -549,14 +547,14 @@ func TestAbortDecidesUnknownCommit(t *testing.T) {
 
 func TestLaterRestoreReplacesEarlierOne(t *testing.T) {
 	other := stepsOf("other", []byte("whatever"), 100)
-	restoring(t, func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.number == 2 && s.kind == stepChunk {
-			if _, err := log.propose(context.Background(), other[0].command()); err != nil {
+			if _, err := log.propose(context.Background(), other[0]); err != nil {
 				t.Error(err)
 			}
 		}
 		return carry()
-	}, func(t *testing.T, m *Machine, restored RestoreResult, err error) {
+	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
 			t.Errorf("error %v", err)
@@ -571,19 +569,19 @@ func TestLaterRestoreReplacesEarlierOne(t *testing.T) {
 // return that nothing was changed.
 func TestRestoreIsUnknownIfAnotherFollowedAtOnce(t *testing.T) {
 	other := stepsOf("other", emptyBackup(t), 100)
-	restoring(t, func(log *fakeLog, s *restoreStep, carry func() (any, error)) (any, error) {
+	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		answer, err := carry()
 		if s.kind != stepCommit || other == nil {
 			return answer, err
 		}
 		for _, o := range other {
-			if _, err := log.propose(context.Background(), o.command()); err != nil {
+			if _, err := log.propose(context.Background(), o); err != nil {
 				t.Error(err)
 			}
 		}
 		other = nil
-		return nil, errLost
-	}, func(t *testing.T, m *Machine, _ RestoreResult, err error) {
+		return Result{}, errLost
+	}, func(t *testing.T, m *Machine, _ Result, err error) {
 		if m.Catalog().State().Len() != 0 {
 			t.Fatal("the other restore did not go through")
 		}
@@ -604,7 +602,7 @@ func emptyBackup(t *testing.T) []byte {
 func TestCanceledRestoreLeavesNoChunks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeLog{machine: newMachine()}
-		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1")).Command()); err != nil {
+		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1"))); err != nil {
 			t.Fatal(err)
 		}
 		snapshot := largeBackup(t)
@@ -638,8 +636,7 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 	want := restoreStep{id: "r", kind: stepCommit, number: 1 << 40, data: []byte{0, 1, 2}}
 	entry := stepEntry(7, want).Data
 	c, err := decodeEntry(entry)
-	if err != nil || c.step == nil || c.step.id != want.id || c.step.kind != want.kind ||
-		c.step.number != want.number || !bytes.Equal(c.step.data, want.data) || len(c.writes) > 0 {
+	if err != nil || !cmp.Equal(c.operations, []Operation{want}, cmp.AllowUnexported(want)) {
 		t.Errorf("it came back as %+v, error %v", c, err)
 	}
 	for name, s := range map[string]restoreStep{"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1}} {
@@ -671,9 +668,9 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 	}
 	before := stateBytes(t, m)
 	path := filepath.Join(t.TempDir(), "state.db")
-	checkpoint, err := store.OpenCheckpoint(path)
+	file, err := checkpoint.Open(path)
 	if err == nil {
-		_, err = checkpoint.Load()
+		_, err = file.Load()
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -712,14 +709,14 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 		t.Errorf("the snapshot is not the state of its moment, %v", err)
 	}
 	for _, image := range []store.State{image, m.State()} {
-		if err := checkpoint.Save(image); err != nil {
+		if err := file.Save(image); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := checkpoint.Close(); err != nil {
+	if err := file.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := store.OpenCheckpoint(path)
+	again, err := checkpoint.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -746,16 +743,16 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	leader := newMachine()
 	leader.SetMaintenanceRetention(1000 * time.Hour)
 	path := filepath.Join(t.TempDir(), "state.db")
-	load := func() (*store.Checkpoint, store.State) {
-		checkpoint, err := store.OpenCheckpoint(path)
+	load := func() (*checkpoint.File, store.State) {
+		file, err := checkpoint.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		state, err := checkpoint.Load()
+		state, err := file.Load()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return checkpoint, state
+		return file, state
 	}
 	var ops []operation.Operation
 	for _, id := range []string{"i2", "i1", "i3"} {
@@ -766,10 +763,10 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 		entry := entryOf(uint64(n + 1))
 		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Command()})
 		mustApply(t, leader, entry)
-		checkpoint, state := load() // The follower restarts before each entry.
+		file, state := load() // The follower restarts before each entry.
 		follower := NewMachine(state, leader.clusterID)
 		mustApply(t, follower, entry)
-		if err := errors.Join(checkpoint.Save(follower.State()), checkpoint.Close()); err != nil {
+		if err := errors.Join(file.Save(follower.State()), file.Close()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -777,8 +774,8 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	if len(want) != 2 || time.Until(want[0].Until.Time()) < 999*time.Hour {
 		t.Fatalf("retained: %+v", want)
 	}
-	checkpoint, state := load()
-	defer func() { _ = checkpoint.Close() }()
+	file, state := load()
+	defer func() { _ = file.Close() }()
 	installed, restored := newMachine(), newMachine()
 	if err := installed.Restore(io.NopCloser(bytes.NewReader(backupOf(t, leader)))); err != nil {
 		t.Fatal(err)

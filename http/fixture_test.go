@@ -48,7 +48,7 @@ type fakeNode struct {
 	clusterErr  error                  // returned by ReadIndex, Cluster, Transfer and Remove
 	transitions []*codec.Transition    // returned by History and Transitions
 	events      []api.ClusterEvent     // returned by ClusterEvents
-	restore     func(ctx context.Context, snapshot io.Reader) (fsm.RestoreResult, error)
+	restore     func(ctx context.Context, snapshot io.Reader) (fsm.Result, error)
 
 	completeSince time.Time           // returned by Transitions
 	query         fsm.TransitionQuery // the last one
@@ -148,13 +148,13 @@ func (n *fakeNode) Transitions(q fsm.TransitionQuery) fsm.TransitionList {
 	return list
 }
 
-func (n *fakeNode) Submit(ctx context.Context, w fsm.Write) (fsm.Outcome, error) {
+func (n *fakeNode) Submit(ctx context.Context, w fsm.Write) (fsm.Result, error) {
 	if n.submitErr != nil {
-		return fsm.Outcome{}, n.submitErr
+		return fsm.Result{}, n.submitErr
 	}
 	if n.submit != nil {
 		if err := n.submit(ctx); err != nil {
-			return fsm.Outcome{}, err
+			return fsm.Result{}, err
 		}
 	}
 	n.mu.Lock()
@@ -164,17 +164,17 @@ func (n *fakeNode) Submit(ctx context.Context, w fsm.Write) (fsm.Outcome, error)
 }
 
 // apply commits operations.
-func (n *fakeNode) apply(ops ...operation.Operation) (fsm.Outcome, error) {
+func (n *fakeNode) apply(ops ...operation.Operation) (fsm.Result, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	txn := n.State().Txn()
 	index := n.State().Index() + 1
 	results, err := txn.Apply(index, ops...)
 	if err != nil {
-		return fsm.Outcome{Index: index}, err
+		return fsm.Result{Index: index}, err
 	}
 	n.catalog.Publish(txn.Commit(), txn.Changed())
-	return fsm.Outcome{Index: index, Results: results}, nil
+	return fsm.Result{Index: index, Results: results}, nil
 }
 
 // advance applies an entry that changes nothing, like the entries of Raft itself.
@@ -232,13 +232,13 @@ func (n *fakeNode) Backup() (fsm.Backup, error) {
 	return fsm.NewMachine(state, n.ClusterID).Backup()
 }
 
-func (n *fakeNode) Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.RestoreResult, error) {
+func (n *fakeNode) Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.Result, error) {
 	n.clients = append(n.clients, by)
 	if n.restore != nil {
 		return n.restore(ctx, snapshot)
 	}
 	summary, err := fsm.Inspect(snapshot)
-	return fsm.RestoreResult{Index: 7, Instances: summary.Instances, Services: len(summary.Services)}, err
+	return fsm.Result{Index: 7, Instances: summary.Instances, Services: len(summary.Services)}, err
 }
 
 func (n *fakeNode) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {

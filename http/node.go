@@ -33,7 +33,7 @@ type Node interface {
 
 	// Submit commits a write through the leader. After an error the write was not applied, unless fault.IsUnknown reports
 	// true. If the state refused the write, Outcome.Index is the index at which that happened.
-	Submit(ctx context.Context, w fsm.Write) (fsm.Outcome, error)
+	Submit(ctx context.Context, w fsm.Write) (fsm.Result, error)
 
 	// Heartbeat renews leases through the leader. After an error some may have been renewed. Repeating it is harmless.
 	Heartbeat(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error)
@@ -67,7 +67,7 @@ type Node interface {
 
 	// Restore replaces the state of the cluster with a snapshot, after it has checked all of it. This may take long. The
 	// history names the client that requested it.
-	Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.RestoreResult, error)
+	Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.Result, error)
 
 	// InitCluster forms a new cluster of the nodes that wait for one. Without force, it refuses if they have heard of another
 	// cluster.

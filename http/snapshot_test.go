@@ -142,7 +142,7 @@ func TestFailedRestoreHasOutcome(t *testing.T) {
 		{fault.ErrDiskFull, api.CodeDiskFull, api.NotApplied},
 		{errors.New("input/output error"), api.CodeInternal, api.NotApplied},
 	} {
-		f.node.restore = func(context.Context, io.Reader) (fsm.RestoreResult, error) { return fsm.RestoreResult{}, test.err }
+		f.node.restore = func(context.Context, io.Reader) (fsm.Result, error) { return fsm.Result{}, test.err }
 		f.call("PUT", api.PathSnapshot, "snapshot").wantFailedWrite(test.code, test.outcome)
 	}
 }
@@ -157,16 +157,16 @@ func TestSnapshotSizeIsLimited(t *testing.T) {
 
 // restoreAfter lets Restore read the whole body, and then take some time. The index of the result is the size of the body.
 func (n *fakeNode) restoreAfter(duration time.Duration) {
-	n.restore = func(ctx context.Context, snapshot io.Reader) (fsm.RestoreResult, error) {
+	n.restore = func(ctx context.Context, snapshot io.Reader) (fsm.Result, error) {
 		size, err := io.Copy(io.Discard, snapshot)
 		if err != nil {
-			return fsm.RestoreResult{}, err
+			return fsm.Result{}, err
 		}
 		select {
 		case <-time.After(duration):
-			return fsm.RestoreResult{Index: uint64(size)}, nil
+			return fsm.Result{Index: uint64(size)}, nil
 		case <-ctx.Done():
-			return fsm.RestoreResult{}, context.Cause(ctx)
+			return fsm.Result{}, context.Cause(ctx)
 		}
 	}
 }
@@ -207,11 +207,11 @@ func TestStalledUploadTimesOut(t *testing.T) {
 func TestRestoreEndsWhenClientDisconnects(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		ended := make(chan error, 1)
-		n.node.restore = func(ctx context.Context, snapshot io.Reader) (fsm.RestoreResult, error) {
+		n.node.restore = func(ctx context.Context, snapshot io.Reader) (fsm.Result, error) {
 			_, err := io.Copy(io.Discard, snapshot)
 			<-ctx.Done()
 			ended <- err
-			return fsm.RestoreResult{}, ctx.Err()
+			return fsm.Result{}, ctx.Err()
 		}
 		conn := n.dial("PUT " + api.PathSnapshot + " HTTP/1.1\r\nHost: n\r\nContent-Length: 1\r\n\r\nx")
 		time.Sleep(time.Minute)

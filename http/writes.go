@@ -22,10 +22,10 @@ import (
 )
 
 // submit commits operations and sets the index of the response.
-func (h *handler) submit(w *response, r *nethttp.Request, ops ...operation.Operation) (fsm.Outcome, error) {
+func (h *handler) submit(w *response, r *nethttp.Request, ops ...operation.Operation) (fsm.Result, error) {
 	key, err := idempotencyKey(r)
 	if err != nil {
-		return fsm.Outcome{}, err
+		return fsm.Result{}, err
 	}
 	w.extendDeadline(writeTimeout)
 	ctx, cancel := context.WithTimeout(r.Context(), writeTimeout)
@@ -35,7 +35,7 @@ func (h *handler) submit(w *response, r *nethttp.Request, ops ...operation.Opera
 		w.setIndex(outcome.Index)
 	}
 	if err != nil {
-		return fsm.Outcome{}, writeError(ctx, err)
+		return fsm.Result{}, writeError(ctx, err)
 	}
 	return outcome, nil
 }

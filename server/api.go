@@ -46,9 +46,9 @@ func (n *Node) History(service, id string, upTo uint64) []*codec.Transition {
 func (n *Node) Transitions(q fsm.TransitionQuery) fsm.TransitionList { return n.machine.Transitions(q) }
 
 // Submit commits a write; see [Writer.Submit].
-func (n *Node) Submit(ctx context.Context, w fsm.Write) (fsm.Outcome, error) {
+func (n *Node) Submit(ctx context.Context, w fsm.Write) (fsm.Result, error) {
 	if err := n.usable(); err != nil {
-		return fsm.Outcome{}, err
+		return fsm.Result{}, err
 	}
 	return n.writer.Submit(ctx, w)
 }

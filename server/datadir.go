@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -31,11 +32,11 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 
 // openCheckpoint opens and loads the checkpoint. It replaces a damaged one with an empty one, because Raft's snapshot and
 // log have the same data.
-func openCheckpoint(c Config) (*store.Checkpoint, store.State, error) {
+func openCheckpoint(c Config) (*checkpoint.File, store.State, error) {
 	path := filepath.Join(c.DataDir, checkpointName)
-	checkpoint, state, err := loadCheckpoint(path)
-	if !errors.Is(err, store.ErrCorrupt) {
-		return checkpoint, state, err
+	file, state, err := loadCheckpoint(path)
+	if !errors.Is(err, checkpoint.ErrCorrupt) {
+		return file, state, err
 	}
 	moved, moveErr := datadir.Quarantine(c.DataDir, path)
 	if moveErr != nil {
@@ -45,16 +46,16 @@ func openCheckpoint(c Config) (*store.Checkpoint, store.State, error) {
 	return loadCheckpoint(path)
 }
 
-func loadCheckpoint(path string) (*store.Checkpoint, store.State, error) {
-	checkpoint, err := store.OpenCheckpoint(path)
+func loadCheckpoint(path string) (*checkpoint.File, store.State, error) {
+	file, err := checkpoint.Open(path)
 	if err != nil {
 		return nil, store.State{}, err
 	}
-	state, err := checkpoint.Load()
+	state, err := file.Load()
 	if err != nil {
-		return nil, store.State{}, errors.Join(err, checkpoint.Close())
+		return nil, store.State{}, errors.Join(err, file.Close())
 	}
-	return checkpoint, state, nil
+	return file, state, nil
 }
 
 // checkClusterID returns an error if the checkpoint belongs to another cluster than the node.

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -51,7 +51,7 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 		return "", err
 	}
 	clusterID, err = r.Recovery.Recover(func(clusterID string) raft.FSM {
-		return fsm.NewMachine(store.State{Registry: catalog.NewState()}, func() string { return clusterID })
+		return fsm.NewMachine(store.NewState(), func() string { return clusterID })
 	})
 	if err != nil {
 		return "", err
@@ -71,14 +71,14 @@ func checkpointIndex(path string) (uint64, error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return 0, nil
 	}
-	checkpoint, state, err := loadCheckpoint(path)
-	if errors.Is(err, store.ErrCorrupt) {
+	file, state, err := loadCheckpoint(path)
+	if errors.Is(err, checkpoint.ErrCorrupt) {
 		return 0, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	return state.Index, checkpoint.Close()
+	return state.Index, file.Close()
 }
 
 // Close unlocks the data directory.

@@ -20,26 +20,26 @@ func (n *Node) Backup() (fsm.Backup, error) { return n.machine.Backup() }
 
 // Restore replaces the state of the cluster with a snapshot, as a client has requested. It reads and checks the whole
 // snapshot before it changes anything. A node runs one restore at a time.
-func (n *Node) Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.RestoreResult, error) {
+func (n *Node) Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.Result, error) {
 	if !n.restoring.TryLock() {
-		return fsm.RestoreResult{}, fmt.Errorf("%w: this node is already restoring a snapshot", fault.ErrConflict)
+		return fsm.Result{}, fmt.Errorf("%w: this node is already restoring a snapshot", fault.ErrConflict)
 	}
 	defer n.restoring.Unlock()
 	file, err := n.saveUpload(snapshot)
 	if err != nil {
-		return fsm.RestoreResult{}, err
+		return fsm.Result{}, err
 	}
 	defer func() { _ = file.Close() }()
 	summary, err := inspect(file)
 	if err != nil {
-		return fsm.RestoreResult{}, err
+		return fsm.Result{}, err
 	}
 	log := n.config.Logger.With("instances", summary.Instances, "services", len(summary.Services), "bytes", summary.Bytes)
 	log.Info("restoring a snapshot", "by", by.Address, "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	restored, err := n.writer.Restore(ctx, by, file, summary.SHA256)
 	if err != nil {
 		log.Warn("the snapshot was not restored", "error", err)
-		return fsm.RestoreResult{}, err
+		return fsm.Result{}, err
 	}
 	log.Info("the snapshot was restored", "index", restored.Index)
 	return restored, nil

@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/diskspace"
 )
 
@@ -36,7 +35,7 @@ func newUploadNode(t *testing.T, reserve uint64) *Node {
 // emptySnapshot returns a valid snapshot without instances.
 func emptySnapshot(t *testing.T) []byte {
 	t.Helper()
-	machine := fsm.NewMachine(store.State{Registry: catalog.NewState()}, func() string { return "c" })
+	machine := fsm.NewMachine(store.NewState(), func() string { return "c" })
 	backup, err := machine.Backup()
 	if err != nil {
 		t.Fatal(err)

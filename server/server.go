@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
-	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskspace"
 )
@@ -35,7 +35,7 @@ type Node struct {
 	disk         *diskspace.Monitor
 	syncProbe    syncProbe
 	listener     net.Listener
-	checkpoint   *store.Checkpoint
+	checkpoint   *checkpoint.File
 	machine      *fsm.Machine
 	member       *cluster.Member
 	writer       Writer

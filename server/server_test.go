@@ -195,7 +195,7 @@ func TestFollowerReturnsLargeResults(t *testing.T) {
 		})
 	}
 	// The race detector makes these writes so slow that the cluster can lose its leader. Each of them can be repeated.
-	submit := func(ops []operation.Operation) (outcome fsm.Outcome) {
+	submit := func(ops []operation.Operation) (outcome fsm.Result) {
 		testutil.Eventually(t, testTimeout, func() error {
 			var err error
 			outcome, err = followers[0].Submit(t.Context(), fsm.Write{Operations: ops})

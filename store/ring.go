@@ -9,12 +9,12 @@ import (
 // pageSize is the number of slots in a page of a ring.
 const pageSize = 256
 
-// ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at 0
+// Ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at 0
 // and are never used again, so a number means the same item on all nodes.
 //
 // A ring is immutable: its methods return a changed copy, which shares most pages with the original. It can be read by any
 // number of goroutines, but only one at a time may call add. The zero value is empty.
-type ring[T any] struct {
+type Ring[T any] struct {
 	pages []*page[T] // in the order of their numbers; only the last one may be empty
 	skip  int        // removed slots at the start of the first page
 	tail  int        // used slots of the last page
@@ -34,13 +34,13 @@ type slot[T any] struct {
 }
 
 // Len returns the number of items.
-func (r ring[T]) Len() int { return r.count }
+func (r Ring[T]) Len() int { return r.count }
 
 // Next returns the number of the next item that will be added.
-func (r ring[T]) Next() uint64 { return r.next }
+func (r Ring[T]) Next() uint64 { return r.next }
 
 // First returns the number of the oldest item, or Next if there are no items.
-func (r ring[T]) First() uint64 {
+func (r Ring[T]) First() uint64 {
 	if r.count == 0 {
 		return r.next
 	}
@@ -48,7 +48,7 @@ func (r ring[T]) First() uint64 {
 }
 
 // Since returns the items with the given number or a higher one, in ascending order.
-func (r ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
+func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
 	return func(yield func(uint64, *T) bool) {
 		k, n := r.find(number)
 		for ; k < len(r.pages); k, n = k+1, 0 {
@@ -62,7 +62,7 @@ func (r ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
 }
 
 // Backward returns all items in descending order.
-func (r ring[T]) Backward() iter.Seq2[uint64, *T] {
+func (r Ring[T]) Backward() iter.Seq2[uint64, *T] {
 	return func(yield func(uint64, *T) bool) {
 		for k := len(r.pages) - 1; k >= 0; k-- {
 			for _, s := range slices.Backward(r.slots(k)) {
@@ -75,7 +75,7 @@ func (r ring[T]) Backward() iter.Seq2[uint64, *T] {
 }
 
 // At returns the item with the given number, or nil.
-func (r ring[T]) At(number uint64) *T {
+func (r Ring[T]) At(number uint64) *T {
 	if k, n := r.find(number); k < len(r.pages) {
 		if slots := r.slots(k); n < len(slots) && slots[n].number == number {
 			return slots[n].item
@@ -85,7 +85,7 @@ func (r ring[T]) At(number uint64) *T {
 }
 
 // slots returns the slots of page k that belong to this ring.
-func (r ring[T]) slots(k int) []slot[T] {
+func (r Ring[T]) slots(k int) []slot[T] {
 	from, to := 0, r.tail
 	if k == 0 {
 		from = r.skip
@@ -97,7 +97,7 @@ func (r ring[T]) slots(k int) []slot[T] {
 }
 
 // find returns the page, and the position in its slots, of the first item with the given number or a higher one.
-func (r ring[T]) find(number uint64) (k, n int) {
+func (r Ring[T]) find(number uint64) (k, n int) {
 	k = sort.Search(len(r.pages), func(k int) bool {
 		slots := r.slots(k)
 		return len(slots) == 0 || slots[len(slots)-1].number >= number
@@ -110,14 +110,14 @@ func (r ring[T]) find(number uint64) (k, n int) {
 }
 
 // newest returns the last item, or nil if it was removed.
-func (r ring[T]) newest() *T {
+func (r Ring[T]) newest() *T {
 	if len(r.pages) == 0 || r.tail == 0 {
 		return nil
 	}
 	return r.pages[len(r.pages)-1].slots[r.tail-1].item
 }
 
-func (r ring[T]) add(item *T) ring[T] {
+func (r Ring[T]) add(item *T) Ring[T] {
 	last := len(r.pages) - 1
 	switch {
 	case last < 0 || r.tail == pageSize:
@@ -139,7 +139,7 @@ func (r ring[T]) add(item *T) ring[T] {
 }
 
 // removeFirst removes the oldest item, which must exist.
-func (r ring[T]) removeFirst() ring[T] {
+func (r Ring[T]) removeFirst() Ring[T] {
 	r.skip++
 	r.count--
 	if len(r.slots(0)) == 0 {
@@ -149,7 +149,7 @@ func (r ring[T]) removeFirst() ring[T] {
 }
 
 // remove removes the item with the given number, which must exist.
-func (r ring[T]) remove(number uint64) ring[T] {
+func (r Ring[T]) remove(number uint64) Ring[T] {
 	k, n := r.find(number)
 	if k == 0 && n == 0 {
 		return r.removeFirst()
@@ -169,7 +169,7 @@ func (r ring[T]) remove(number uint64) ring[T] {
 
 // replace replaces n pages from page k with one page that has the given slots. Without slots it removes the pages, except at
 // the end: a page that is already shared as a full one must not become the last page, which add would fill.
-func (r ring[T]) replace(k, n int, a, b []slot[T]) ring[T] {
+func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	last := k+n == len(r.pages)
 	own := &page[T]{filled: len(a) + len(b)}
 	copy(own.slots[copy(own.slots[:], a):], b)
@@ -188,10 +188,10 @@ func (r ring[T]) replace(k, n int, a, b []slot[T]) ring[T] {
 }
 
 // changes returns the differences to another ring, in the order of their numbers. A slot is zero if its ring lacks the item.
-func (r ring[T]) changes(next ring[T]) iter.Seq2[slot[T], slot[T]] {
+func (r Ring[T]) changes(next Ring[T]) iter.Seq2[slot[T], slot[T]] {
 	number := func(s slot[T]) uint64 { return s.number }
 	return func(yield func(slot[T], slot[T]) bool) {
-		for o, n := range merge(r.notSharedWith(next), slices.Values(next.notSharedWith(r)), number, number) {
+		for o, n := range Merge(r.notSharedWith(next), slices.Values(next.notSharedWith(r)), number, number) {
 			if o != n && !yield(o, n) {
 				return
 			}
@@ -201,7 +201,7 @@ func (r ring[T]) changes(next ring[T]) iter.Seq2[slot[T], slot[T]] {
 
 // notSharedWith returns the slots of all pages that the other ring does not share, so that changes need not compare the
 // rest.
-func (r ring[T]) notSharedWith(other ring[T]) (slots []slot[T]) {
+func (r Ring[T]) notSharedWith(other Ring[T]) (slots []slot[T]) {
 	type extent struct {
 		first *slot[T]
 		size  int
@@ -218,4 +218,15 @@ func (r ring[T]) notSharedWith(other ring[T]) (slots []slot[T]) {
 		}
 	}
 	return slots
+}
+
+// Changes returns the items that differ in another ring. A removed item is nil.
+func (r Ring[T]) Changes(next Ring[T]) iter.Seq2[uint64, *T] {
+	return func(yield func(uint64, *T) bool) {
+		for o, n := range r.changes(next) {
+			if !yield(max(o.number, n.number), n.item) {
+				return
+			}
+		}
+	}
 }

@@ -13,7 +13,7 @@ import (
 func TestRingIsPersistentList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type version struct {
-			ring  ring[int]
+			ring  Ring[int]
 			items []slot[int]
 		}
 		versions := []version{{}}
@@ -45,7 +45,7 @@ func TestRingIsPersistentList(t *testing.T) {
 	})
 }
 
-func requireItems(t *rapid.T, r ring[int], want []slot[int]) {
+func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
 	t.Helper()
 	var got []slot[int]
 	for number, item := range r.Since(0) {
@@ -77,7 +77,7 @@ func requireItems(t *rapid.T, r ring[int], want []slot[int]) {
 	}
 }
 
-func requireChanges(t *rapid.T, from, to ring[int]) {
+func requireChanges(t *rapid.T, from, to Ring[int]) {
 	t.Helper()
 	items := maps.Collect(from.Since(0))
 	for old, next := range from.changes(to) {
@@ -97,7 +97,7 @@ func requireChanges(t *rapid.T, from, to ring[int]) {
 
 // One instance that changes all the time leaves large gaps between the items of other instances.
 func TestSparseRingUsesFewPages(t *testing.T) {
-	var r ring[int]
+	var r Ring[int]
 	for number := range uint64(300_000) {
 		r = r.add(new(int))
 		if old := number - 300; number >= 300 && old%1000 != 0 {
@@ -110,7 +110,7 @@ func TestSparseRingUsesFewPages(t *testing.T) {
 }
 
 func TestChangesSkipSharedPages(t *testing.T) {
-	var r ring[int]
+	var r Ring[int]
 	for range 100 * pageSize {
 		r = r.add(new(int))
 	}

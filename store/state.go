@@ -41,12 +41,15 @@ type State struct {
 	Commands    int // the highest version of the commands that led to this state
 }
 
+// NewState returns an empty state.
+func NewState() State { return State{Registry: catalog.NewState()} }
+
 // IdempotencyRecords holds the results of writes with an idempotency key. Each record has a number that is never used again.
 //
 // A value is immutable: its methods return a changed copy, which shares memory with the original. It can be read by any
 // number of goroutines, but only one at a time may call Add.
 type IdempotencyRecords struct {
-	ring[codec.IdempotencyRecord]
+	Ring[codec.IdempotencyRecord]
 	hash codec.Hash
 }
 
@@ -56,14 +59,14 @@ func (r IdempotencyRecords) Hash() codec.Hash { return r.hash }
 // Add adds a record. If there are too many, it removes the oldest one and returns it.
 func (r IdempotencyRecords) Add(added *codec.IdempotencyRecord) (_ IdempotencyRecords, removed *codec.IdempotencyRecord) {
 	r.hash.AddAll(idempotencyHash(r.Next(), added))
-	r.ring = r.add(added)
+	r.Ring = r.add(added)
 	if r.Len() <= MaxIdempotencyRecords {
 		return r, nil
 	}
 	first := r.First()
 	removed = r.At(first)
 	r.hash.RemoveAll(idempotencyHash(first, removed))
-	r.ring = r.removeFirst()
+	r.Ring = r.removeFirst()
 	return r, removed
 }
 
@@ -85,7 +88,7 @@ func idempotencyHash(number uint64, r *codec.IdempotencyRecord) codec.Hash {
 //
 // A value is immutable, as described at [IdempotencyRecords].
 type History struct {
-	ring[codec.Transition]
+	Ring[codec.Transition]
 	hash codec.Hash
 }
 
@@ -102,14 +105,14 @@ func (h History) Add(t *codec.Transition, cause codec.Cause) History {
 		t.Cause = &own
 	}
 	h.hash.AddAll(transitionHash(h.Next(), t))
-	h.ring = h.add(t)
+	h.Ring = h.add(t)
 	return h
 }
 
 // Remove removes the transition with the given number, which must exist.
 func (h History) Remove(number uint64) History {
 	h.hash.RemoveAll(transitionHash(number, h.At(number)))
-	h.ring = h.remove(number)
+	h.Ring = h.remove(number)
 	return h
 }
 

@@ -2,131 +2,15 @@ package store
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"runtime"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
-
-func stateOf(r *catalog.State) State {
-	s := State{ClusterID: "01J0CLUSTER", Index: r.Index(), Term: 3 + r.Index()/10, Registry: r}
-	for service := range r.Services() {
-		for i := range service.Instances() {
-			s.Hash.Add(i)
-		}
-	}
-	s.Hash.AddAll(codec.RetainedHash(s.Registry.Retained()))
-	return s
-}
-
-// with returns the state at the next index with other parts, and with another event of the cluster.
-func (s State) with(restore RestoreStaging, idempotency IdempotencyRecords, history History) State {
-	events := s.Events.Add(ClusterEvent{Type: NodeStarted, Index: s.Index + 1, RaftID: "r1"})
-	txn := s.Registry.Txn()
-	txn.SetIndex(s.Index + 1)
-	next := stateOf(txn.Commit())
-	next.Restore, next.Idempotency, next.History, next.Events = restore, idempotency, history, events
-	for _, hash := range []codec.Hash{restore.Hash(), idempotency.Hash(), history.Hash(), events.Hash()} {
-		next.Hash.AddAll(hash)
-	}
-	return next
-}
-
-// changeState applies n random operations, each at an index of its own. The same seed gives the same operations.
-func changeState(s State, random *rand.Rand, n int) State {
-	services := []string{"a", "a.b", "a:1", "b/c", "payments"}
-	txn := s.Registry.Txn()
-	for index := s.Index + 1; index <= s.Index+uint64(n); index++ {
-		service, id := services[random.IntN(len(services))], fmt.Sprintf("%s-%03d", services[random.IntN(2)], random.IntN(60))
-		txn.SetTime(registry.Time(index).Time())
-		if _, err := txn.Apply(index, randomOperation(random, service, id)); err != nil {
-			txn.SetIndex(index) // The instance does not exist.
-		}
-	}
-	return stateOf(txn.Commit())
-}
-
-func randomOperation(random *rand.Rand, service, id string) operation.Operation {
-	switch random.IntN(6) {
-	case 0, 1:
-		return operation.Deregister{Service: service, ID: id}
-	case 2:
-		report := registry.Report{Status: registry.Unhealthy, Output: "no answer"}
-		return operation.ReportHealth{Service: service, ID: id, Report: report}
-	case 3:
-		maintenance := registry.Maintenance{Enabled: true, Reason: "deploy"}
-		return operation.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
-	default:
-		return operation.Register{Instance: registry.Instance{
-			Service: service, ID: id, Address: "10.0.0.7", Port: 1 + random.IntN(65_535), Weight: 100,
-			Metadata: map[string]string{"padding": strings.Repeat("x", random.IntN(900))}, Status: registry.Healthy,
-		}}
-	}
-}
-
-// newState returns a state with n instances, ten in each service.
-func newState(n int) State {
-	txn := catalog.NewState().Txn()
-	for k := range n {
-		txn.Restore(&registry.Instance{
-			Service: fmt.Sprintf("service-%05d", k/10), ID: fmt.Sprintf("10.0.%d.%d:8080", k/250%250, k%250),
-			Address: "10.0.0.7", Port: 8080, Zone: "eu-1a", Weight: 100, Tags: []string{"v2", "canary"},
-			Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
-			Checks: []registry.Check{{
-				Name: "http", Type: registry.CheckHTTP, Path: "/health", Interval: 1e10, Timeout: 2e9, Rise: 1, Fall: 3,
-				Status: registry.Healthy, Output: "200 OK",
-			}},
-			Status: registry.Healthy, CreateIndex: uint64(k + 1), ModifyIndex: uint64(k + 1), Incarnation: uint64(k + 1),
-		})
-	}
-	txn.SetIndex(uint64(n))
-	return stateOf(txn.Commit())
-}
-
-func requireState(t testing.TB, got, want State) {
-	t.Helper()
-	content := func(s State) map[string]string {
-		m := map[string]string{"": fmt.Sprint(s.ClusterID, s.Index, s.Term, s.Hash, s.Commands,
-			s.Restore.ID(), len(s.Restore.Chunks()), s.Restore.LastResult(), s.Idempotency.Next(), s.History.Next())}
-		for service := range s.Registry.Services() {
-			m[service.Name()] = fmt.Sprint(service.Index(), service.ChangedAt())
-			for i := range service.Instances() {
-				m[service.Name()+"\x00"+i.ID] = string(codec.AppendInstance(nil, i))
-			}
-		}
-		return m
-	}
-	if diff := cmp.Diff(content(want), content(got)); diff != "" {
-		t.Fatalf("state (-want +got):\n%s", diff)
-	}
-}
-
-func addRecords(r IdempotencyRecords, n int) IdempotencyRecords {
-	for range n {
-		r, _ = r.Add(newRecord(fmt.Sprint("k", r.Next())))
-	}
-	return r
-}
-
-func newRecord(key string) *codec.IdempotencyRecord {
-	return &codec.IdempotencyRecord{Key: key, Index: 7, Effects: []codec.Effect{codec.EffectCreated | codec.EffectChanged, 0}}
-}
-
-func recordKeys(r IdempotencyRecords) (keys []string) {
-	for number, record := range r.Since(0) {
-		keys = append(keys, fmt.Sprint(number, " ", record.Key))
-	}
-	return keys
-}
 
 func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	full := addRecords(IdempotencyRecords{}, MaxIdempotencyRecords)
@@ -155,24 +39,6 @@ func TestIdempotencyRecordsAreImmutable(t *testing.T) {
 	if !slices.Equal(recordKeys(base), want) || recordKeys(one)[100] != "300 one" || recordKeys(other)[100] != "300 other" {
 		t.Error("the copies share a changed slot")
 	}
-}
-
-func newTransition(n uint64) *codec.Transition {
-	return &codec.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: operation.ConditionHealthy}
-}
-
-// changeHistory adds and removes random transitions.
-func changeHistory(t *rapid.T, h History) History {
-	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next()), codec.Cause{Rule: operation.RuleRegistered, Term: h.Next() / 10})
-	}
-	for range rapid.IntRange(0, 50).Draw(t, "removed") {
-		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
-			h = h.Remove(number)
-			break
-		}
-	}
-	return h
 }
 
 func TestHashOfHistory(t *testing.T) {
@@ -248,4 +114,40 @@ func BenchmarkHistoryMemory(b *testing.B) {
 			}
 		})
 	}
+}
+
+func addRecords(r IdempotencyRecords, n int) IdempotencyRecords {
+	for range n {
+		r, _ = r.Add(newRecord(fmt.Sprint("k", r.Next())))
+	}
+	return r
+}
+
+func newRecord(key string) *codec.IdempotencyRecord {
+	return &codec.IdempotencyRecord{Key: key, Index: 7, Effects: []codec.Effect{codec.EffectCreated | codec.EffectChanged, 0}}
+}
+
+func recordKeys(r IdempotencyRecords) (keys []string) {
+	for number, record := range r.Since(0) {
+		keys = append(keys, fmt.Sprint(number, " ", record.Key))
+	}
+	return keys
+}
+
+func newTransition(n uint64) *codec.Transition {
+	return &codec.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: operation.ConditionHealthy}
+}
+
+// changeHistory adds and removes random transitions.
+func changeHistory(t *rapid.T, h History) History {
+	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
+		h = h.Add(newTransition(h.Next()), codec.Cause{Rule: operation.RuleRegistered, Term: h.Next() / 10})
+	}
+	for range rapid.IntRange(0, 50).Draw(t, "removed") {
+		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
+			h = h.Remove(number)
+			break
+		}
+	}
+	return h
 }

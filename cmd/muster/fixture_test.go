@@ -287,14 +287,14 @@ func (c *fakeCluster) MaxCommitIndex(ctx context.Context) (uint64, error) { retu
 func (c *fakeCluster) Watchers() *drain.Watchers                          { return drain.NewWatchers(time.Now()) }
 
 // Submit records transitions with one second between two indexes.
-func (c *fakeCluster) Submit(_ context.Context, w fsm.Write) (fsm.Outcome, error) {
+func (c *fakeCluster) Submit(_ context.Context, w fsm.Write) (fsm.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.State().Txn()
 	index := c.State().Index() + 1
 	results, err := txn.Apply(index, w.Operations...)
 	if err != nil {
-		return fsm.Outcome{}, err
+		return fsm.Result{}, err
 	}
 	for change := range txn.ChangesFrom(0) {
 		from, to := operation.ConditionOf(change.Old), operation.ConditionOf(change.New)
@@ -309,7 +309,7 @@ func (c *fakeCluster) Submit(_ context.Context, w fsm.Write) (fsm.Outcome, error
 		c.transitions = append([]*codec.Transition{t}, c.transitions...)
 	}
 	c.Publish(txn.Commit(), txn.Changed())
-	return fsm.Outcome{Index: index, Results: results}, nil
+	return fsm.Result{Index: index, Results: results}, nil
 }
 
 func (c *fakeCluster) History(service, id string, _ uint64) []*codec.Transition {
@@ -371,10 +371,10 @@ func (c *fakeCluster) Backup() (fsm.Backup, error) {
 	return fsm.NewMachine(state, c.ClusterID).Backup()
 }
 
-func (c *fakeCluster) Restore(_ context.Context, _ codec.Client, snapshot io.Reader) (fsm.RestoreResult, error) {
-	machine := fsm.NewMachine(store.State{Registry: catalog.NewState()}, c.ClusterID)
+func (c *fakeCluster) Restore(_ context.Context, _ codec.Client, snapshot io.Reader) (fsm.Result, error) {
+	machine := fsm.NewMachine(store.NewState(), c.ClusterID)
 	if err := machine.Restore(io.NopCloser(snapshot)); err != nil {
-		return fsm.RestoreResult{}, err
+		return fsm.Result{}, err
 	}
 	state := machine.Catalog().State()
 	var services []string
@@ -382,7 +382,7 @@ func (c *fakeCluster) Restore(_ context.Context, _ codec.Client, snapshot io.Rea
 		services = append(services, service.Name())
 	}
 	c.Publish(state, services)
-	return fsm.RestoreResult{Index: state.Index(), Instances: state.Len(), Services: len(services)}, nil
+	return fsm.Result{Index: state.Index(), Instances: state.Len(), Services: len(services)}, nil
 }
 
 func (c *fakeCluster) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {

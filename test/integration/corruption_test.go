@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -14,11 +14,11 @@ import (
 // the memory of the node.
 func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 	t.Helper()
-	checkpoint, err := store.OpenCheckpoint(filepath.Join(dataDir, "state.db"))
+	file, err := checkpoint.Open(filepath.Join(dataDir, "state.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	state, err := checkpoint.Load()
+	state, err := file.Load()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 	state.Hash.Remove(before)
 	state.Hash.Add(after)
 	state.Registry = txn.Commit()
-	if err := errors.Join(checkpoint.Save(state), checkpoint.Close()); err != nil {
+	if err := errors.Join(file.Save(state), file.Close()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // checkpoints with their results.
 var (
 	olderVersion = []testutil.SourceChange{{
-		File: "fsm/command.go",
+		File: "fsm/write.go",
 		Old:  "func (w Write) MinVersion() int { return 1 }",
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
@@ -26,9 +26,9 @@ var (
 }`,
 	}}
 	newerVersion = append([]testutil.SourceChange{
-		{File: "fsm/command.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
-		{File: "store/encoding.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
-		{File: "store/encoding.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
+		{File: "fsm/operation.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
+		{File: "store/checkpoint/encoding.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
+		{File: "store/checkpoint/encoding.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
 	}, olderVersion...)
 )
 

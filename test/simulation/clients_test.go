@@ -112,7 +112,7 @@ func (c *clients) writeTwice(p *process, random *rand.Rand, number int) {
 // retry sends a write to one node after the other until it was applied or rejected.
 func (c *clients) retry(
 	ctx context.Context, p *process, random *rand.Rand, write fsm.Write,
-) (outcome fsm.Outcome, err error) {
+) (outcome fsm.Result, err error) {
 	unknown := false
 	for {
 		if p != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // content is everything that a node stores on its disk.
@@ -35,7 +34,7 @@ type snapshot struct {
 
 func newContent() content {
 	return content{
-		entries: map[uint64]*raft.Log{}, values: map[string][]byte{}, checkpoint: store.State{Registry: catalog.NewState()},
+		entries: map[uint64]*raft.Log{}, values: map[string][]byte{}, checkpoint: store.NewState(),
 	}
 }
 

@@ -183,10 +183,10 @@ func (p *process) checkKilled(err error) error {
 
 func (p *process) state() *catalog.State { return p.machine.Catalog().State() }
 
-func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Outcome, error) {
+func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Result, error) {
 	outcome, err := p.writer.Submit(ctx, w)
 	if p.checkKilled(nil) != nil {
-		return fsm.Outcome{}, errKilled
+		return fsm.Result{}, errKilled
 	}
 	return outcome, err
 }

@@ -17,13 +17,14 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
 )
 
 func newMachine(state store.State) *fsm.Machine {
 	return fsm.NewMachine(state, func() string { return "cluster" })
 }
 
-func newEmptyMachine() *fsm.Machine { return newMachine(store.State{Registry: catalog.NewState()}) }
+func newEmptyMachine() *fsm.Machine { return newMachine(store.NewState()) }
 
 // commitLog is the log of a cluster. It commits each entry at once, and knows the state after each entry.
 type commitLog struct {
@@ -40,24 +41,25 @@ func newCommitLog() *commitLog {
 func (l *commitLog) state() *catalog.State { return l.machine.Catalog().State() }
 
 // propose commits a command in an entry of its own.
-func (l *commitLog) propose(_ context.Context, command []byte) (any, error) {
+func (l *commitLog) propose(_ context.Context, op fsm.Operation) (fsm.Result, error) {
 	index := 1 + l.gap
 	if len(l.entries) > 0 {
 		index += l.entries[len(l.entries)-1].Index
 	}
 	entry := &raft.Log{
-		Index: index, Term: 1, Type: raft.LogCommand, Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{command}),
+		Index: index, Term: 1, Type: raft.LogCommand, Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{op.Command()}),
 	}
 	l.entries = append(l.entries, entry)
 	result := l.machine.Apply(entry).([]any)[0]
 	l.states[index] = l.state()
 	err, _ := result.(error)
-	return result, err
+	applied, _ := result.(fsm.Result)
+	return applied, err
 }
 
 // write commits operations as one entry, which the state machine may reject.
 func (l *commitLog) write(operations ...operation.Operation) {
-	_, _ = l.propose(context.Background(), fsm.Write{Operations: operations}.Command())
+	_, _ = l.propose(context.Background(), fsm.Write{Operations: operations})
 }
 
 // backup returns a backup of the current state.
@@ -102,8 +104,8 @@ func (n *node) apply(entries int) {
 	n.applied = end
 }
 
-func (n *node) withCheckpoint(t *rapid.T, f func(*store.Checkpoint) error) {
-	c, err := store.OpenCheckpoint(n.checkpoint)
+func (n *node) withCheckpoint(t *rapid.T, f func(*checkpoint.File) error) {
+	c, err := checkpoint.Open(n.checkpoint)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +115,7 @@ func (n *node) withCheckpoint(t *rapid.T, f func(*store.Checkpoint) error) {
 }
 
 func (n *node) saveCheckpoint(t *rapid.T) {
-	n.withCheckpoint(t, func(c *store.Checkpoint) error {
+	n.withCheckpoint(t, func(c *checkpoint.File) error {
 		if _, err := c.Load(); err != nil {
 			return err
 		}
@@ -124,7 +126,7 @@ func (n *node) saveCheckpoint(t *rapid.T) {
 
 // restart starts the node again with its checkpoint. Raft replays some entries that the checkpoint contains already.
 func (n *node) restart(t *rapid.T, repeated int) {
-	n.withCheckpoint(t, func(c *store.Checkpoint) error {
+	n.withCheckpoint(t, func(c *checkpoint.File) error {
 		state, err := c.Load()
 		n.machine = newMachine(state)
 		return err

@@ -1,4 +1,4 @@
-package store
+package checkpoint
 
 import (
 	"encoding/binary"
@@ -16,10 +16,11 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/store"
 )
 
 // newContent returns the content of a file with dozens of pages after several saves, and its state.
-func newContent(t *testing.T) ([]byte, State) {
+func newContent(t *testing.T) ([]byte, store.State) {
 	t.Helper()
 	path := newPath(t)
 	c, s := open(t, path)
@@ -39,7 +40,7 @@ func newContent(t *testing.T) ([]byte, State) {
 }
 
 // detectCorruption reports whether a corrupted file is refused. Otherwise it must have the right state.
-func detectCorruption(t *testing.T, content []byte, want State) (path string, detected bool) {
+func detectCorruption(t *testing.T, content []byte, want store.State) (path string, detected bool) {
 	t.Helper()
 	path = newPath(t)
 	if err := os.WriteFile(path, content, 0o600); err != nil {
@@ -133,9 +134,9 @@ func TestFileTruncatedWhileOpenIsDetected(t *testing.T) {
 // In most of these cases, the checksums of all values are right.
 func TestLoadDetectsWrongRecords(t *testing.T) {
 	s := newState(30)
-	s = s.with(
-		RestoreStaging{}.Finish(RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).Add("b", []byte("two")),
-		addRecords(IdempotencyRecords{}, 3), History{}.Add(newTransition(0), codec.Cause{Rule: operation.RuleRegistered}))
+	s = with(s,
+		store.RestoreStaging{}.Finish(store.RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).Add("b", []byte("two")),
+		addRecords(store.IdempotencyRecords{}, 3), store.History{}.Add(newTransition(0), codec.Cause{Rule: operation.RuleRegistered}))
 	instance, err := s.Registry.Instance("service-00001", "10.0.0.15:8080")
 	if err != nil {
 		t.Fatal(err)
@@ -275,7 +276,7 @@ func TestMerge(t *testing.T) {
 		got, want := map[string][2]int{}, map[string][2]int{}
 		last := ""
 		byKey := func(i item) string { return i.key }
-		for o, n := range merge(sorted(old), slices.Values(sorted(next)), byKey, byKey) {
+		for o, n := range store.Merge(sorted(old), slices.Values(sorted(next)), byKey, byKey) {
 			key := max(o.key, n.key)
 			if len(got) > 0 && key <= last {
 				t.Fatalf("%q comes after %q", key, last)

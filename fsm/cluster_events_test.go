@@ -60,10 +60,10 @@ func TestInvalidClusterEventsAreRefused(t *testing.T) {
 		t.Errorf("the command has the keys %q and version %d, error %v", keys, version, err)
 	}
 	for _, invalid := range [][]byte{
-		appendBytes(nil, entryEvents, []byte(`{"events":[{}]}`)),
-		appendBytes(nil, entryEvents, []byte(`{`)),
+		command(kindClusterEvents, []byte(`{"events":[{}]}`)),
+		command(kindClusterEvents, []byte(`{`)),
 		append(writeOf().Command(), valid...),
-		append(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.command(), valid...),
+		append(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Command(), valid...),
 	} {
 		if _, _, err := m.CheckCommand(invalid); err == nil {
 			t.Errorf("%q is accepted as a command", invalid)

@@ -1,4 +1,4 @@
-package store
+package checkpoint
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
@@ -42,8 +43,8 @@ const (
 	firstWrite = 2
 )
 
-// Checkpoint is a file that holds one [State]. It must not be used concurrently.
-type Checkpoint struct {
+// File is a file that holds one [store.State]. It must not be used concurrently.
+type File struct {
 	path        string
 	file        boltfile.File
 	db          *bbolt.DB
@@ -51,17 +52,17 @@ type Checkpoint struct {
 
 	// What the file contains. The registry of saved is nil.
 	loaded   bool // Load was called
-	saved    State
+	saved    store.State
 	services []*savedService
 	retained []*catalog.RetainedMaintenance
 	header   []byte
 	failed   error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }
 
-// OpenCheckpoint opens or creates a checkpoint. Call [Checkpoint.Load] before [Checkpoint.Save]. It returns [ErrInUse],
+// Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns [ErrInUse],
 // [ErrCorrupt], or an error of the file system.
-func OpenCheckpoint(path string) (*Checkpoint, error) {
-	c := &Checkpoint{path: path, compactSize: minCompactSize}
+func Open(path string) (*File, error) {
+	c := &File{path: path, compactSize: minCompactSize}
 	err := c.open(path)
 	if err == nil && c.Created() {
 		err = datadir.Sync(filepath.Dir(path))
@@ -77,7 +78,7 @@ func OpenCheckpoint(path string) (*Checkpoint, error) {
 	return c, nil
 }
 
-func (c *Checkpoint) open(path string) error {
+func (c *File) open(path string) error {
 	return withRecover(func() (err error) {
 		c.db, err = bbolt.Open(path, 0o600, &bbolt.Options{OpenFile: c.file.Open, FreelistType: bbolt.FreelistMapType})
 		return err
@@ -94,17 +95,17 @@ func withRecover(f func() error) error {
 }
 
 // Created reports whether the file was missing or empty when it was opened.
-func (c *Checkpoint) Created() bool { return c.file.Created() }
+func (c *File) Created() bool { return c.file.Created() }
 
 // Close closes the file.
-func (c *Checkpoint) Close() error {
+func (c *File) Close() error {
 	if err := c.release(); err != nil {
 		return fmt.Errorf("close the checkpoint %s: %w", c.path, err)
 	}
 	return nil
 }
 
-func (c *Checkpoint) release() error {
+func (c *File) release() error {
 	if c.db != nil && c.failed == nil {
 		return c.db.Close()
 	}
@@ -114,8 +115,8 @@ func (c *Checkpoint) release() error {
 
 // Load returns exactly the state that was saved last, or an empty state if there is none. It returns [ErrCorrupt] or
 // [ErrNewerFormat] if the content can't be used.
-func (c *Checkpoint) Load() (State, error) {
-	s, header := State{Registry: catalog.NewState()}, []byte(nil)
+func (c *File) Load() (store.State, error) {
+	s, header := store.NewState(), []byte(nil)
 	err := c.failed
 	if err == nil {
 		err = withRecover(func() error {
@@ -128,14 +129,14 @@ func (c *Checkpoint) Load() (State, error) {
 		})
 	}
 	if err != nil {
-		return State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
+		return store.State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
 	}
 	c.loaded = true
 	c.setSaved(s, header)
 	return s, nil
 }
 
-func (c *Checkpoint) setSaved(s State, header []byte) {
+func (c *File) setSaved(s store.State, header []byte) {
 	c.services = savedServices(c.services, s.Registry)
 	c.retained = s.Registry.Retained()
 	s.Registry = nil
@@ -148,15 +149,15 @@ func (c *Checkpoint) setSaved(s State, header []byte) {
 // Save writes only what has changed. To find it quickly, the state should share memory with the previous one. Sometimes Save
 // also compacts the file, which takes longer.
 //
-// The hash of the state must be correct. Otherwise [Checkpoint.Load] reports that the file is corrupted.
-func (c *Checkpoint) Save(s State) error {
+// The hash of the state must be correct. Otherwise [File.Load] reports that the file is corrupted.
+func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
 		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
 	}
 	return nil
 }
 
-func (c *Checkpoint) save(s State) error {
+func (c *File) save(s store.State) error {
 	switch {
 	case c.failed != nil:
 		return c.failed
@@ -186,7 +187,7 @@ func (c *Checkpoint) save(s State) error {
 }
 
 // write replaces the saved state with the next one.
-func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
+func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) error {
 	meta, err := tx.CreateBucketIfNotExists([]byte(headerBucket))
 	if err != nil {
 		return err
@@ -194,7 +195,7 @@ func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
 	old, services, retained := c.saved, c.services, c.retained
 	if !bytes.Equal(meta.Get([]byte(headerKey)), c.header) {
 		// The last save returned an error, but reached the disk. Its differences are unknown, so write everything.
-		old, services, retained = State{}, nil, nil
+		old, services, retained = store.State{}, nil, nil
 		for _, name := range []string{registryBucket, retainedBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
 			if err := tx.DeleteBucket([]byte(name)); err != nil {
 				return err
@@ -217,11 +218,11 @@ func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
 	if err := saveRestore(tx, old.Restore, next.Restore); err != nil {
 		return err
 	}
-	err = saveRing(tx, idempotencyBucket, old.Idempotency.ring, next.Idempotency.ring, codec.AppendIdempotencyRecord)
+	err = saveRing(tx, idempotencyBucket, old.Idempotency.Ring, next.Idempotency.Ring, codec.AppendIdempotencyRecord)
 	if err != nil {
 		return err
 	}
-	if err := saveRing(tx, historyBucket, old.History.ring, next.History.ring, codec.AppendTransition); err != nil {
+	if err := saveRing(tx, historyBucket, old.History.Ring, next.History.Ring, codec.AppendTransition); err != nil {
 		return err
 	}
 	if err := saveEvents(tx, next.Events); err != nil {
@@ -230,7 +231,7 @@ func (c *Checkpoint) write(tx *bbolt.Tx, next State, header []byte) error {
 	return meta.Put([]byte(headerKey), header)
 }
 
-func (c *Checkpoint) needsCompaction() bool {
+func (c *File) needsCompaction() bool {
 	var size int64
 	err := c.db.View(func(tx *bbolt.Tx) error {
 		size = tx.Size()
@@ -242,9 +243,9 @@ func (c *Checkpoint) needsCompaction() bool {
 }
 
 // compact copies the content to a new file, which then replaces the old one.
-func (c *Checkpoint) compact() error {
+func (c *File) compact() error {
 	path := c.path + compactSuffix
-	next := &Checkpoint{}
+	next := &File{}
 	err := next.open(path)
 	if err == nil {
 		err = withRecover(func() error { return bbolt.Compact(next.db, c.db, 0) })

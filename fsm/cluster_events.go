@@ -5,14 +5,14 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/store"
 )
 
-// eventsCommand records what happened to the cluster. It has a log entry of its own.
-type eventsCommand struct {
+const kindClusterEvents = 'E'
+
+// recordEvents records what happened to the cluster. It has a log entry of its own.
+type recordEvents struct {
 	// After makes the command conditional: it has no effect unless exactly this many events were recorded before. So a leader
 	// that does not know whether its last command was applied can't record the same event twice. Nil means no condition.
 	After *uint64 `json:"after,omitempty"`
@@ -26,15 +26,23 @@ func (m *Machine) ClusterEvents() store.ClusterEvents { return m.current.Load().
 // EncodeEvents returns a command that records events of the cluster. Unless after is nil, the command has no effect if another
 // number of events was recorded before. EncodeEvents returns an error if an event is invalid.
 func (m *Machine) EncodeEvents(after *uint64, events ...store.ClusterEvent) ([]byte, error) {
-	c := eventsCommand{after, events}
-	if err := c.validate(); err != nil {
+	c := recordEvents{after, events}
+	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	b, err := json.Marshal(c)
-	return appendBytes(nil, entryEvents, b), err
+	return c.Command(), nil
 }
 
-func (c eventsCommand) validate() error {
+func (recordEvents) Keys() []string   { return nil }
+func (recordEvents) MinVersion() int  { return 1 }
+func (recordEvents) Idempotent() bool { return false }
+
+func (c recordEvents) Command() []byte {
+	b, _ := json.Marshal(c) // Validate has encoded each event.
+	return command(kindClusterEvents, b)
+}
+
+func (c recordEvents) Validate() error {
 	if len(c.Events) == 0 || len(c.Events) > store.MaxClusterEvents {
 		return fmt.Errorf("a command with %d events of the cluster", len(c.Events))
 	}
@@ -45,26 +53,23 @@ func (c eventsCommand) validate() error {
 	return errors.Join(errs...)
 }
 
-func decodeEventsCommand(b []byte) (*eventsCommand, error) {
-	c := new(eventsCommand)
-	if err := json.Unmarshal(b, c); err != nil {
-		return nil, err
-	}
-	return c, c.validate()
+func decodeRecordEvents(b []byte) (Operation, error) {
+	var c recordEvents
+	err := json.Unmarshal(b, &c)
+	return c, err
 }
 
-// recordEvents applies a command.
-func (t *txn) recordEvents(entry *raft.Log, c *command) any {
-	if after := c.events.After; after != nil && *after != t.state.Events.Recorded() {
-		return fault.AtIndex(fmt.Errorf("%w: other events were recorded", fault.ErrConflict), entry.Index)
+func (c recordEvents) apply(t *txn) (Result, error) {
+	if c.After != nil && *c.After != t.state.Events.Recorded() {
+		return Result{}, fmt.Errorf("%w: other events were recorded", fault.ErrConflict)
 	}
-	t.state.Events = addEvents(t.state.Events, entry, c, c.events.Events...)
-	return Outcome{Index: entry.Index}
+	t.addEvents(c.Events...)
+	return Result{}, nil
 }
 
-func addEvents(to store.ClusterEvents, entry *raft.Log, c *command, events ...store.ClusterEvent) store.ClusterEvents {
+func (t *txn) addEvents(events ...store.ClusterEvent) {
 	for i := range events {
-		events[i].Index, events[i].Term, events[i].Time = entry.Index, entry.Term, c.proposedAt.UTC()
+		events[i].Index, events[i].Term, events[i].Time = t.entry.index, t.entry.term, t.entry.proposedAt.UTC()
 	}
-	return to.Add(events...)
+	t.state.Events = t.state.Events.Add(events...)
 }

@@ -1,8 +1,7 @@
-package store
+package checkpoint
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -48,7 +48,7 @@ const (
 	format = 1
 
 	// minReader is the lowest format whose readers understand the checkpoint. If new commands store data that older versions
-	// of muster would lose, increase format, and write it as the new minReader once State.Commands includes such commands.
+	// of muster would lose, increase format, and write it as the new minReader once store.State.Commands includes such commands.
 	// Until then, a node can be downgraded.
 	minReader = 1
 )
@@ -65,7 +65,7 @@ type header struct {
 	Commands  int    `json:"commands"`
 }
 
-func encodeHeader(s State) ([]byte, error) {
+func encodeHeader(s store.State) ([]byte, error) {
 	b, err := json.Marshal(header{
 		Format: format, MinReader: minReader, ClusterID: s.ClusterID, Index: s.Index, Term: s.Term,
 		StateHash: s.Hash.String(), Instances: s.Registry.Len(), Commands: s.Commands,
@@ -86,34 +86,6 @@ func decodeHeader(value []byte) (h header, err error) {
 			ErrNewerFormat, h.MinReader, format)
 	}
 	return h, nil
-}
-
-// merge pairs the items of two sequences that are sorted by key. If an item is missing on one side, it has the zero value.
-func merge[A, B any, K cmp.Ordered](old []A, next iter.Seq[B], oldKey func(A) K, nextKey func(B) K) iter.Seq2[A, B] {
-	return func(yield func(A, B) bool) {
-		var noA A
-		var noB B
-		for n := range next {
-			for len(old) > 0 && oldKey(old[0]) < nextKey(n) {
-				if !yield(old[0], noB) {
-					return
-				}
-				old = old[1:]
-			}
-			o := noA
-			if len(old) > 0 && oldKey(old[0]) == nextKey(n) {
-				o, old = old[0], old[1:]
-			}
-			if !yield(o, n) {
-				return
-			}
-		}
-		for _, o := range old {
-			if !yield(o, noB) {
-				return
-			}
-		}
-	}
 }
 
 func serviceKey(service string) []byte { return append([]byte(service), 0) }
@@ -165,7 +137,7 @@ func instanceID(i *registry.Instance) string { return i.ID }
 // saveRegistry writes the differences between the saved services and a state. It is fast if they share most services and
 // instances in memory.
 func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *catalog.State) error {
-	for was, is := range merge(old, next.Services(), (*savedService).key, (*catalog.Service).Name) {
+	for was, is := range store.Merge(old, next.Services(), (*savedService).key, (*catalog.Service).Name) {
 		var err error
 		switch {
 		case is == nil:
@@ -181,7 +153,7 @@ func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *catalog.State
 		if err != nil {
 			return err
 		}
-		for saved, i := range merge(was.instances, instances(is), savedInstance.key, instanceID) {
+		for saved, i := range store.Merge(was.instances, instances(is), savedInstance.key, instanceID) {
 			if i == nil {
 				err = bucket.Delete(instanceKey(was.name, saved.id))
 			} else if saved.version.Value() != i {
@@ -198,7 +170,7 @@ func saveRegistry(bucket *bbolt.Bucket, old []*savedService, next *catalog.State
 // savedServices describes a state that was saved or loaded. It uses what is still valid of the previous description.
 func savedServices(old []*savedService, state *catalog.State) []*savedService {
 	all := make([]*savedService, 0, len(old))
-	for was, is := range merge(old, state.Services(), (*savedService).key, (*catalog.Service).Name) {
+	for was, is := range store.Merge(old, state.Services(), (*savedService).key, (*catalog.Service).Name) {
 		switch {
 		case is == nil:
 			continue
@@ -209,7 +181,7 @@ func savedServices(old []*savedService, state *catalog.State) []*savedService {
 			continue
 		}
 		next := &savedService{strings.Clone(is.Name()), is.Index(), weak.Make(is), make([]savedInstance, 0, is.Len())}
-		for saved, i := range merge(was.instances, is.Instances(), savedInstance.key, instanceID) {
+		for saved, i := range store.Merge(was.instances, is.Instances(), savedInstance.key, instanceID) {
 			if i != nil && saved.version.Value() != i {
 				saved = savedInstance{strings.Clone(i.ID), weak.Make(i)}
 			}
@@ -292,7 +264,7 @@ func saveRetained(tx *bbolt.Tx, old, next []*catalog.RetainedMaintenance) error 
 	if err != nil || slices.Equal(old, next) {
 		return err
 	}
-	for was, is := range merge(old, slices.Values(next), retainedKey, retainedKey) {
+	for was, is := range store.Merge(old, slices.Values(next), retainedKey, retainedKey) {
 		if is == nil {
 			err = bucket.Delete(instanceKey(was.Service, was.ID))
 		} else if is != was {
@@ -305,16 +277,16 @@ func saveRetained(tx *bbolt.Tx, old, next []*catalog.RetainedMaintenance) error 
 	return nil
 }
 
-func saveRing[T any](tx *bbolt.Tx, name string, old, next ring[T], encode func([]byte, *T) []byte) error {
+func saveRing[T any](tx *bbolt.Tx, name string, old, next store.Ring[T], encode func([]byte, *T) []byte) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(name))
 	if err != nil {
 		return err
 	}
-	for was, is := range old.changes(next) {
-		if is.item == nil {
-			err = bucket.Delete(numberKey(was.number))
+	for number, item := range old.Changes(next) {
+		if item == nil {
+			err = bucket.Delete(numberKey(number))
 		} else {
-			err = put(bucket, numberKey(is.number), encode(nil, is.item))
+			err = put(bucket, numberKey(number), encode(nil, item))
 		}
 		if err != nil {
 			return err
@@ -351,19 +323,19 @@ func loadRing[T any](
 	return next, err
 }
 
-func loadIdempotency(bucket *bbolt.Bucket) (r IdempotencyRecords, err error) {
+func loadIdempotency(bucket *bbolt.Bucket) (r store.IdempotencyRecords, err error) {
 	add := func(number uint64, item *codec.IdempotencyRecord) { r, _ = r.SkipTo(number).Add(item) }
-	next, err := loadRing(bucket, MaxIdempotencyRecords, codec.DecodeIdempotencyRecord, add)
+	next, err := loadRing(bucket, store.MaxIdempotencyRecords, codec.DecodeIdempotencyRecord, add)
 	return r.SkipTo(next), err
 }
 
-func loadHistory(bucket *bbolt.Bucket) (h History, err error) {
+func loadHistory(bucket *bbolt.Bucket) (h store.History, err error) {
 	add := func(number uint64, t *codec.Transition) { h = h.SkipTo(number).Add(t, *t.Cause) }
-	next, err := loadRing(bucket, MaxTransitions+MaxUpdates, codec.DecodeTransition, add)
+	next, err := loadRing(bucket, store.MaxTransitions+store.MaxUpdates, codec.DecodeTransition, add)
 	return h.SkipTo(next), err
 }
 
-func saveEvents(tx *bbolt.Tx, events ClusterEvents) error {
+func saveEvents(tx *bbolt.Tx, events store.ClusterEvents) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(eventsBucket))
 	if err != nil {
 		return err
@@ -375,40 +347,40 @@ func saveEvents(tx *bbolt.Tx, events ClusterEvents) error {
 	return bucket.Put([]byte(eventsKey), value)
 }
 
-func loadEvents(bucket *bbolt.Bucket) (ClusterEvents, error) {
+func loadEvents(bucket *bbolt.Bucket) (store.ClusterEvents, error) {
 	b, err := codec.VerifyChecksum(bucket.Get([]byte(eventsKey)))
 	if err != nil {
-		return ClusterEvents{}, err
+		return store.ClusterEvents{}, err
 	}
-	return DecodeClusterEvents(b)
+	return store.DecodeClusterEvents(b)
 }
 
 type restoreMeta struct {
-	ID   string        `json:"id"`
-	Last RestoreResult `json:"last"`
+	ID   string              `json:"id"`
+	Last store.RestoreResult `json:"last"`
 }
 
 // saveRestore writes only chunks that were not saved before, because a restore can have hundreds of megabytes.
-func saveRestore(tx *bbolt.Tx, old, next RestoreStaging) error {
+func saveRestore(tx *bbolt.Tx, old, next store.RestoreStaging) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(restoreBucket))
 	if err != nil {
 		return err
 	}
 	saved := 0
-	for saved < min(len(old.chunks), len(next.chunks)) && sameMemory(old.chunks[saved], next.chunks[saved]) {
+	for saved < min(len(old.Chunks()), len(next.Chunks())) && sameMemory(old.Chunks()[saved], next.Chunks()[saved]) {
 		saved++
 	}
-	for n := saved; n < len(old.chunks); n++ {
+	for n := saved; n < len(old.Chunks()); n++ {
 		if err := bucket.Delete(numberKey(uint64(n))); err != nil {
 			return err
 		}
 	}
-	for n := saved; n < len(next.chunks); n++ {
-		if err := put(bucket, numberKey(uint64(n)), next.chunks[n]); err != nil {
+	for n := saved; n < len(next.Chunks()); n++ {
+		if err := put(bucket, numberKey(uint64(n)), next.Chunks()[n]); err != nil {
 			return err
 		}
 	}
-	meta, err := json.Marshal(restoreMeta{next.id, next.last})
+	meta, err := json.Marshal(restoreMeta{next.ID(), next.LastResult()})
 	if err != nil {
 		return err
 	}
@@ -417,7 +389,7 @@ func saveRestore(tx *bbolt.Tx, old, next RestoreStaging) error {
 
 func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
-func loadRestore(bucket *bbolt.Bucket) (s RestoreStaging, err error) {
+func loadRestore(bucket *bbolt.Bucket) (s store.RestoreStaging, err error) {
 	b, err := codec.VerifyChecksum(bucket.Get([]byte(restoreMetaKey)))
 	if err != nil {
 		return s, err
@@ -426,7 +398,7 @@ func loadRestore(bucket *bbolt.Bucket) (s RestoreStaging, err error) {
 	if err := json.Unmarshal(b, &meta); err != nil {
 		return s, err
 	}
-	s.last = meta.Last
+	s = s.Finish(meta.Last)
 	err = bucket.ForEach(func(key, value []byte) error {
 		if string(key) == restoreMetaKey {
 			return nil
@@ -439,7 +411,7 @@ func loadRestore(bucket *bbolt.Bucket) (s RestoreStaging, err error) {
 }
 
 // load reads a state. Everything is compared with the hash and the count in the header.
-func load(tx *bbolt.Tx) (s State, headerValue []byte, err error) {
+func load(tx *bbolt.Tx) (s store.State, headerValue []byte, err error) {
 	buckets := map[string]*bbolt.Bucket{}
 	for _, name := range []string{
 		headerBucket, registryBucket, retainedBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket,
@@ -453,7 +425,7 @@ func load(tx *bbolt.Tx) (s State, headerValue []byte, err error) {
 	if err != nil {
 		return s, nil, err
 	}
-	s = State{ClusterID: h.ClusterID, Index: h.Index, Term: h.Term, Commands: h.Commands}
+	s = store.State{ClusterID: h.ClusterID, Index: h.Index, Term: h.Term, Commands: h.Commands}
 	l := registryLoader{txn: catalog.NewState().Txn()}
 	err = buckets[registryBucket].ForEach(l.load)
 	if err == nil {

@@ -1,4 +1,4 @@
-package store
+package checkpoint
 
 import (
 	"bufio"
@@ -23,15 +23,16 @@ import (
 
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func newPath(t testing.TB) string { return filepath.Join(t.TempDir(), "checkpoint.db") }
 
 // open opens and loads a checkpoint, and closes it at the end of the test.
-func open(t testing.TB, path string) (*Checkpoint, State) {
+func open(t testing.TB, path string) (*File, store.State) {
 	t.Helper()
-	c, err := OpenCheckpoint(path)
+	c, err := Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +44,7 @@ func open(t testing.TB, path string) (*Checkpoint, State) {
 	return c, mustLoad(t, c)
 }
 
-func mustLoad(t testing.TB, c *Checkpoint) State {
+func mustLoad(t testing.TB, c *File) store.State {
 	t.Helper()
 	s, err := c.Load()
 	if err != nil {
@@ -52,7 +53,7 @@ func mustLoad(t testing.TB, c *Checkpoint) State {
 	return s
 }
 
-func save(t testing.TB, c *Checkpoint, s State) {
+func save(t testing.TB, c *File, s store.State) {
 	t.Helper()
 	if err := c.Save(s); err != nil {
 		t.Fatal(err)
@@ -60,10 +61,10 @@ func save(t testing.TB, c *Checkpoint, s State) {
 }
 
 // readFile opens, loads and closes a checkpoint.
-func readFile(path string) (State, error) {
-	c, err := OpenCheckpoint(path)
+func readFile(path string) (store.State, error) {
+	c, err := Open(path)
 	if err != nil {
-		return State{}, err
+		return store.State{}, err
 	}
 	s, err := c.Load()
 	return s, errors.Join(err, c.Close())
@@ -89,14 +90,14 @@ func TestOpenCreatesFile(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 || !c.Created() {
 		t.Errorf("mode %v, %v, created %v", info.Mode(), err, c.Created())
 	}
-	requireState(t, s, State{Registry: catalog.NewState()})
+	requireState(t, s, store.NewState())
 
 	path = newPath(t)
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, s = open(t, path)
-	requireState(t, s, State{Registry: catalog.NewState()})
+	requireState(t, s, store.NewState())
 }
 
 func TestOpenFails(t *testing.T) {
@@ -118,14 +119,14 @@ func TestOpenFails(t *testing.T) {
 		{text, "the meta page at byte 0 is corrupted", ErrCorrupt},
 		{used, "in use by another process", ErrInUse},
 	} {
-		_, err := OpenCheckpoint(test.path)
+		_, err := Open(test.path)
 		requireError(t, err, test.err, test.path, test.want)
 	}
 }
 
 func TestSaveRejectsMisuse(t *testing.T) {
 	path := newPath(t)
-	c, err := OpenCheckpoint(path)
+	c, err := Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,9 +144,9 @@ func TestLoadReturnsWhatWasSaved(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		path := newPath(t)
 		random := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 0))
-		want := State{Registry: catalog.NewState()}
+		want := store.NewState()
 		for range rapid.IntRange(1, 3).Draw(r, "starts") {
-			c, err := OpenCheckpoint(path)
+			c, err := Open(path)
 			if err != nil {
 				r.Fatal(err)
 			}
@@ -166,12 +167,12 @@ func TestLoadReturnsWhatWasSaved(t *testing.T) {
 	})
 }
 
-func changeRestore(t *rapid.T, s RestoreStaging) RestoreStaging {
+func changeRestore(t *rapid.T, s store.RestoreStaging) store.RestoreStaging {
 	switch rapid.IntRange(0, 9).Draw(t, "restore step") {
 	case 0:
 		return s.Discard()
 	case 1:
-		return s.Finish(RestoreResult{ID: s.ID(), Index: rapid.Uint64().Draw(t, "index"), Instances: len(s.Chunks()), Services: 1})
+		return s.Finish(store.RestoreResult{ID: s.ID(), Index: rapid.Uint64().Draw(t, "index"), Instances: len(s.Chunks()), Services: 1})
 	case 2:
 		return s.Add(rapid.StringMatching("[a-c]").Draw(t, "restore"), []byte("first"))
 	default:
@@ -179,17 +180,17 @@ func changeRestore(t *rapid.T, s RestoreStaging) RestoreStaging {
 	}
 }
 
-func requireParts(t interface{ Fatalf(string, ...any) }, got, want State) {
-	history := func(h History) (lines []string) {
+func requireParts(t interface{ Fatalf(string, ...any) }, got, want store.State) {
+	history := func(h store.History) (lines []string) {
 		for number, t := range h.Since(0) {
 			lines = append(lines, fmt.Sprintf("%d %s %s %+v", number, t.Service, t.ID, *t.Cause))
 		}
 		return lines
 	}
-	parts := func(s State) []any {
+	parts := func(s store.State) []any {
 		return []any{s.Hash, s.Restore, recordKeys(s.Idempotency), s.Idempotency.Next(), history(s.History), s.History.Next(), s.Events.All()}
 	}
-	if diff := cmp.Diff(parts(want), parts(got), cmp.AllowUnexported(RestoreStaging{})); diff != "" {
+	if diff := cmp.Diff(parts(want), parts(got), cmp.AllowUnexported(store.RestoreStaging{})); diff != "" {
 		t.Fatalf("state (-want +got):\n%s", diff)
 	}
 }
@@ -197,9 +198,9 @@ func requireParts(t interface{ Fatalf(string, ...any) }, got, want State) {
 func TestLoadReturnsAllParts(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		path := newPath(t)
-		want := State{Registry: catalog.NewState()}
+		want := store.NewState()
 		for range rapid.IntRange(1, 3).Draw(r, "starts") {
-			c, err := OpenCheckpoint(path)
+			c, err := Open(path)
 			if err != nil {
 				r.Fatal(err)
 			}
@@ -212,10 +213,10 @@ func TestLoadReturnsAllParts(t *testing.T) {
 					restore = changeRestore(r, restore)
 				}
 				if rapid.IntRange(0, 5).Draw(r, "clear") == 0 {
-					idempotency, history = idempotency.Clear(), History{}.SkipTo(history.Next())
+					idempotency, history = idempotency.Clear(), store.History{}.SkipTo(history.Next())
 				}
 				idempotency = addRecords(idempotency, rapid.IntRange(0, 600).Draw(r, "writes"))
-				want = want.with(restore, idempotency, changeHistory(r, history))
+				want = with(want, restore, idempotency, changeHistory(r, history))
 				if c.header != nil && rapid.IntRange(0, 5).Draw(r, "failed save") == 0 {
 					c.header = []byte("of a save that failed")
 				}
@@ -235,23 +236,23 @@ func TestLoadReturnsAllParts(t *testing.T) {
 
 // A Raft snapshot replaces the state with one that shares no memory, but may have the same numbers and IDs.
 func TestSaveUnrelatedState(t *testing.T) {
-	other, _ := IdempotencyRecords{}.SkipTo(10).Add(newRecord("another"))
-	staging := RestoreStaging{}.Add("a", []byte("one")).Add("a", []byte("two"))
+	other, _ := store.IdempotencyRecords{}.SkipTo(10).Add(newRecord("another"))
+	staging := store.RestoreStaging{}.Add("a", []byte("one")).Add("a", []byte("two"))
 	for name, next := range map[string]struct {
-		idempotency IdempotencyRecords
-		restore     RestoreStaging
+		idempotency store.IdempotencyRecords
+		restore     store.RestoreStaging
 	}{
-		"same length": {addRecords(other, 19), RestoreStaging{}.Add("a", []byte("uno")).Add("a", []byte("due"))},
+		"same length": {addRecords(other, 19), store.RestoreStaging{}.Add("a", []byte("uno")).Add("a", []byte("due"))},
 		"longer":      {addRecords(other, 30), staging.Add("a", []byte("three"))},
-		"shorter":     {addRecords(other, 5), RestoreStaging{}.Add("a", []byte("uno"))},
-		"older":       {addRecords(IdempotencyRecords{}.SkipTo(5), 25), RestoreStaging{}.Finish(RestoreResult{ID: "z", Index: 9})},
+		"shorter":     {addRecords(other, 5), store.RestoreStaging{}.Add("a", []byte("uno"))},
+		"older":       {addRecords(store.IdempotencyRecords{}.SkipTo(5), 25), store.RestoreStaging{}.Finish(store.RestoreResult{ID: "z", Index: 9})},
 		"empty":       {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, s := open(t, newPath(t))
-			s = s.with(staging, addRecords(IdempotencyRecords{}.SkipTo(10), 20), History{})
+			s = with(s, staging, addRecords(store.IdempotencyRecords{}.SkipTo(10), 20), store.History{})
 			save(t, c, s)
-			s = s.with(next.restore, next.idempotency, History{})
+			s = with(s, next.restore, next.idempotency, store.History{})
 			save(t, c, s)
 			requireParts(t, mustLoad(t, c), s)
 		})
@@ -289,7 +290,7 @@ func TestCheckpointKeepsNoOldVersionsInMemory(t *testing.T) {
 	}
 }
 
-func pagesWritten(c *Checkpoint, f func()) int64 {
+func pagesWritten(c *File, f func()) int64 {
 	before := c.db.Stats().TxStats
 	f()
 	after := c.db.Stats().TxStats
@@ -320,13 +321,13 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 		t.Errorf("pages written: %d for everything, %d for the difference, %d for nothing", all, difference, nothing)
 	}
 
-	var restore RestoreStaging
+	var restore store.RestoreStaging
 	for n := range 40 {
 		restore = restore.Add("a", bytes.Repeat([]byte{byte(n)}, 100_000))
 	}
-	s := after.with(restore, IdempotencyRecords{}, History{})
+	s := with(after, restore, store.IdempotencyRecords{}, store.History{})
 	all = pagesWritten(c, func() { save(t, c, s) })
-	s = s.with(restore.Add("a", make([]byte, 100_000)), IdempotencyRecords{}, History{})
+	s = with(s, restore.Add("a", make([]byte, 100_000)), store.IdempotencyRecords{}, store.History{})
 	if one := pagesWritten(c, func() { save(t, c, s) }); one > all/10 {
 		t.Errorf("pages written: %d for 40 chunks, %d for one more", all, one)
 	}
@@ -409,7 +410,7 @@ func TestPowerFailureInSaveKeepsOldState(t *testing.T) {
 		}
 		return content
 	}
-	requireContent := func(content []byte, want State) {
+	requireContent := func(content []byte, want store.State) {
 		t.Helper()
 		crashed := newPath(t)
 		err := os.WriteFile(crashed, content, 0o600)
@@ -455,9 +456,9 @@ const (
 )
 
 // savedStates is a sequence of states that both processes compute in the same way.
-type savedStates []State
+type savedStates []store.State
 
-func (s *savedStates) at(n int) State {
+func (s *savedStates) at(n int) store.State {
 	if len(*s) == 0 {
 		*s = savedStates{{Registry: catalog.NewState()}}
 	}
@@ -589,7 +590,7 @@ func TestMostlyEmptyFileIsCompacted(t *testing.T) {
 			t.Errorf("the file has %d bytes for 5000 instances, and %d bytes for 100", large, size)
 		}
 		requireState(t, mustLoad(t, c), small)
-		_, err := OpenCheckpoint(path)
+		_, err := Open(path)
 		requireError(t, err, ErrInUse)
 	}
 	if err := c.Close(); err != nil {
@@ -682,7 +683,7 @@ func BenchmarkSave(b *testing.B) {
 		}
 	}
 	txn.SetIndex(benchmarkInstances)
-	for name, s := range map[string]State{"100 changes": large, "100 changes in one service": stateOf(txn.Commit())} {
+	for name, s := range map[string]store.State{"100 changes": large, "100 changes in one service": stateOf(txn.Commit())} {
 		b.Run(name, func(b *testing.B) {
 			c, _ := open(b, newPath(b))
 			save(b, c, s)

@@ -16,7 +16,7 @@ import (
 
 func TestEntryRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		want := command{
+		want := logEntry{
 			proposedAt: time.Unix(0, rapid.Int64().Draw(t, "time")),
 			leader:     rapid.String().Draw(t, "leader"),
 			version:    1,
@@ -30,14 +30,14 @@ func TestEntryRoundTrip(t *testing.T) {
 			for range rapid.IntRange(1, 3).Draw(t, "operations") {
 				w.Operations = append(w.Operations, drawOperation(t))
 			}
-			want.writes = append(want.writes, w)
+			want.operations = append(want.operations, w)
 			encoded = append(encoded, w.Command())
 		}
 		got, err := decodeEntry(encodeEntry(want.version, want.proposedAt, want.leader, encoded))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(&want, got, cmp.AllowUnexported(command{})); diff != "" {
+		if diff := cmp.Diff(&want, got, cmp.AllowUnexported(logEntry{})); diff != "" {
 			t.Fatal(diff)
 		}
 	})
@@ -72,11 +72,11 @@ func FuzzDecodeWrite(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := decodeWrite(w.encode())
+		again, err := decodeWrite(w.(Write).encode())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Equal(w.encode(), again.encode()) {
+		if !bytes.Equal(w.(Write).encode(), again.(Write).encode()) {
 			t.Fatal("a write that was read is written otherwise the second time")
 		}
 	})
@@ -85,7 +85,7 @@ func FuzzDecodeWrite(f *testing.F) {
 func TestResultRoundTrip(t *testing.T) {
 	m := newMachine()
 	outcome := mustApply(t, m, entryOf(3, writeOf(registerOp("orders", "i1", "1"), registerOp("orders", "i2", "1"))))[0].outcome
-	for _, want := range []any{outcome, Outcome{Index: 7}, RestoreResult{Index: 7, Instances: 3, Services: 2}} {
+	for _, want := range []any{outcome, Result{Index: 7}, Result{Index: 7, Restored: true, Instances: 3, Services: 2}} {
 		got, err := m.DecodeResult(m.EncodeResult(want))
 		if err != nil {
 			t.Fatal(err)
@@ -104,7 +104,7 @@ func TestCheckCommand(t *testing.T) {
 		t.Errorf("a write has the keys %q and version %d, error %v", keys, version, err)
 	}
 	step := restoreStep{id: "r", kind: stepChunk, data: []byte("x")}
-	if keys, _, err := m.CheckCommand(step.command()); err != nil || len(keys) > 0 {
+	if keys, _, err := m.CheckCommand(step.Command()); err != nil || len(keys) > 0 {
 		t.Errorf("a step of a restore has the keys %q, error %v", keys, err)
 	}
 	invalid := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders"})
@@ -113,7 +113,7 @@ func TestCheckCommand(t *testing.T) {
 		t.Errorf("an invalid write is refused with %v", err)
 	}
 	for name, command := range map[string][]byte{
-		"nothing": nil, "two writes": append(write.Command(), write.Command()...), "a write and a step": append(write.Command(), step.command()...),
+		"nothing": nil, "two writes": append(write.Command(), write.Command()...), "a write and a step": append(write.Command(), step.Command()...),
 	} {
 		if _, _, err := m.CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted as a command", name)

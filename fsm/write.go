@@ -1,0 +1,124 @@
+package fsm
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
+)
+
+const kindWrite = 'W'
+
+// Write is a request to change the state. Either all of its operations are applied or none.
+type Write struct {
+	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same result. An
+	// empty key is never the same as another one.
+	Key string
+
+	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term. 0 means
+	// any term.
+	Term uint64
+
+	// By is the client that requested the write, for the history. It is zero for decisions of the registry itself.
+	By codec.Client
+
+	Operations []operation.Operation
+}
+
+// Command returns the write as a command for the log.
+func (w Write) Command() []byte { return command(kindWrite, w.encode()) }
+
+// MinVersion returns the lowest command version that a node must support to apply the write.
+func (w Write) MinVersion() int { return 1 }
+
+// Keys names the instances that the write changes. Two writes with a common key need different log entries: they would have
+// the same index, and a client could not tell the two versions of an instance apart with If-Match.
+func (w Write) Keys() []string {
+	keys := make([]string, len(w.Operations))
+	for i, op := range w.Operations {
+		service, id := op.Target()
+		keys[i] = service + "\x00" + id
+	}
+	return keys
+}
+
+// Idempotent reports whether the write has an idempotency key.
+func (w Write) Idempotent() bool { return w.Key != "" }
+
+// Validate validates the operations. If there are several, the error is an [operation.Error].
+func (w Write) Validate() error {
+	for n, op := range w.Operations {
+		err := op.Validate()
+		if err != nil && len(w.Operations) > 1 {
+			err = &operation.Error{Position: n, Err: err}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)
+
+func (w Write) apply(t *txn) (Result, error) {
+	if w.Term != 0 && w.Term != t.entry.term {
+		return Result{}, errTermOver
+	}
+	if record := t.machine.records[w.Key]; record != nil {
+		return t.repeat(record, w)
+	}
+	results, err := t.registry.Apply(t.entry.index, w.Operations...)
+	if w.Key != "" {
+		t.remember(w, results, err)
+	}
+	t.recordChanges(w.By)
+	return Result{Results: results}, err
+}
+
+const (
+	writeBy        protowire.Number = 1
+	writeOperation protowire.Number = 2 // one for each operation
+	writeKey       protowire.Number = 3
+	writeTerm      protowire.Number = 4
+)
+
+func (w Write) encode() []byte {
+	var operation []byte
+	b := codec.AppendClient(nil, writeBy, w.By)
+	for _, op := range w.Operations {
+		operation = codec.AppendOperation(operation[:0], op)
+		b = appendBytes(b, writeOperation, operation)
+	}
+	if w.Key != "" {
+		b = appendBytes(b, writeKey, []byte(w.Key))
+	}
+	if w.Term != 0 {
+		b = appendVarint(b, writeTerm, w.Term)
+	}
+	return b
+}
+
+func decodeWrite(b []byte) (Operation, error) {
+	var w Write
+	err := codec.EachField(b, func(f codec.Field) (err error) {
+		switch f.Number {
+		case writeBy:
+			w.By, err = codec.DecodeClient(f.Bytes)
+			return err
+		case writeOperation:
+			op, err := codec.DecodeOperation(f.Bytes)
+			w.Operations = append(w.Operations, op)
+			return err
+		case writeKey:
+			w.Key = string(f.Bytes)
+		case writeTerm:
+			w.Term = f.Varint
+		}
+		return nil
+	})
+	return w, err
+}
