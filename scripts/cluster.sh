@@ -23,7 +23,7 @@ dir=${1:-}
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/muster-cluster-XXXXXX")
 dir=${dir:-$scratch}
 mkdir -p "$dir"
-declare -A node_of command_of # by process id
+node_of=() command_of=() # by process id
 
 # stop stops the nodes that this script has started, and waits until they have exited.
 # shellcheck disable=SC2317 # The traps call it.
@@ -61,13 +61,18 @@ done
 echo "The dashboard is at http://127.0.0.1:$port/ui/"
 echo "Press Ctrl-C to stop all nodes."
 
+# The bash of macOS has no wait -n.
 while ((${#node_of[@]} > 0)); do
-	status=0
-	wait -n -p ended "${!node_of[@]}" || status=$?
-	echo "${node_of[$ended]} has exited with status $status; last line of its log:"
-	tail -n 1 "$dir/${node_of[$ended]}.log"
-	echo "restart it with: ${command_of[$ended]}"
-	unset "node_of[$ended]"
+	sleep 0.2
+	for pid in "${!node_of[@]}"; do
+		kill -0 "$pid" 2>/dev/null && continue
+		status=0
+		wait "$pid" || status=$?
+		echo "${node_of[pid]} has exited with status $status; last line of its log:"
+		tail -n 1 "$dir/${node_of[pid]}.log"
+		echo "restart it with: ${command_of[pid]}"
+		unset "node_of[pid]"
+	done
 done
 echo "all nodes have exited" >&2
 exit 1

@@ -32,6 +32,10 @@ func TestDevRunsCluster(t *testing.T) {
 	if len(addresses) != 3 || len(examples) != 4 {
 		t.Fatalf("got the addresses %q and the examples %q", addresses, examples)
 	}
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Log("NOT TESTED: the examples with curl, which is not installed")
+		examples = append(examples[2:], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
+	}
 	for _, example := range examples {
 		if line, ok := strings.CutPrefix(example, "muster "); ok {
 			runProgram(t, program{}, line).wantSuccess()

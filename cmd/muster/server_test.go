@@ -66,17 +66,16 @@ func TestCheckPorts(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	udp := conn.LocalAddr().String()
-	name, err := os.ReadFile("/proc/self/comm")
-	if err != nil {
-		t.Fatal(err)
+	owner := "another program" // on macOS
+	if name, err := os.ReadFile("/proc/self/comm"); err == nil {
+		owner = fmt.Sprintf("%s (pid %d)", strings.TrimSpace(string(name)), os.Getpid())
 	}
-	inUse := fmt.Sprintf("%s (pid %d) already listens on %%s: stop it, or choose another port with --gossip-addr",
-		strings.TrimSpace(string(name)), os.Getpid())
+	inUse := owner + " already listens on %s: stop it, or choose another port with --gossip-addr"
 	for _, test := range []struct{ network, address, want string }{
 		{"tcp", tcp, fmt.Sprintf(inUse, tcp)},
 		{"udp", udp, fmt.Sprintf(inUse, udp)},
 		{"tcp", "192.0.2.1:7300", "192.0.2.1:7300 is not an address of this machine: choose one with --gossip-addr"},
-		{"tcp", "no.such.host.invalid:1", "--gossip-addr: "},
+		{"tcp", "no..host:1", "--gossip-addr: "},
 	} {
 		err := checkPorts(t.Context(), listenAddress{test.address, "--gossip-addr", []string{test.network}})
 		if err == nil || !strings.HasPrefix(err.Error(), test.want) {

@@ -120,8 +120,9 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 		for {
 			select {
 			case <-ticker.C:
-				// If no events are requested, Poll returns only errors of the file.
-				if n, err := unix.Poll([]unix.PollFd{{Fd: int32(file.Fd())}}, 0); err == nil && n > 0 {
+				// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
+				files := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
+				if _, err := unix.Poll(files, 0); err == nil && files[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 					return
 				}
 			case <-closed.Done():
