@@ -48,7 +48,7 @@ type measurement struct {
 }
 
 // measure runs a strategy in a scenario with new processes.
-func (s setup) measure(t *testing.T, strategy string, in scenario) measurement {
+func (s setup) measure(t testing.TB, strategy string, in scenario) measurement {
 	t.Helper()
 	var servers, callers []*subprocess.Process
 	for range s.servers {
@@ -99,7 +99,7 @@ func (s setup) measure(t *testing.T, strategy string, in scenario) measurement {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 }
 
 // cpuTicks returns the CPU time of this machine since its start, in ticks of the kernel.
-func cpuTicks(t *testing.T) (busy, total uint64) {
+func cpuTicks(t testing.TB) (busy, total uint64) {
 	t.Helper()
 	stat, err := os.ReadFile("/proc/stat")
 	must(t, err)
@@ -138,25 +138,25 @@ func table(s scenario, rows ...measurement) string {
 	return b.String()
 }
 
-func TestAllStrategies(t *testing.T) {
-	seconds := testutil.EnvNumber(t, "MUSTER_BALANCING", 0)
+func BenchmarkAllStrategies(b *testing.B) {
+	seconds := testutil.EnvNumber(b, "MUSTER_BALANCING", 0)
 	if seconds == 0 {
-		t.Skip("NOT RUN: run make balancing")
+		b.Skip("NOT RUN: run make balancing")
 	}
 	selected, err := selectStrategies(os.Getenv("MUSTER_BALANCING_ONLY"))
 	if err != nil {
-		t.Fatalf("MUSTER_BALANCING_ONLY: %v", err)
+		b.Fatalf("MUSTER_BALANCING_ONLY: %v", err)
 	}
 	// Calls take long, so that a machine with two cores can keep 20 servers busy.
 	full := setup{callers: 20, servers: 20, serviceTime: 100 * time.Millisecond, load: 0.7,
 		warmup: 2 * time.Second, duration: time.Duration(seconds) * time.Second}
-	t.Logf("%d callers, %.0f calls per second; %d servers with %d workers each, exponential service time with mean %s; %s per strategy",
+	b.Logf("%d callers, %.0f calls per second; %d servers with %d workers each, exponential service time with mean %s; %s per strategy",
 		full.callers, full.callsPerSecond(), full.servers, workers, full.serviceTime, full.duration)
 	for _, s := range scenarios {
 		if len(selected[s]) == 0 {
 			continue
 		}
-		t.Run(string(s), func(t *testing.T) {
+		b.Run(string(s), func(b *testing.B) {
 			setup := full
 			if s == oneFails {
 				setup.duration = max(setup.duration, time.Minute) // Each caller has to detect the failure by itself.
@@ -164,16 +164,16 @@ func TestAllStrategies(t *testing.T) {
 			var rows []measurement
 			results := map[string]measurement{}
 			for _, strategy := range selected[s] {
-				m := setup.measure(t, strategy, s)
+				m := setup.measure(b, strategy, s)
 				rows, results[strategy] = append(rows, m), m
 			}
-			fmt.Print(table(s, rows...)) // without the indentation of t.Log
+			fmt.Print(table(s, rows...)) // without the indentation of b.Log
 			adaptive, p2c := results["adaptive"], results["p2c"]
 			if s == changingSlow && adaptive.calls > 0 && p2c.calls > 0 && adaptive.p99 > p2c.p99/2 {
-				t.Errorf("the p99 of adaptive is %s, more than half of the %s of p2c", adaptive.p99, p2c.p99)
+				b.Errorf("the p99 of adaptive is %s, more than half of the %s of p2c", adaptive.p99, p2c.p99)
 			}
 			if s == oneFails && adaptive.failed >= 0.001 {
-				t.Errorf("%.2f%% of the calls failed with adaptive", 100*adaptive.failed)
+				b.Errorf("%.2f%% of the calls failed with adaptive, want less than 0.1%%", 100*adaptive.failed)
 			}
 		})
 	}
@@ -235,23 +235,27 @@ func TestSelectStrategies(t *testing.T) {
 }
 
 // A server that fails immediately has no calls in flight, so p2c sends it more calls than other servers.
-func TestAdaptiveAvoidsFailingServer(t *testing.T) {
-	p2c, adaptive := smallSetup.measure(t, "p2c", oneFails), smallSetup.measure(t, "adaptive", oneFails)
-	t.Log(table(oneFails, p2c, adaptive))
-	if p2c.failed == 0 {
-		t.Error("no call failed with p2c, so no server failed")
-	}
-	if adaptive.failed >= p2c.failed/2 {
-		t.Errorf("%.2f%% of the calls failed with adaptive, and %.2f%% with p2c", 100*adaptive.failed, 100*p2c.failed)
+func BenchmarkAdaptiveAvoidsFailingServer(b *testing.B) {
+	for b.Loop() {
+		p2c, adaptive := smallSetup.measure(b, "p2c", oneFails), smallSetup.measure(b, "adaptive", oneFails)
+		b.Log(table(oneFails, p2c, adaptive))
+		if p2c.failed == 0 {
+			b.Error("no call failed with p2c, so no server failed")
+		}
+		if adaptive.failed >= p2c.failed/2 {
+			b.Errorf("%.2f%% of the calls failed with adaptive, want less than half of the %.2f%% with p2c", 100*adaptive.failed, 100*p2c.failed)
+		}
 	}
 }
 
 // A slow server can't handle as many calls as the others, so with round robin its queue grows.
-func TestAdaptiveSendsFewerCallsToSlowServer(t *testing.T) {
-	roundRobin, adaptive := smallSetup.measure(t, "round-robin", someSlow), smallSetup.measure(t, "adaptive", someSlow)
-	t.Log(table(someSlow, roundRobin, adaptive))
-	if adaptive.p99 >= roundRobin.p99 || adaptive.failed > 0 {
-		t.Errorf("adaptive has a p99 of %s and %.2f%% failed calls; round-robin has a p99 of %s",
-			adaptive.p99, 100*adaptive.failed, roundRobin.p99)
+func BenchmarkAdaptiveSendsFewerCallsToSlowServer(b *testing.B) {
+	for b.Loop() {
+		roundRobin, adaptive := smallSetup.measure(b, "round-robin", someSlow), smallSetup.measure(b, "adaptive", someSlow)
+		b.Log(table(someSlow, roundRobin, adaptive))
+		if adaptive.p99 >= roundRobin.p99 || adaptive.failed > 0 {
+			b.Errorf("adaptive has a p99 of %s and %.2f%% failed calls, want less than the %s of round-robin and none",
+				adaptive.p99, 100*adaptive.failed, roundRobin.p99)
+		}
 	}
 }

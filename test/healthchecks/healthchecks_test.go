@@ -31,7 +31,7 @@ type cluster struct {
 	testing.TB
 }
 
-func startCluster(t *testing.T) *cluster {
+func startCluster(t testing.TB) *cluster {
 	t.Helper()
 	if !testcluster.InNamespace() {
 		t.Skip("NOT RUN: this machine has no network namespaces for tests")

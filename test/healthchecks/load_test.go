@@ -15,15 +15,15 @@ import (
 // maxCores is how much CPU time per second the checks of 10,000 instances may take on three nodes together.
 const maxCores = 0.2
 
-// The test compares three nodes with many instances, first without checks and then with an HTTP check every 10 s.
-func TestCostOfManyChecks(t *testing.T) {
-	n := int(testutil.EnvNumber(t, "MUSTER_CHECKS_TARGETS", 0))
+// The benchmark compares three nodes with many instances, first without checks and then with an HTTP check every 10 s.
+func BenchmarkCostOfManyChecks(b *testing.B) {
+	n := int(testutil.EnvNumber(b, "MUSTER_CHECKS_TARGETS", 0))
 	if n == 0 {
-		t.Skip("this takes minutes: run make health-checks")
+		b.Skip("this takes minutes: run make health-checks")
 	}
-	c := startCluster(t)
+	c := startCluster(b)
 	host := c.AddHost()
-	server := startInstances(t, host, ":80")
+	server := startInstances(b, host, ":80")
 	all := addresses(host, n)
 	c.register("many", "", all...)
 	time.Sleep(5 * time.Second)
@@ -36,7 +36,7 @@ func TestCostOfManyChecks(t *testing.T) {
 	busy := c.measure(duration)
 	checks := server.checksBy(nil, start)
 
-	t.Logf("without checks: %s; with checks: %s", idle, busy)
+	b.Logf("without checks: %s; with checks: %s", idle, busy)
 	rates := make([]int, int(duration.Seconds())) // checks in each second, the fewest first
 	for _, check := range checks {
 		if second := int(check.at.Sub(start).Seconds()); second < len(rates) {
@@ -45,12 +45,12 @@ func TestCostOfManyChecks(t *testing.T) {
 	}
 	slices.Sort(rates)
 	mean, most := float64(len(checks))/duration.Seconds(), rates[len(rates)-1]
-	t.Logf("%.1f checks per second; from %d to %d in single seconds", mean, rates[0], most)
+	b.Logf("%.1f checks per second; from %d to %d in single seconds", mean, rates[0], most)
 	if want := float64(n) / 10; mean < 0.98*want || mean > 1.02*want || float64(most) > 1.3*mean {
-		t.Errorf("%.1f checks per second, at most %d; want %.1f, at a steady rate", mean, most, want)
+		b.Errorf("%.1f checks per second, at most %d; want %.1f, at a steady rate", mean, most, want)
 	}
 	if cores := busy.cores - idle.cores; cores > maxCores {
-		t.Errorf("%d checks take %.3f cores", n, cores)
+		b.Errorf("%d checks take %.3f cores, want at most %.1f", n, cores, maxCores)
 	}
 }
 

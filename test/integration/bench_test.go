@@ -230,3 +230,12 @@ func BenchmarkWatches(b *testing.B) {
 	reportDurations(b, "half", half)
 	reportDurations(b, "all", all)
 }
+
+// reportLatency reports a duration as a metric, and fails the benchmark if it exceeds the limit.
+func reportLatency(b *testing.B, name string, took, limit time.Duration) {
+	b.Helper()
+	b.ReportMetric(took.Seconds(), "s/"+name)
+	if took > limit {
+		b.Errorf("%s took %s, want at most %s", name, took, limit)
+	}
+}

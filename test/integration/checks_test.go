@@ -14,7 +14,17 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func TestHealthChecks(t *testing.T) {
+func TestHealthChecks(t *testing.T) { checkFailingInstances(t) }
+
+func BenchmarkRecoveryOfHealthChecks(b *testing.B) {
+	for b.Loop() {
+		reportLatency(b, "detection", checkFailingInstances(b), 10*time.Second)
+	}
+}
+
+// checkFailingInstances stops instances with health checks, the last ones while a node is isolated. It returns how long the other
+// nodes took to find those.
+func checkFailingInstances(t testing.TB) time.Duration {
 	c := testcluster.StartNodes(t, 3, nil)
 	registerChecked := func(n int, id, address string) {
 		t.Helper()
@@ -77,7 +87,5 @@ func TestHealthChecks(t *testing.T) {
 		server.Close()
 	}
 	waitForHealthy([]int{leader, other})
-	if took := time.Since(start); took > 10*time.Second {
-		t.Errorf("without one of the nodes, the others needed %s to find the failed instances", took)
-	}
+	return time.Since(start)
 }

@@ -30,7 +30,7 @@ func TestLeases(t *testing.T) {
 		t.Helper()
 		waitForStatus(t, c.Nodes, "leased", id, registry.Unhealthy)
 		if took := time.Since(last); took < ttl || took > ttl+expiryDelay {
-			t.Errorf("the lease of %s expired after %s", ttl, took)
+			t.Errorf("the lease expired after %s, want %s to %s", took, ttl, ttl+expiryDelay)
 		}
 	}
 

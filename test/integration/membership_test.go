@@ -74,7 +74,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	}
 	t.Logf("%d writes were acknowledged, the longest after %s", len(w.acknowledged), w.longest)
 	if w.longest > 7*time.Second {
-		t.Error("for some time, there was no quorum")
+		t.Error("a write waited longer than a node waits for a leader, want a quorum at all times")
 	}
 
 	for _, p := range removed {

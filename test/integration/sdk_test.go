@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func newClient(t *testing.T, config client.Config, nodes ...*testcluster.Process) *client.Client {
+func newClient(t testing.TB, config client.Config, nodes ...*testcluster.Process) *client.Client {
 	t.Helper()
 	for _, p := range nodes {
 		config.Addrs = append(config.Addrs, p.HTTP)
@@ -155,8 +155,22 @@ func (c *countRegistrations) RoundTrip(r *http.Request) (*http.Response, error) 
 	return c.next.RoundTrip(r)
 }
 
-func TestRegistrationsSurviveOutages(t *testing.T) {
-	const count, ttl = 200, 6 * time.Second
+func TestRegistrationsSurviveOutages(t *testing.T) { registerDuringOutages(t, 6*time.Second) }
+
+func BenchmarkRecoveryOfRegistrations(b *testing.B) {
+	const ttl, interval = 6 * time.Second, 2 * time.Second
+	for b.Loop() {
+		failover, restart, repair := registerDuringOutages(b, ttl)
+		reportLatency(b, "failover", failover, 10*time.Second)
+		reportLatency(b, "restart", restart, 2*interval)
+		reportLatency(b, "repair", repair, interval+time.Second)
+	}
+}
+
+// registerDuringOutages returns how long heartbeats took to continue after the leader was killed and after all nodes had
+// restarted, and how long the client took to register changed instances again.
+func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, repair time.Duration) {
+	const count = 200
 	c := testcluster.StartProcesses(t, 3)
 	transport := &countRegistrations{next: &http.Transport{}}
 	defer transport.next.CloseIdleConnections()
@@ -188,9 +202,7 @@ func TestRegistrationsSurviveOutages(t *testing.T) {
 
 	leader := c.Leader()
 	leader.Kill()
-	if took := waitForHeartbeats(time.Now()); took > 10*time.Second {
-		t.Errorf("heartbeats continued %s after the leader was killed", took)
-	}
+	failover = waitForHeartbeats(time.Now())
 	leader.Start()
 	c.AwaitReady()
 	for _, p := range c.Nodes {
@@ -201,9 +213,7 @@ func TestRegistrationsSurviveOutages(t *testing.T) {
 		p.Start()
 	}
 	c.AwaitReady()
-	if took := waitForHeartbeats(time.Now()); took > 2*ttl/3 {
-		t.Errorf("heartbeats continued %s after all nodes had restarted, want at most two intervals", took)
-	}
+	restart = waitForHeartbeats(time.Now())
 	if ids := discover(t, c.Nodes[0].HTTP, "payments", 0); len(ids) != count {
 		t.Errorf("%d instances are healthy, want %d", len(ids), count)
 	}
@@ -215,16 +225,14 @@ func TestRegistrationsSurviveOutages(t *testing.T) {
 	other := instance("payments", "p8")
 	other.Address = "10.9.9.9"
 	mustCall(t, c.Nodes[1].HTTP, api.Register(other))
-	took := waitFor(t, func(context.Context) error {
+	repair = waitFor(t, func(context.Context) error {
 		p7, p8 := all[7].Status(), all[8].Status()
 		if p7.Reregistered != 1 || !errors.Is(p8.Reason, client.ErrReplaced) {
 			return fmt.Errorf("p7 is %+v, p8 is %+v", p7, p8)
 		}
 		return nil
 	})
-	if took > ttl/2 {
-		t.Errorf("the client registered changed instances again after %s, want at most one interval", took)
-	}
+	return failover, restart, repair
 }
 
 func TestRegisterAndCloseDuringLeaderFailure(t *testing.T) {

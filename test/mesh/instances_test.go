@@ -132,7 +132,7 @@ type instance struct {
 
 // instances are all instance processes, and the payments that they have handled.
 type instances struct {
-	t         *testing.T
+	t         testing.TB
 	config    config
 	running   []*instance
 	receiving sync.WaitGroup
@@ -141,7 +141,7 @@ type instances struct {
 	handled map[string]int // by payment ID
 }
 
-func startInstances(t *testing.T, n int, c config) *instances {
+func startInstances(t testing.TB, n int, c config) *instances {
 	t.Helper()
 	all := &instances{t: t, config: c, handled: map[string]int{}}
 	for range n {

@@ -20,7 +20,7 @@ import (
 
 // load calls the service by name at random times, with GET and POST in turn, like many independent users.
 type load struct {
-	t       *testing.T
+	t       testing.TB
 	client  *http.Client
 	stop    func() // waits for the last calls; the results may be read without the mutex after it
 	running sync.WaitGroup
@@ -37,7 +37,7 @@ type failedCall struct {
 	err             error
 }
 
-func startLoad(t *testing.T, nodes []string, callsPerSecond int) *load {
+func startLoad(t testing.TB, nodes []string, callsPerSecond int) *load {
 	t.Helper()
 	muster, err := client.New(client.Config{Addrs: nodes})
 	if err != nil {

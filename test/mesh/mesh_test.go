@@ -33,7 +33,7 @@ type environment struct {
 }
 
 // newEnvironment starts as many instances as MUSTER_MESH says.
-func newEnvironment(t *testing.T) environment {
+func newEnvironment(t testing.TB) environment {
 	t.Helper()
 	e := environment{n: int(testutil.EnvNumber(t, "MUSTER_MESH", 0)), ttl: 3 * time.Second, outage: 10 * time.Second}
 	e.callsPerSecond = 25 * e.n
@@ -45,7 +45,7 @@ func newEnvironment(t *testing.T) environment {
 	return e
 }
 
-func (e environment) startLoad(t *testing.T) *load {
+func (e environment) startLoad(t testing.TB) *load {
 	t.Helper()
 	l := startLoad(t, e.cluster.URLs(), e.callsPerSecond)
 	l.await(e.callsPerSecond)
@@ -106,10 +106,26 @@ func TestKilledInstanceFailsOnlySentPOSTs(t *testing.T) {
 		e.n, l, handled)
 }
 
-// The leader of the registry is killed, and later all nodes. Calls continue. Afterwards, instances resume their heartbeats
-// without a burst of requests.
-func TestCallsContinueWithoutRegistry(t *testing.T) {
-	e := newEnvironment(t)
+func TestCallsContinueWithoutRegistry(t *testing.T) { newEnvironment(t).callDuringOutages(t) }
+
+// After an outage, instances resume their heartbeats within two intervals, and without a burst of requests.
+func BenchmarkRecoveryOfHeartbeats(b *testing.B) {
+	for b.Loop() {
+		e := newEnvironment(b)
+		resumed, most := e.callDuringOutages(b)
+		if limit := 2 * e.ttl / 3; resumed > limit {
+			b.Errorf("the last heartbeat came %s after the nodes were ready, want at most %s", resumed, limit)
+		}
+		heartbeats := 3 * e.n * int(time.Second) / int(e.ttl) // per second
+		if limit := 5*heartbeats + 20; most > limit {
+			b.Errorf("the registry received %d requests in one second, want at most %d", most, limit)
+		}
+	}
+}
+
+// callDuringOutages kills the leader of the registry, and later all nodes. No call may fail. It returns how long the heartbeats
+// took to resume, and the most requests that the registry received in one second.
+func (e environment) callDuringOutages(t testing.TB) (time.Duration, int) {
 	stopCounting := countRequests(t, e.cluster.URLs())
 	l := e.startLoad(t)
 	l.await(e.callsPerSecond)
@@ -130,18 +146,15 @@ func TestCallsContinueWithoutRegistry(t *testing.T) {
 	e.instances.stop()
 	l.requireNoFailure()
 	e.instances.requireHandledOnce(l)
-	if heartbeats := 3 * e.n * int(time.Second) / int(e.ttl); most > 5*heartbeats+20 {
-		t.Errorf("the registry received %d requests in one second, with %d heartbeats per second", most, heartbeats)
-	}
 	t.Logf("the leader was killed, then all nodes: %s; all heartbeats resumed %s after the nodes were ready",
 		l, resumed.Round(time.Millisecond))
 	t.Logf("the registry received %d requests, at most %d per second, from %d instances with a heartbeat every %s",
 		total, most, e.n, e.ttl/3)
+	return resumed, most
 }
 
-// awaitHeartbeats waits until all instances have sent a heartbeat, and returns how long that took. It fails the test if that is
-// more than two heartbeat intervals.
-func (e environment) awaitHeartbeats(t *testing.T) time.Duration {
+// awaitHeartbeats waits until all instances have sent a heartbeat, and returns how long that took.
+func (e environment) awaitHeartbeats(t testing.TB) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -166,16 +179,12 @@ func (e environment) awaitHeartbeats(t *testing.T) time.Duration {
 			t.Fatalf("%s after the nodes were ready, %s: %v", time.Since(start), i.id, err)
 		}
 	}
-	took := last.Sub(start)
-	if limit := 2 * e.ttl / 3; took > limit {
-		t.Errorf("the last heartbeat came %s after the nodes were ready, want %s", took, limit)
-	}
-	return took
+	return last.Sub(start)
 }
 
 // countRequests counts the requests that nodes receive. The returned function stops it and returns the number of all
 // requests, and the maximum within a second.
-func countRequests(t *testing.T, nodes []string) (stop func() (total, most int)) {
+func countRequests(t testing.TB, nodes []string) (stop func() (total, most int)) {
 	const samplesPerSecond = 5
 	ctx, cancel := context.WithCancel(t.Context())
 	var total, most int
