@@ -54,6 +54,8 @@ linters:
         - evalOrder # Go evaluates calls in order
         - filepathJoin # paths below /proc
         - sloppyReassign
+    gomoddirectives:
+      replace-allow-list: [github.com/musterhq/muster] # for the module test
     govet:
       enable-all: true
       disable:

@@ -8,6 +8,6 @@ cd "$(dirname "$0")/.."
 for file in $(grep -rl --include='*_test.go' '^func Fuzz' .); do
 	for target in $(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' "$file"); do
 		echo "== $target in $(dirname "$file")"
-		go test -run '^$' -fuzz "^$target\$" -fuzztime "${1:-10s}" "$(dirname "$file")"
+		go -C "$(dirname "$file")" test -run '^$' -fuzz "^$target\$" -fuzztime "${1:-10s}"
 	done
 done
