@@ -4,7 +4,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestCurl(t *testing.T) {
@@ -64,41 +63,5 @@ func TestCurlCommandsWork(t *testing.T) {
 		if !strings.Contains(got, value) {
 			t.Errorf("%s is missing in %s", value, got)
 		}
-	}
-}
-
-func TestCompletion(t *testing.T) {
-	addr := serveCluster(t)
-	run(t, addr, "register payments --address 10.0.0.7 --port 80 --id payments-1").wantSuccess()
-	run(t, addr, "register orders --address 10.0.0.7 --port 80 --id orders-1").wantSuccess()
-	for line, want := range map[string]string{
-		"discover":                       "orders payments",
-		"register":                       "orders payments",
-		"deregister payments":            "payments-1",
-		"discover payments":              "",
-		"health payments payments-1":     "healthy unhealthy unknown",
-		"maintenance payments p1":        "on off",
-		"maintenance payments p1 on":     "",
-		"deregister missing":             "",
-		"discover --addr http://h:1:1:1": "",
-		"cluster remove":                 "n1 n2 n3",
-	} {
-		words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n") // 4 means: don't complete file names
-		if got := strings.Join(strings.Fields(words), " "); got != want {
-			t.Errorf("%s: got %q, want %q", line, got, want)
-		}
-	}
-	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if script := runProgram(t, program{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
-			t.Errorf("the script for %s is %s", shell, script)
-		}
-	}
-}
-
-func TestCompletionTimesOut(t *testing.T) {
-	start := time.Now()
-	run(t, "http://"+listen(t).Addr().String(), "__complete discover", "").want(exitOK, ":4\n")
-	if took := time.Since(start); took > 4*completionTimeout {
-		t.Errorf("took %s", took)
 	}
 }

@@ -301,11 +301,3 @@ The data is in %s. Press Ctrl-C to stop.
 	_, err := io.WriteString(w, b.String())
 	return err
 }
-
-// countOf returns "1 node" or "3 nodes".
-func countOf(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

@@ -101,3 +101,11 @@ func writeTable(w io.Writer, header []string, rows [][]string) error {
 	}
 	return columns.Flush()
 }
+
+// countOf returns "1 node" or "3 nodes".
+func countOf(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -4,18 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
-	"net"
 	"os"
-	"slices"
-	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/procfs"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -205,130 +198,4 @@ func ignoreIfDone(ctx context.Context, err error) error {
 	default:
 		return err
 	}
-}
-
-// logFlags are the flags for the log of a node.
-type logFlags struct {
-	level, format choice
-
-	minLevel slog.LevelVar
-}
-
-func (l *logFlags) addTo(flags *pflag.FlagSet, level string) {
-	l.level = choice{value: level, allowed: []string{"debug", "info", "warn", "error"}}
-	l.format = choice{value: "text", allowed: []string{"text", "json"}}
-	flags.Var(&l.level, "log-level", "lowest level that is logged")
-	flags.Var(&l.format, "log-format", "format of the log")
-}
-
-func (l *logFlags) newLogger(w io.Writer) *slog.Logger {
-	if err := l.minLevel.UnmarshalText([]byte(l.level.value)); err != nil {
-		panic(err) // The flag allows only valid levels.
-	}
-	return slog.New(l.newHandler(w))
-}
-
-func (l *logFlags) newHandler(w io.Writer) slog.Handler {
-	options := &slog.HandlerOptions{Level: &l.minLevel}
-	if l.format.value == "json" {
-		return slog.NewJSONHandler(w, options)
-	}
-	return slog.NewTextHandler(w, options)
-}
-
-// reportLost is a [lossReport] in the format of the log. The lost lines may have been errors, so it is one, too.
-func (l *logFlags) reportLost(w io.Writer, lines int) {
-	slog.New(l.newHandler(w)).Error("some lines of the log could not be written", "lines", lines)
-}
-
-// muteErrors stops logging errors if the level is error. Lower levels still log everything.
-func (l *logFlags) muteErrors() {
-	if l.minLevel.Level() == slog.LevelError {
-		l.minLevel.Set(slog.LevelError + 1)
-	}
-}
-
-// listenAddress is an address that a node will listen on.
-type listenAddress struct {
-	address  string
-	flag     string   // that sets the address
-	networks []string // tcp, udp
-}
-
-// checkPorts returns a helpful error for the first address that a node can't listen on.
-func checkPorts(ctx context.Context, addresses ...listenAddress) error {
-	for _, a := range addresses {
-		for _, network := range a.networks {
-			if err := tryListen(ctx, network, a.address); err != nil {
-				return a.explain(err)
-			}
-		}
-	}
-	return nil
-}
-
-func tryListen(ctx context.Context, network, address string) error {
-	var config net.ListenConfig
-	var listener io.Closer
-	var err error
-	if network == "udp" {
-		listener, err = config.ListenPacket(ctx, network, address)
-	} else {
-		listener, err = config.Listen(ctx, network, address)
-	}
-	if err != nil {
-		return err
-	}
-	return listener.Close()
-}
-
-func (a listenAddress) explain(err error) error {
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s", portOwner(a.address), a.address, a.flag)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s is not an address of this machine: choose one with %s", a.address, a.flag)
-	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s", a.address, a.flag)
-	default:
-		return fmt.Errorf("%s: %w", a.flag, err)
-	}
-}
-
-// portOwner returns the name and pid of the process that uses the port of an address, or "another program" if it is unknown. Only
-// root can find the processes of other users.
-func portOwner(address string) string {
-	const unknown = "another program"
-	_, port, _ := net.SplitHostPort(address)
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return unknown
-	}
-	var sockets []string // as they appear among the file descriptors of a process
-	add := func(localPort, inode uint64) {
-		if strconv.FormatUint(localPort, 10) == port {
-			sockets = append(sockets, fmt.Sprintf("socket:[%d]", inode))
-		}
-	}
-	for _, table := range []func() (procfs.NetTCP, error){proc.NetTCP, proc.NetTCP6} { //nolint:staticcheck // needs no netlink library
-		lines, _ := table()
-		for _, line := range lines {
-			add(line.LocalPort, line.Inode)
-		}
-	}
-	for _, table := range []func() (procfs.NetUDP, error){proc.NetUDP, proc.NetUDP6} {
-		lines, _ := table()
-		for _, line := range lines {
-			add(line.LocalPort, line.Inode)
-		}
-	}
-	processes, _ := proc.AllProcs()
-	for _, p := range processes {
-		targets, _ := p.FileDescriptorTargets()
-		if slices.ContainsFunc(targets, func(target string) bool { return slices.Contains(sockets, target) }) {
-			name, _ := p.Comm()
-			return fmt.Sprintf("%s (pid %d)", name, p.PID)
-		}
-	}
-	return unknown
 }

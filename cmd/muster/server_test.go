@@ -58,32 +58,6 @@ func TestServerStartError(t *testing.T) {
 	}
 }
 
-func TestCheckPorts(t *testing.T) {
-	tcp := listen(t).Addr().String()
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	udp := conn.LocalAddr().String()
-	owner := "another program" // on macOS
-	if name, err := os.ReadFile("/proc/self/comm"); err == nil {
-		owner = fmt.Sprintf("%s (pid %d)", strings.TrimSpace(string(name)), os.Getpid())
-	}
-	inUse := owner + " already listens on %s: stop it, or choose another port with --gossip-addr"
-	for _, test := range []struct{ network, address, want string }{
-		{"tcp", tcp, fmt.Sprintf(inUse, tcp)},
-		{"udp", udp, fmt.Sprintf(inUse, udp)},
-		{"tcp", "192.0.2.1:7300", "192.0.2.1:7300 is not an address of this machine: choose one with --gossip-addr"},
-		{"tcp", "no..host:1", "--gossip-addr: "},
-	} {
-		err := checkPorts(t.Context(), listenAddress{test.address, "--gossip-addr", []string{test.network}})
-		if err == nil || !strings.HasPrefix(err.Error(), test.want) {
-			t.Errorf("%s %s: got %v, want %s", test.network, test.address, err, test.want)
-		}
-	}
-}
-
 // A node may have lost its disk. Then it must not form a new cluster before it has heard of the other nodes.
 func TestServerListensBeforeItFormsACluster(t *testing.T) {
 	for _, flags := range []string{"", " --bootstrap-expect 3 --join 127.0.0.1:7302"} {

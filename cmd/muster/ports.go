@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/prometheus/procfs"
+)
+
+// listenAddress is an address that a node will listen on.
+type listenAddress struct {
+	address  string
+	flag     string   // that sets the address
+	networks []string // tcp, udp
+}
+
+// checkPorts returns a helpful error for the first address that a node can't listen on.
+func checkPorts(ctx context.Context, addresses ...listenAddress) error {
+	for _, a := range addresses {
+		for _, network := range a.networks {
+			if err := tryListen(ctx, network, a.address); err != nil {
+				return a.explain(err)
+			}
+		}
+	}
+	return nil
+}
+
+func tryListen(ctx context.Context, network, address string) error {
+	var config net.ListenConfig
+	var listener io.Closer
+	var err error
+	if network == "udp" {
+		listener, err = config.ListenPacket(ctx, network, address)
+	} else {
+		listener, err = config.Listen(ctx, network, address)
+	}
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+func (a listenAddress) explain(err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s", portOwner(a.address), a.address, a.flag)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("%s is not an address of this machine: choose one with %s", a.address, a.flag)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s", a.address, a.flag)
+	default:
+		return fmt.Errorf("%s: %w", a.flag, err)
+	}
+}
+
+// portOwner returns the name and pid of the process that uses the port of an address, or "another program" if it is unknown. Only
+// root can find the processes of other users.
+func portOwner(address string) string {
+	const unknown = "another program"
+	_, port, _ := net.SplitHostPort(address)
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return unknown
+	}
+	var sockets []string // as they appear among the file descriptors of a process
+	add := func(localPort, inode uint64) {
+		if strconv.FormatUint(localPort, 10) == port {
+			sockets = append(sockets, fmt.Sprintf("socket:[%d]", inode))
+		}
+	}
+	for _, table := range []func() (procfs.NetTCP, error){proc.NetTCP, proc.NetTCP6} { //nolint:staticcheck // needs no netlink library
+		lines, _ := table()
+		for _, line := range lines {
+			add(line.LocalPort, line.Inode)
+		}
+	}
+	for _, table := range []func() (procfs.NetUDP, error){proc.NetUDP, proc.NetUDP6} {
+		lines, _ := table()
+		for _, line := range lines {
+			add(line.LocalPort, line.Inode)
+		}
+	}
+	processes, _ := proc.AllProcs()
+	for _, p := range processes {
+		targets, _ := p.FileDescriptorTargets()
+		if slices.ContainsFunc(targets, func(target string) bool { return slices.Contains(sockets, target) }) {
+			name, _ := p.Comm()
+			return fmt.Sprintf("%s (pid %d)", name, p.PID)
+		}
+	}
+	return unknown
+}
