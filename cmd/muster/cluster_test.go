@@ -50,7 +50,7 @@ func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
 	var out strings.Builder
 	response := api.Response[api.Cluster]{Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}}}
 	if err := showCluster(&out, response); err != nil || out.String() != response.Body.Writes.Reason+"\n" {
-		t.Errorf("%q, %v", out.String(), err)
+		t.Errorf("%q, %v, want only the reason", out.String(), err)
 	}
 }
 

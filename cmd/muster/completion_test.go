@@ -29,7 +29,7 @@ func TestCompletion(t *testing.T) {
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if script := runProgram(t, program{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
-			t.Errorf("the script for %s is %s", shell, script)
+			t.Errorf("the script for %s is %s, want a call of __complete", shell, script)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 		}
 		d.flush()
 		if took := time.Since(start); took != outputPatience+flushTimeout {
-			t.Errorf("the reader has blocked the writes for %s", took)
+			t.Errorf("the reader has blocked the writes for %s, want %s", took, outputPatience+flushTimeout)
 		}
 		close(file.resume)
 		synctest.Wait()
@@ -51,7 +51,8 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 		got := file.String()
 		written := strings.Count(got, line)
 		if written < 1024 || !strings.HasSuffix(got, "muster: "+countOf(2000-written, "line")+" of output could not be written\nnext\n") {
-			t.Errorf("%d lines were written, and then %q", written, got[written*len(line):])
+			t.Errorf("%d lines were written, and then %q, want at least 1024, the number of lost lines, and the next line",
+				written, got[written*len(line):])
 		}
 	})
 }
@@ -71,7 +72,7 @@ func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 		_, _ = io.WriteString(d, "next\n")
 		got := file.String()
 		if !strings.HasPrefix(got, "next\n") || !strings.HasSuffix(got, `"msg":"some lines of the log could not be written","lines":3}`+"\n") {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want the next line and a report of 3 lost lines", got)
 		}
 	})
 }
@@ -111,7 +112,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		select {
 		case got := <-status:
 			if got != exitOK {
-				t.Errorf("%s: exit status %d", line, got)
+				t.Errorf("%s: exit status %d, want 0", line, got)
 			}
 		case <-time.After(20 * time.Second):
 			t.Errorf("%s does not stop", line)

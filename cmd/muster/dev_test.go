@@ -30,7 +30,7 @@ func TestDevRunsCluster(t *testing.T) {
 		}
 	}
 	if len(addresses) != 3 || len(examples) != 4 {
-		t.Fatalf("got the addresses %q and the examples %q", addresses, examples)
+		t.Fatalf("got the addresses %q and the examples %q, want 3 and 4", addresses, examples)
 	}
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Log("NOT TESTED: the examples with curl, which is not installed")
@@ -49,7 +49,7 @@ func TestDevRunsCluster(t *testing.T) {
 	for _, addr := range addresses {
 		got := run(t, addr, "discover hello --consistent").wantSuccess().stdout
 		if !strings.Contains(got, "127.0.0.1:8080") || !strings.Contains(got, "127.0.0.1:8081") {
-			t.Errorf("%s returned\n%s", addr, got)
+			t.Errorf("%s returned, want the ports 8080 and 8081\n%s", addr, got)
 		}
 	}
 	if got := run(t, addresses[0], "cluster").wantSuccess().stdout; strings.Count(got, "voter") != 3 {
@@ -69,7 +69,7 @@ func TestDevRunsSampleServices(t *testing.T) {
 	_, addr, _ := strings.Cut(c.stdout.String(), "The dashboard is at ")
 	addr, _, _ = strings.Cut(addr, "/ui/")
 	if i := findInstance(t, addr, "payments", "payments-1"); i == nil || i.Zone == "" || i.Metadata["version"] == "" {
-		t.Errorf("got the instance %+v", i)
+		t.Errorf("got the instance %+v, want one with a zone and a version", i)
 	}
 	c.stop(exitOK)
 }
@@ -97,13 +97,13 @@ func TestDevConfiguresNodes(t *testing.T) {
 		c := <-configs
 		address := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", port+10*i+offset) }
 		if c.HTTPAddr != address(0) || c.PeerAddr != address(1) || c.GossipAddr != address(2) {
-			t.Errorf("node %d listens on %s, %s and %s", i, c.HTTPAddr, c.PeerAddr, c.GossipAddr)
+			t.Errorf("node %d listens on %s, %s and %s, want three ports from %s", i, c.HTTPAddr, c.PeerAddr, c.GossipAddr, address(0))
 		}
 		if want := fmt.Sprintf("n%d", i+1); c.ID != want || c.DataDir != filepath.Join(dir, want) {
-			t.Errorf("node %d is %s in %s", i, c.ID, c.DataDir)
+			t.Errorf("node %d is %s in %s, want %s below %s", i, c.ID, c.DataDir, want, dir)
 		}
 		if c.BootstrapExpect != 2 || len(c.Join) != i {
-			t.Errorf("node %d expects %d voters and joins %v", i, c.BootstrapExpect, c.Join)
+			t.Errorf("node %d expects %d voters and joins %v, want 2 and the earlier nodes", i, c.BootstrapExpect, c.Join)
 		}
 	}
 	command.stop(exitOK)
@@ -126,7 +126,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 	startNode, _ := startFakes(newFakeNode(), failed, newFakeNode())
 	r := runProgram(t, program{startNode: startNode}, "dev --http-port 0")
 	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 can't continue: input/output error") {
-		t.Errorf("exit status %d: %s", r.status, r.stderr)
+		t.Errorf("exit status %d, want 1 and the error of n2: %s", r.status, r.stderr)
 	}
 }
 
@@ -139,7 +139,7 @@ func TestDevRestartsNodeWithCorruptedState(t *testing.T) {
 	second := <-configs
 	nodes[1].failed <- fmt.Errorf("check the state: %w", server.ErrStateCorrupted)
 	if c := <-configs; c.ID != second.ID || c.DataDir != second.DataDir || c.HTTPAddr != nodes[1].HTTPAddr() {
-		t.Errorf("restarted with %+v", c)
+		t.Errorf("restarted with %+v, want the ID, directory and address of n2", c)
 	}
 	command.stop(exitOK)
 	for _, n := range nodes {

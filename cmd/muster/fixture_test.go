@@ -75,7 +75,7 @@ func (r result) want(status int, stdout string) {
 func (r result) wantSuccess() result {
 	r.t.Helper()
 	if r.status != exitOK {
-		r.t.Fatalf("exit status %d: %s", r.status, r.stderr)
+		r.t.Fatalf("exit status %d, want 0: %s", r.status, r.stderr)
 	}
 	return r
 }
@@ -479,6 +479,6 @@ func startFakes(nodes ...*fakeNode) (startFunc, <-chan server.Config) {
 func wantNoTemporaryFiles(t *testing.T) {
 	t.Helper()
 	if files, err := os.ReadDir(os.TempDir()); err != nil || len(files) > 0 {
-		t.Errorf("temporary files: %v %v", files, err)
+		t.Errorf("temporary files: %v %v, want none", files, err)
 	}
 }

@@ -23,7 +23,7 @@ func TestServerLimitsItsMemory(t *testing.T) {
 			<-configs
 			// The runtime reads the variable when the process starts, so its value has no effect here.
 			if limit := debug.SetMemoryLimit(-1); (limit == math.MaxInt64) != (variable != "") {
-				t.Errorf("%s with GOMEMLIMIT=%q: the limit is %d", line, variable, limit)
+				t.Errorf("%s with GOMEMLIMIT=%q: the limit is %d, want a limit only without the variable", line, variable, limit)
 			}
 			command.stop(exitOK)
 		}
@@ -46,10 +46,11 @@ func TestMemoryMonitorWarnsOnce(t *testing.T) {
 		used = step.mebibytes << 20
 		m.update()
 		if lines := strings.Count(log.String(), "\n"); m.low.Load() != step.low || lines != step.lines {
-			t.Errorf("with %d MiB in use: low = %t, %d lines in the log", step.mebibytes, m.low.Load(), lines)
+			t.Errorf("with %d MiB in use: low = %t, %d lines in the log, want %t and %d",
+				step.mebibytes, m.low.Load(), lines, step.low, step.lines)
 		}
 	}
 	if !strings.Contains(log.String(), `used="76 MiB" limit="100 MiB"`) {
-		t.Error(log.String())
+		t.Errorf("the log is %q, want 76 MiB used of 100 MiB", log.String())
 	}
 }

@@ -123,7 +123,7 @@ func TestKeepEndsWhenANewerProcessRegisters(t *testing.T) {
 	old.stderr.waitFor(t, "newer process")
 	next.stdout.waitFor(t, "updated")
 	if i := findInstance(t, s.URL, "web", "w1"); i == nil || i.Port != 81 {
-		t.Errorf("registered: %+v", i)
+		t.Errorf("registered: %+v, want the port 81", i)
 	}
 	next.stop(exitOK)
 }

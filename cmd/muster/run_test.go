@@ -52,7 +52,7 @@ func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
 		wantStatus(registry.Unhealthy)
 	}
 	if i := findInstance(t, addr, "web", "w1"); i.Address != "127.0.0.1" || i.Lease == nil {
-		t.Errorf("registered at %s with the lease %v", i.Address, i.Lease)
+		t.Errorf("registered at %s with the lease %v, want 127.0.0.1 and a lease", i.Address, i.Lease)
 	}
 	c.stdout.waitForAll(t, "started\n")
 	if err := os.WriteFile(exit, nil, 0o600); err != nil {

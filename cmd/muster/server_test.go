@@ -28,7 +28,7 @@ func TestServerClosesNodeAfterSignal(t *testing.T) {
 	command.stop(exitOK)
 	n.wantCloseCalls(t, 1)
 	if host, err := os.Hostname(); err != nil || c.ID != host || c.Version == "" || c.Logger == nil {
-		t.Errorf("started node %q of version %q on host %q", c.ID, c.Version, host)
+		t.Errorf("started node %q of version %q on host %q, want the host name, a version and a logger", c.ID, c.Version, host)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestServerStartError(t *testing.T) {
 		return nil, ctx.Err()
 	}
 	if status := p.run(ctx, strings.Fields(serverLine(t))); status != exitOK {
-		t.Errorf("exit status %d: %s", status, stderr.String())
+		t.Errorf("exit status %d, want 0: %s", status, stderr.String())
 	}
 }
 
@@ -62,7 +62,7 @@ func TestServerStartError(t *testing.T) {
 func TestServerListensBeforeItFormsACluster(t *testing.T) {
 	for _, flags := range []string{"", " --bootstrap-expect 3 --join 127.0.0.1:7302"} {
 		if c, _ := serverConfig(t, nil, "--data-dir d"+flags); c.BootstrapDelay < time.Second {
-			t.Errorf("flags %q: it listens for %s", flags, c.BootstrapDelay)
+			t.Errorf("flags %q: it listens for %s, want at least 1s", flags, c.BootstrapDelay)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestLoopbackAddressesForOtherMachinesPreventStart(t *testing.T) {
 	r.wantError(exitUsage, "loopback", "set --peer-addr")
 	_, r = serverConfig(t, nil, "--data-dir d --advertise-peer 10.0.0.1:7301 --advertise-gossip 10.0.0.1:7302")
 	if r.status != exitOK || !strings.Contains(r.stderr, "--advertise-http") {
-		t.Errorf("status %d, log %s", r.status, r.stderr)
+		t.Errorf("status %d, log %s, want 0 and a warning that names --advertise-http", r.status, r.stderr)
 	}
 }
 
@@ -86,6 +86,6 @@ func TestPortInUsePreventsStart(t *testing.T) {
 		runProgram(t, program{}, line).wantError(exitFailed, fmt.Sprintf("already listens on 127.0.0.1:%d", port), flag)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
-		t.Errorf("the data directory was created: %v", err)
+		t.Errorf("the data directory was created: %v, want none", err)
 	}
 }

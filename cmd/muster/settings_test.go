@@ -53,7 +53,7 @@ func TestSettingsPrecedence(t *testing.T) {
 	c, r := serverConfig(t, environ, "--config "+file+" --node-id flag")
 	r.want(exitOK, "")
 	if c.ID != "flag" || c.Zone != "environment" || c.DataDir != "file" || c.Datacenter != "file" || c.RaftMultiplier != 5 {
-		t.Errorf("got %+v", c)
+		t.Errorf("got %+v, want that flags override the environment, and the environment overrides the file", c)
 	}
 }
 
@@ -153,13 +153,13 @@ func TestSharedConfigFile(t *testing.T) {
 	environ := []string{"MUSTER_CONFIG=" + file}
 	p := program{environ: func() []string { return environ }}
 	if got := runProgram(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
-		t.Errorf("the zone of the server is a filter: %s", got)
+		t.Errorf("the zone of the server is a filter, want the instance: %s", got)
 	}
 	runProgram(t, p, "recover").wantError(exitFailed, dir+" has no data of a node")
 	c, r := serverConfig(t, environ, "")
 	r.want(exitOK, "")
 	if c.DataDir != dir || c.Zone != "eu-1a" {
-		t.Errorf("got %+v", c)
+		t.Errorf("got %+v, want the data directory and the zone of the file", c)
 	}
 
 	if got := runProgram(t, p, "discover payments --config "+file).wantSuccess().stdout; strings.Contains(got, "10.0.0.7:80") {
@@ -204,7 +204,7 @@ func TestByteSizeFlag(t *testing.T) {
 	}
 	for _, text := range []string{"", "MiB", "-1", "5%", "16777216TiB", "1MiBs"} {
 		if err := new(byteSize).Set(text); err == nil {
-			t.Errorf("%q is accepted", text)
+			t.Errorf("%q is accepted, want an error", text)
 		}
 	}
 }

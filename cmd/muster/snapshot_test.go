@@ -42,14 +42,14 @@ func saveSnapshot(t *testing.T) (path string, content []byte) {
 func wantNoPartialFile(t *testing.T, path string) {
 	t.Helper()
 	if _, err := os.Stat(path + ".part"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the partial file: %v", err)
+		t.Errorf("the partial file: %v, want that it does not exist", err)
 	}
 }
 
 func TestSnapshotSaveAndRestore(t *testing.T) {
 	path, _ := saveSnapshot(t)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("got %v, %v", info, err)
+		t.Errorf("got %v, %v, want a file with mode 0600", info, err)
 	}
 	wantNoPartialFile(t, path)
 
@@ -70,10 +70,10 @@ payments  2          2        -
 
 	r := run(t, addr, "snapshot save -")
 	if summary, err := fsm.Inspect(strings.NewReader(r.stdout)); err != nil || summary.Instances != 3 || r.status != exitOK {
-		t.Errorf("status %d, %d instances, %v", r.status, summary.Instances, err)
+		t.Errorf("status %d, %d instances, %v, want status 0 and 3 instances", r.status, summary.Instances, err)
 	}
 	if !strings.HasPrefix(r.stderr, "saved 3 instances of 2 services") {
-		t.Errorf("got the message %s", r.stderr)
+		t.Errorf("got the message %s, want 3 instances of 2 services", r.stderr)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestSnapshotInspectAndVerify(t *testing.T) {
 	text := run(t, addr, "snapshot inspect -o json "+path).wantSuccess().stdout
 	summary := decode(t, formatJSON, text).(map[string]any)
 	if hash, _ := summary["sha256"].(string); len(hash) != 64 || summary["cluster_id"] != "C1" {
-		t.Errorf("got %s", text)
+		t.Errorf("got %s, want a SHA-256 and the cluster C1", text)
 	}
 	for _, part := range []string{`"index": 3`, `"instances": 3`, `"bytes": 473`, `"name": "payments"`} {
 		if !strings.Contains(text, part) {
@@ -144,7 +144,7 @@ func TestFailedSaveKeepsOldFile(t *testing.T) {
 	run(t, incomplete, "snapshot save "+path).wantError(exitFailed, "save the snapshot to", incomplete)
 
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
-		t.Errorf("the file was changed, error %v", err)
+		t.Errorf("the file was changed, error %v, want the old content", err)
 	}
 	wantNoPartialFile(t, path)
 }

@@ -69,7 +69,7 @@ func TestWatchEndsWithItsReader(t *testing.T) {
 	select {
 	case got := <-status:
 		if got != exitOK {
-			t.Errorf("exit status %d", got)
+			t.Errorf("exit status %d, want 0", got)
 		}
 	case <-time.After(20 * time.Second):
 		t.Fatal("the watch continues")
@@ -85,7 +85,7 @@ func TestWatchTimeoutAppliesToFirstEvent(t *testing.T) {
 	w.stdout.waitFor(t, "snapshot")
 	select {
 	case status := <-w.status:
-		t.Errorf("the watch ended with %d: %s", status, w.stderr.String())
+		t.Errorf("the watch ended with %d, want that it continues: %s", status, w.stderr.String())
 	case <-time.After(1100 * time.Millisecond):
 		w.stop(exitOK)
 	}

@@ -30,11 +30,11 @@ TIME                 SERVICE   ID  FROM       TO         BY                     
 	run(t, addr, "why payments").want(exitOK, want)
 	run(t, addr, "why payments p1 --since 1h").want(exitOK, want)
 	if got := run(t, addr, "why").wantSuccess().stdout; !strings.Contains(got, "orders") || strings.Count(got, "\n") != 7 {
-		t.Errorf("all services: %s", got)
+		t.Errorf("all services, want 6 rows, one for orders: %s", got)
 	}
 	limited := run(t, addr, "why payments --limit 1").wantSuccess()
 	if !strings.HasSuffix(limited.stdout, "  deregistered\n") || !strings.Contains(limited.stderr, "--limit") {
-		t.Errorf("%s%s", limited.stdout, limited.stderr)
+		t.Errorf("%s%s, want the deregistration and a hint at --limit", limited.stdout, limited.stderr)
 	}
 	if got := run(t, addr, "why missing").wantSuccess().stderr; got != "no changes were found\n" {
 		t.Errorf("a service without history: %q", got)
@@ -59,7 +59,7 @@ func TestTimeRange(t *testing.T) {
 		{"2026-12-19 02:50", "03:00", "2026-12-19T02:50:00+01:00", "2026-12-19T03:00:00+01:00"},
 	} {
 		if since, until := timeRange(test[0], test[1], now); since != test[2] || until != test[3] {
-			t.Errorf("%q became %s and %s", test[:2], since, until)
+			t.Errorf("%q became %s and %s, want %q", test[:2], since, until, test[2:])
 		}
 	}
 }

@@ -229,7 +229,7 @@ func TestSelectStrategies(t *testing.T) {
 	}
 	for _, selection := range []string{"nothing", "fails: unknown"} {
 		if _, err := selectStrategies(selection); err == nil {
-			t.Errorf("%q is accepted", selection)
+			t.Errorf("%q is accepted, want an error", selection)
 		}
 	}
 }

@@ -149,7 +149,8 @@ func (c *clients) readNodes() func(context.Context, *api.Client, *rand.Rand, int
 		}
 		answered, err := strconv.ParseUint(response.Index(), 10, 64)
 		if err != nil || answered < index {
-			c.run.t.Errorf("client %d has seen index %d, and %s answers with index %q", number, index, url, response.Index())
+			c.run.t.Errorf("client %d has seen index %d, and %s answers with index %q, want no lower one",
+				number, index, url, response.Index())
 			return
 		}
 		index = answered

@@ -81,7 +81,7 @@ func (c *cluster) awaitHealthy() {
 	c.t.Helper()
 	for _, p := range c.Nodes {
 		if !p.Running() {
-			c.t.Fatalf("%s has exited:\n%s", p.Name, tail(p.Log()))
+			c.t.Fatalf("%s has exited, want that it runs:\n%s", p.Name, tail(p.Log()))
 		}
 	}
 	c.AwaitReady()

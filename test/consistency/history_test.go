@@ -76,7 +76,8 @@ func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
 				file := filepath.Join(t.TempDir(), "calls.html")
 				err := h.Check(0, file)
 				if test.linearizable && err != nil || !test.linearizable && (err == nil || !strings.Contains(err.Error(), file)) {
-					t.Errorf("linearizable: %v; Check returns %v", test.linearizable, err)
+					t.Errorf("linearizable: %v; Check returns %v, want an error that names the file exactly if it is not",
+						test.linearizable, err)
 				}
 			})
 		})
@@ -96,10 +97,10 @@ func TestRecordWriteUsesTheErrorOfTheCall(t *testing.T) {
 		{errors.New("no leader"), false, 3, 1}, // not applied
 	} {
 		if decided := h.RecordWrite(1, 0, register1, test.err); decided != test.decided {
-			t.Errorf("%v: decided is %v", test.err, decided)
+			t.Errorf("%v: decided is %v, want %v", test.err, decided, test.decided)
 		}
 		if calls, unknown := h.Len(); calls != test.calls || unknown != test.unknown {
-			t.Errorf("%v: %d calls, %d unknown", test.err, calls, unknown)
+			t.Errorf("%v: %d calls, %d unknown, want %d and %d", test.err, calls, unknown, test.calls, test.unknown)
 		}
 	}
 }

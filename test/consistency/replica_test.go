@@ -19,10 +19,10 @@ func TestSameVersionMustHaveSameContent(t *testing.T) {
 	}
 	v.Observe("c", "web", 3, nil)
 	if err := v.Check(); err == nil || !strings.Contains(err.Error(), "c has web at index 3") {
-		t.Errorf("different content of the same version: %v", err)
+		t.Errorf("different content of the same version: %v, want an error about c at index 3", err)
 	}
 	if observations, versions := v.Len(); observations != 4 || versions != 2 {
-		t.Errorf("%d observations of %d versions", observations, versions)
+		t.Errorf("%d observations of %d versions, want 4 of 2", observations, versions)
 	}
 }
 
@@ -60,6 +60,6 @@ func TestReplicaAppliesEventsAtAnID(t *testing.T) {
 	r.Interrupt()
 	_ = receive(api.EventBookmark, 7, `{"index": 7}`)
 	if got := r.Content("web"); got != "" {
-		t.Errorf("events before an interruption were applied: %s", got)
+		t.Errorf("events before an interruption were applied, want none: %s", got)
 	}
 }

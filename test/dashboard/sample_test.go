@@ -77,7 +77,7 @@ func register(t testing.TB, node string, all ...registry.Instance) {
 func send(t testing.TB, method, target, body string) {
 	t.Helper()
 	if r, err := testcluster.Do(t.Context(), method, target, body); err != nil || r.Status != http.StatusOK {
-		t.Fatalf("%s %s: %v, status %d, %s", method, target, err, r.Status, r.Body)
+		t.Fatalf("%s %s: %v, status %d, %s, want 200", method, target, err, r.Status, r.Body)
 	}
 }
 

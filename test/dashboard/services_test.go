@@ -86,7 +86,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	}
 	restore.Header.Set("Content-Type", "application/octet-stream")
 	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
-		t.Fatalf("restore: %v, %s", err, r.Body)
+		t.Fatalf("restore: %v, %s, want status 200", err, r.Body)
 	}
 	b.await(".feed", "p2 no longer registered removed by the restore")
 

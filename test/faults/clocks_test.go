@@ -62,7 +62,8 @@ func TestClockChangesAffectNoLeaseOrWrite(t *testing.T) {
 				registered := registrationTime(t, c, fmt.Sprintf("i%d-%d", round, n))
 				difference := registered.Sub(start.Add(change.leader.Offset)).Abs()
 				if difference > time.Minute && currentTerm(t, c) == term { // After an election, another clock may count.
-					t.Errorf("%s: the time of a transition differs from the leader's clock by %s", change.name, difference)
+					t.Errorf("%s: the time of a transition differs from the leader's clock by %s, want at most a minute",
+						change.name, difference)
 				}
 			}
 			leases.stopHeartbeats(stops)
@@ -132,7 +133,8 @@ func registrationTime(t *testing.T, c *testcluster.Processes, id string) (regist
 		if registered.IsZero() {
 			registered = at
 		} else if !at.Equal(registered) {
-			t.Errorf("%s shows that %s was registered at %s, and %s shows %s", p.Name, id, at, c.Nodes[0].Name, registered)
+			t.Errorf("%s shows that %s was registered at %s, and %s shows %s, want the same time",
+				p.Name, id, at, c.Nodes[0].Name, registered)
 		}
 	}
 	return registered

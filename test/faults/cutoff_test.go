@@ -61,7 +61,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 
 			response := put("meanwhile")
 			if response.Status != http.StatusCreated {
-				t.Fatalf("a write through %s returned %d %s", follower.Name, response.Status, response.Body)
+				t.Fatalf("a write through %s returned %d %s, want 201", follower.Name, response.Status, response.Body)
 			}
 			// The client moves from the node that does not receive the write.
 			poll(t, func(ctx context.Context) error {
@@ -73,17 +73,19 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			})
 			read := do(t, http.MethodGet, follower.HTTP+api.PathInstance(service, "meanwhile")+"?wait=10ms&min_index="+response.Index(), "")
 			if read.Status != http.StatusGatewayTimeout || !strings.Contains(string(read.Body), "the leader "+leader.Name) {
-				t.Errorf("%s can't know its write, and returns %d %s", follower.Name, read.Status, read.Body)
+				t.Errorf("%s can't know its write, and returns %d %s, want 504 and the name of the leader",
+					follower.Name, read.Status, read.Body)
 			}
 			shown := clusterAt(t, follower)
 			if !shown.Writes.Available || !strings.Contains(shown.Writes.Reason, leader.Name) || shown.Leader != leader.Name {
-				t.Errorf("%s shows the leader %q and the writes %+v", follower.Name, shown.Leader, shown.Writes)
+				t.Errorf("%s shows the leader %q and the writes %+v, want available writes through %s",
+					follower.Name, shown.Leader, shown.Writes, leader.Name)
 			}
 			if now := clusterAt(t, between); now.Leader != leader.Name || now.Term != term {
-				t.Errorf("%s leads in term %d; it was %s in term %d", now.Leader, now.Term, leader.Name, term)
+				t.Errorf("%s leads in term %d; it was %s in term %d, want no change", now.Leader, now.Term, leader.Name, term)
 			}
 			if log := follower.Log()[logged:]; strings.Contains(log, "election") {
-				t.Errorf("%s speaks of an election:\n%s", follower.Name, log)
+				t.Errorf("%s speaks of an election, want none:\n%s", follower.Name, log)
 			}
 			c.Heal()
 			c.AwaitReady()
@@ -102,7 +104,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			t.Fatal("the paused node leads")
 		}
 		if log := follower.Log()[logged:]; strings.Contains(log, "can't reach the leader") {
-			t.Errorf("%s speaks of a broken connection:\n%s", follower.Name, log)
+			t.Errorf("%s speaks of a broken connection, want none:\n%s", follower.Name, log)
 		}
 	})
 }

@@ -147,7 +147,7 @@ func (l *leases) sendBatch(leases []*lease, node string) bool {
 	l.heartbeats += len(active)
 	var result api.HeartbeatResponse
 	if err := response.Decode(&result); err != nil || result.Renewed != len(active) {
-		l.t.Errorf("%s renewed %d of %d leases: %s %v", node, result.Renewed, len(active), response.Body, err)
+		l.t.Errorf("%s renewed %d of %d leases: %s %v, want all", node, result.Renewed, len(active), response.Body, err)
 	}
 	return true
 }
@@ -201,7 +201,7 @@ func (l *leases) check(node string, expired map[string]bool, fresh bool) {
 	now := time.Now()
 	for id := range expired {
 		if one := l.all[id]; !one.stopped || now.Before(one.lastAck.Add(leaseTTL)) {
-			l.t.Errorf("%s shows %s as expired %s after its last acknowledged heartbeat (stopped: %t)",
+			l.t.Errorf("%s shows %s as expired %s after its last acknowledged heartbeat (stopped: %t), want that only for a stopped instance after its TTL",
 				node, id, now.Sub(one.lastAck), one.stopped)
 		}
 	}
@@ -247,7 +247,7 @@ func (l *leases) stopAndVerify() {
 	stopped := len(l.all) - len(l.active)
 	for node, v := range l.views {
 		if shown := len(v.expired); shown != stopped {
-			l.t.Errorf("%s has shown %d of %d stopped instances as expired", node, shown, stopped)
+			l.t.Errorf("%s has shown %d of %d stopped instances as expired, want all", node, shown, stopped)
 		}
 	}
 	l.t.Logf("%d leases: %d heartbeats acknowledged, %d batches repeated", len(l.all), l.heartbeats, l.retries)

@@ -184,7 +184,7 @@ func (l *load) verify(node *testcluster.Process) {
 	}
 	for _, w := range l.writers {
 		if sent := w.sent.Load(); shown[w.id] < acknowledged[w.id] || shown[w.id] > sent {
-			l.t.Fatalf("%s shows version %d of %s; %d was acknowledged and %d sent",
+			l.t.Fatalf("%s shows version %d of %s; %d was acknowledged and %d sent, want a version in that range",
 				node.Name, shown[w.id], w.id, acknowledged[w.id], sent)
 		}
 	}

@@ -75,7 +75,7 @@ func TestPausedLeaderServesNoStaleRead(t *testing.T) {
 	t.Logf("%d trials: of the reads at the paused leader, %d were fresh, %d failed, and %d in %d trials were stale; %s",
 		n, fresh, failed, stale, staleTrials, l)
 	if stale > 0 {
-		t.Errorf("%d reads were stale", stale)
+		t.Errorf("%d reads were stale, want none", stale)
 	}
 	if fresh == 0 {
 		t.Error("all reads failed, so the test shows nothing")

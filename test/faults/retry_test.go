@@ -79,7 +79,8 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	}
 	for _, i := range instances {
 		if i.ModifyIndex != i.CreateIndex {
-			t.Errorf("%s was created at index %d and changed at %d", i.ID, i.CreateIndex, i.ModifyIndex)
+			t.Errorf("%s was created at index %d and changed at %d, want that the write is applied once",
+				i.ID, i.CreateIndex, i.ModifyIndex)
 		}
 	}
 	t.Logf("%d instances created, %d of them with repeated writes; %d responses discarded, %d leaders killed",

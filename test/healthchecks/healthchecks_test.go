@@ -79,7 +79,7 @@ func (c *cluster) get(url string, into any) {
 		err = response.Decode(into)
 	}
 	if err != nil || response.Status != http.StatusOK {
-		c.Fatalf("%s: %d %s %v", url, response.Status, response.Body, err)
+		c.Fatalf("%s: %d %s %v, want 200", url, response.Status, response.Body, err)
 	}
 }
 
@@ -248,7 +248,7 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 	changes := flappingWatch.statusChanges(flapping)
 	last := c.discover(c.Nodes[0], "flapping").Instances[0]
 	if changes > 6 || last.Status != registry.Unhealthy || !strings.HasPrefix(last.Checks[0].Output, "damped: ") {
-		t.Errorf("the flapping instance changed %d times within %s and is %s: %s",
+		t.Errorf("the flapping instance changed %d times within %s and is %s, want at most 6 changes, unhealthy and damped: %s",
 			changes, time.Since(start), last.Status, last.Checks[0].Output)
 	}
 }

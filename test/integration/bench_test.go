@@ -100,7 +100,7 @@ func BenchmarkHeartbeats(b *testing.B) {
 				sent := time.Now()
 				response, err := api.Do(b.Context(), client, api.SendHeartbeats(10*time.Second, batch...))
 				if err != nil || response.Body.Renewed != size {
-					b.Errorf("%d leases were renewed, error %v", response.Body.Renewed, err)
+					b.Errorf("%d leases were renewed, error %v, want %d", response.Body.Renewed, err, size)
 				}
 				mu.Lock()
 				defer mu.Unlock()

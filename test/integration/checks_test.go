@@ -66,7 +66,7 @@ func checkFailingInstances(t testing.TB) time.Duration {
 	waitForHealthy([]int{0, 1, 2}, ids[4:]...)
 	history := mustCall(t, c.URL(0), api.GetHistory("checked", "i0", api.Query{})).Body.Transitions
 	if cause := history[0].Cause; cause.Rule != "check_failed" || cause.Evidence == "" || len(cause.SeenBy) < 2 {
-		t.Errorf("i0 is unhealthy because of %+v", cause)
+		t.Errorf("i0 is unhealthy because of %+v, want check_failed with evidence of two nodes", cause)
 	}
 
 	// A node must not check the registry itself.

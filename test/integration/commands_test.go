@@ -32,17 +32,17 @@ func TestRunCommand(t *testing.T) {
 	waitForStatus(t, c.Nodes, "leased", "a", registry.Healthy)
 	time.Sleep(4 * time.Second) // Without heartbeats, the lease expires.
 	if status := instanceStatus(t, node, "leased", "a"); status != registry.Healthy {
-		t.Errorf("while the program runs, the instance is %s", status)
+		t.Errorf("while the program runs, the instance is %s, want healthy", status)
 	}
 	if err := run.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	_ = run.Wait()
 	if status := run.ProcessState.ExitCode(); status != 5 || stdout.String() != "stopped\n" {
-		t.Errorf("exit status %d, output %q", status, stdout.String())
+		t.Errorf("exit status %d, output %q, want 5 and stopped", status, stdout.String())
 	}
 	if status := instanceStatus(t, node, "leased", "a"); status != "" {
-		t.Errorf("after the program has exited, the instance is %s", status)
+		t.Errorf("after the program has exited, the instance is %s, want that it is deregistered", status)
 	}
 
 	// hashicorp/raft has a global metrics sink, which the program must connect.
@@ -90,6 +90,6 @@ func TestDevWithoutReaderAndTerminal(t *testing.T) {
 		t.Error(err)
 	}
 	if files, err := os.ReadDir(temporary); err != nil || len(files) > 0 {
-		t.Errorf("left behind: %v %v", files, err)
+		t.Errorf("left behind: %v %v, want no files", files, err)
 	}
 }

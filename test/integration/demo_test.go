@@ -114,7 +114,7 @@ func TestDemoCleansUpAfterSignal(t *testing.T) {
 			return err
 		})
 		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output, "already listens") {
-			t.Errorf("a second demo with the same ports printed %q, error %v", output, err)
+			t.Errorf("a second demo with the same ports printed %q, error %v, want that a program already listens", output, err)
 		}
 		if err := d.command.Process.Signal(signal); err != nil {
 			t.Fatal(err)

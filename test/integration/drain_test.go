@@ -59,7 +59,7 @@ func TestDrainNamesWhatHasNotConfirmed(t *testing.T) {
 	c.AwaitReady()
 	output := mustMuster(t, "deregister", "payments", "p6", "--drain", "1s", "--addr", leader.HTTP)
 	if !strings.Contains(output, "\n  slow\n") || !strings.Contains(output, "\n  node:"+others[1].Name+"\n") {
-		t.Errorf("the command prints\n%s", output)
+		t.Errorf("the command prints, want the slow client and the missing node\n%s", output)
 	}
 }
 
@@ -114,6 +114,6 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 	leader.Kill()
 	err = <-result
 	if d, ok = errors.AsType[*client.DrainError](err); !ok || d.Err != nil || d.Index == 0 || len(d.Unconfirmed) == 0 {
-		t.Errorf("drain during which the leader was killed: %v", err)
+		t.Errorf("drain during which the leader was killed: %v, want a DrainError with an index and unconfirmed clients", err)
 	}
 }

@@ -164,7 +164,7 @@ func readmeCommands(t *testing.T) (commands []readmeCommand) {
 		}
 	}
 	if len(commands) < 10 {
-		t.Fatalf("README.md has only %d commands", len(commands))
+		t.Fatalf("README.md has only %d commands, want at least 10", len(commands))
 	}
 	return commands
 }

@@ -90,7 +90,7 @@ func discover(t testing.TB, node, service string, minIndex uint64) (ids []string
 	var found api.DiscoverResponse
 	response := get(t, fmt.Sprintf("%s%s?min_index=%d", node, api.PathService(service), minIndex))
 	if err := response.Decode(&found); err != nil || response.Status != http.StatusOK {
-		t.Fatalf("discover %s on %s: %d %s", service, node, response.Status, response.Body)
+		t.Fatalf("discover %s on %s: %d %s, want 200", service, node, response.Status, response.Body)
 	}
 	for _, i := range found.Instances {
 		ids = append(ids, i.ID)

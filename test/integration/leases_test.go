@@ -44,7 +44,7 @@ func TestLeases(t *testing.T) {
 			heartbeat(t, c.Nodes[n%3].HTTP, api.Heartbeat{Service: "leased", ID: "a"})
 			for _, p := range c.Nodes {
 				if status := instanceStatus(t, p.HTTP, "leased", "a"); status != registry.Healthy {
-					t.Fatalf("%s shows an instance with heartbeats as %s", p.Name, status)
+					t.Fatalf("%s shows an instance with heartbeats as %s, want healthy", p.Name, status)
 				}
 			}
 			time.Sleep(100 * time.Millisecond)
@@ -55,7 +55,7 @@ func TestLeases(t *testing.T) {
 		requireExpiry(t, "a", last, ttl)
 		heartbeat(t, c.Others(c.Leader())[0].HTTP, api.Heartbeat{Service: "leased", ID: "a"})
 		if status := instanceStatus(t, c.Leader().HTTP, "leased", "a"); status != registry.Healthy {
-			t.Errorf("after an acknowledged heartbeat, the instance is %s", status)
+			t.Errorf("after an acknowledged heartbeat, the instance is %s, want healthy", status)
 		}
 	})
 
@@ -66,7 +66,7 @@ func TestLeases(t *testing.T) {
 				api.Heartbeat{Service: "leased", ID: "b", Digest: "another"}, api.Heartbeat{Service: "leased", ID: "c"})
 			differs, missing := []api.InstanceName{{Service: "leased", ID: "b"}}, []api.InstanceName{{Service: "leased", ID: "c"}}
 			if got.Renewed != 1 || !slices.Equal(got.Differs, differs) || !slices.Equal(got.Missing, missing) {
-				t.Errorf("%s answers %+v", p.Name, got)
+				t.Errorf("%s answers %+v, want 1 renewed, %v different and %v missing", p.Name, got, differs, missing)
 			}
 		}
 	})

@@ -161,7 +161,7 @@ func TestReadReplica(t *testing.T) {
 	c.AwaitReady()
 	n4 := waitForMembers(t, voters[0], "n1:voter", "n2:voter", "n3:voter", "n4:nonvoter")["n4"]
 	if n4.Zone != "eu-1a" || n4.Datacenter != "eu" || n4.Meta["rack"] != "7" {
-		t.Errorf("other nodes show the replica as %+v", n4)
+		t.Errorf("other nodes show the replica as %+v, want zone eu-1a, data center eu and rack 7", n4)
 	}
 	index := register(t, replica.HTTP, "payments", "p1")
 	requireInstances(t, replica.HTTP, []string{"p1"})
@@ -194,7 +194,7 @@ func TestRecoverFromOneNode(t *testing.T) {
 	oldID := clusterID(t, left)
 	output, err := muster(t, "recover", "--data-dir", left.DataDir, "--yes")
 	if err == nil || !strings.Contains(output, "in use") {
-		t.Errorf("recover while the node runs: %v\n%s", err, output)
+		t.Errorf("recover while the node runs: %v, want that the directory is in use\n%s", err, output)
 	}
 	lost.Kill()
 	old.Kill()
@@ -217,7 +217,7 @@ func TestRecoverFromOneNode(t *testing.T) {
 	w.requireAll(left)
 	register(t, left.HTTP, "payments", "after")
 	if id := clusterID(t, left); id == oldID {
-		t.Errorf("the new cluster has the id of the old one: %s", id)
+		t.Errorf("the new cluster has the id of the old one, want a new one: %s", id)
 	}
 
 	// With its old data, a node does not join the new cluster.

@@ -75,7 +75,7 @@ func readWatch(b *testing.B, url string) {
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil || response.StatusCode != http.StatusOK {
-		b.Fatalf("watch: %v", err)
+		b.Fatalf("watch: %v, want status 200", err)
 	}
 	var reading sync.WaitGroup
 	reading.Go(func() {

@@ -139,7 +139,7 @@ func TestNodeThatStartsAlone(t *testing.T) {
 	first.AddFlags("--allow-stale-start")
 	start()
 	if ids := discover(t, first.HTTP, "payments", 0); len(ids) != 1 {
-		t.Errorf("with --allow-stale-start, the node returns %v", ids)
+		t.Errorf("with --allow-stale-start, the node returns %v, want one instance", ids)
 	}
 	_, err = call(t.Context(), first.HTTP, api.Discover("payments", api.Query{MaxStale: 24 * time.Hour}))
 	requireCode(t, err, api.CodeTooStale)

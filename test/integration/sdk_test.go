@@ -49,7 +49,7 @@ func startWatch(t *testing.T, c *client.Client, name, service string) *watch {
 		for s, err := range c.Watch(ctx, service) {
 			switch {
 			case errors.Is(err, client.ErrNewHistory):
-				t.Errorf("watch %s: %v", name, err)
+				t.Errorf("watch %s: %v, want the same history", name, err)
 			case err != nil:
 				t.Logf("watch %s: %v", name, err)
 			default:
@@ -197,7 +197,7 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 	waitForHeartbeats(time.Now())
 	calls := transport.count.Load()
 	if calls > 6 {
-		t.Errorf("%d calls for %d registrations", calls, count)
+		t.Errorf("%d calls for %d registrations, want at most 6", calls, count)
 	}
 
 	leader := c.Leader()

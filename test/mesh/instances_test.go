@@ -198,7 +198,7 @@ func (all *instances) requireHandledOnce(l *load) {
 	all.t.Helper()
 	for payment, times := range all.handled {
 		if times > 1 {
-			all.t.Errorf("payment %s was handled %d times", payment, times)
+			all.t.Errorf("payment %s was handled %d times, want once", payment, times)
 		}
 	}
 	for _, payment := range l.charges {

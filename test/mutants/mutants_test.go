@@ -76,7 +76,7 @@ func TestMutantsAreFound(t *testing.T) {
 				}
 				r := test.run(t.Context(), overlay, testTimeout)
 				if r.outcome != failed {
-					t.Fatalf("%s in %s %s with the mutant: %s\n%s", test.name, test.folder, r.outcome, m.bug, r.output)
+					t.Fatalf("%s in %s %s with the mutant: %s, want that it fails\n%s", test.name, test.folder, r.outcome, m.bug, r.output)
 				}
 				t.Logf("found by %s in %s after %s", test.name, test.folder, r.duration)
 			}
@@ -98,7 +98,7 @@ func TestStaleReads(t *testing.T) {
 			t.Log(r.output)
 			// With VerifyLeader, stale reads are so rare that some hundred trials may find none.
 			if r.outcome == broken || r.outcome == passed && m.name == leaderByState.name {
-				t.Errorf("%s: the test %s", m.bug, r.outcome)
+				t.Errorf("%s: the test %s, want that it finds stale reads", m.bug, r.outcome)
 			}
 		})
 	}

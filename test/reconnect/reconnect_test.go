@@ -134,7 +134,7 @@ func (c *clients) verifyReconnected(fault string, start time.Time, callsBefore, 
 	var memory []string
 	for _, p := range c.cluster.Nodes {
 		if !p.Running() {
-			c.t.Errorf("%s has exited", p.Name)
+			c.t.Errorf("%s has exited, want that it runs", p.Name)
 			continue
 		}
 		memory = append(memory, maxMemory(p))

@@ -41,7 +41,7 @@ func TestProxyBlocksBothDirectionsWithoutErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n, err := pair[1].Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("read %d bytes and error %v from a blocked connection", n, err)
+			t.Errorf("read %d bytes and error %v from a blocked connection, want a timeout", n, err)
 		}
 	}
 

@@ -89,7 +89,7 @@ func TestChecks(t *testing.T) {
 					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Status, r.Check, r.Node)))
 				}
 				if (r.Status == Failed || r.Status == Warning) == (r.Advice == "") {
-					t.Errorf("wrong advice: %+v", r)
+					t.Errorf("wrong advice: %+v, want advice exactly for failures and warnings", r)
 				}
 			}
 			if strings.Join(got, ", ") != test.want || (report.Status == Failed) != strings.Contains(test.want, "failed") {

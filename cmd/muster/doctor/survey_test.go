@@ -11,7 +11,7 @@ import (
 
 func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
 	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("the leader was asked for %s", r.URL)
+		t.Errorf("the leader was asked for %s, want no request", r.URL)
 	}))
 	defer leader.Close()
 	follower := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
