@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
 // faults are the faults of the simulation. Each ends when the returned function is called.
@@ -19,11 +20,11 @@ var faults = []struct {
 	{"leader receives nothing", func(s *simulation) func() { return s.cutLinks(s.leader(), false, true) }},
 	{"one direction between two nodes cut", func(s *simulation) func() {
 		a, b := s.twoNodes()
-		return s.network.cut(a.host, b.host)
+		return s.network.Cut(a.host, b.host)
 	}},
 	{"two nodes disconnected", func(s *simulation) func() {
 		a, b := s.twoNodes()
-		return both(s.network.cut(a.host, b.host), s.network.cut(b.host, a.host))
+		return both(s.network.Cut(a.host, b.host), s.network.Cut(b.host, a.host))
 	}},
 	{"bad links", (*simulation).degradeLinks},
 	{"leader killed", func(s *simulation) func() { s.leader().kill(false); return s.startAll }},
@@ -89,10 +90,10 @@ func (s *simulation) cutLinks(n *node, outgoing, incoming bool) (end func()) {
 	end = func() {}
 	for _, other := range s.nodes {
 		if other != n && outgoing {
-			end = both(end, s.network.cut(n.host, other.host))
+			end = both(end, s.network.Cut(n.host, other.host))
 		}
 		if other != n && incoming {
-			end = both(end, s.network.cut(other.host, n.host))
+			end = both(end, s.network.Cut(other.host, n.host))
 		}
 	}
 	return end
@@ -106,12 +107,12 @@ func (s *simulation) degradeLinks() (end func()) {
 			if a == b || s.random.IntN(3) == 0 {
 				continue
 			}
-			s.network.setQuality(a.host, b.host, quality{
-				delay:  s.duration(time.Millisecond, 150*time.Millisecond),
-				jitter: s.duration(time.Millisecond, 300*time.Millisecond),
-				loss:   s.random.Float64() * 0.3,
+			s.network.SetQuality(a.host, b.host, simnet.Quality{
+				Delay:  s.duration(time.Millisecond, 150*time.Millisecond),
+				Jitter: s.duration(time.Millisecond, 300*time.Millisecond),
+				Loss:   s.random.Float64() * 0.3,
 			})
-			end = both(end, func() { s.network.setQuality(a.host, b.host, normal) })
+			end = both(end, func() { s.network.SetQuality(a.host, b.host, simnet.Normal()) })
 		}
 	}
 	return end

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/simnet"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -24,7 +25,7 @@ type node struct {
 	t       *testing.T
 	host    string
 	config  cluster.Config
-	network *network
+	network *simnet.Network
 	random  *rand.Rand
 	applied func(*fsm.Machine, iter.Seq[operation.Change]) // observes all changes of the state
 
@@ -63,7 +64,7 @@ func (n *node) start() {
 	n.current, n.last = p, p
 }
 
-// kill kills the running process, if there is one. For the meaning of silent, see [transport.disconnect].
+// kill kills the running process, if there is one. For the meaning of silent, see [simnet.Transport.Disconnect].
 func (n *node) kill(silent bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -93,7 +94,7 @@ func (n *node) restartFailed() error {
 
 // process is what package server starts, without HTTP and files.
 type process struct {
-	transport *transport
+	transport *simnet.Transport
 	disk      *disk
 	machine   *fsm.Machine
 	member    *cluster.Member
@@ -107,7 +108,7 @@ type process struct {
 }
 
 func startProcess(n *node) (*process, error) {
-	p := &process{transport: n.network.newTransport(n.host), killed: make(chan struct{}), failed: make(chan error, 1)}
+	p := &process{transport: n.network.NewTransport(n.host), killed: make(chan struct{}), failed: make(chan error, 1)}
 	p.disk = newDisk(n.content, newRandom(n.random.Uint64()))
 	p.disk.onFailure = p.fail
 	p.machine = fsm.NewMachine(n.content.checkpoint, func() string { return p.member.ClusterID() })
@@ -160,7 +161,7 @@ func (p *process) fail(err error) {
 // kill disconnects the process, so that nothing it still does has an effect. Its goroutines exit later.
 func (p *process) kill(silent bool) {
 	close(p.killed)
-	p.transport.disconnect(silent)
+	p.transport.Disconnect(silent)
 	p.cancel()
 	p.running.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)

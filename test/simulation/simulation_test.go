@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/simnet"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/test/consistency"
 )
@@ -74,7 +75,7 @@ func simulate(t *testing.T, seed uint64, length time.Duration, stats *statistics
 type simulation struct {
 	t          *testing.T
 	random     *rand.Rand
-	network    *network
+	network    *simnet.Network
 	nodes      []*node
 	multiplier int // of Raft's timeouts
 	log        *slog.Logger
@@ -108,14 +109,14 @@ func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
 		versions: consistency.NewVersions(), hashes: map[uint64]codec.Hash{},
 	}
 	s.log = slog.New(slog.NewTextHandler(s.logLines, nil))
-	s.network = newNetwork(newRandom(s.random.Uint64()))
+	s.network = simnet.New(newRandom(s.random.Uint64()))
 	s.leases = &leases{simulation: s, known: map[string]*leaseState{}}
 	s.multiplier = []int{1, 4, 4, 8, 8}[s.random.IntN(5)]
 	snapshotThreshold := []uint64{50, 200, 2000}[s.random.IntN(3)]
 	s.log.Info("simulation starts", "seed", seed, "multiplier", s.multiplier, "snapshot_threshold", snapshotThreshold)
 	var gossip []string
 	for i := range 3 {
-		gossip = append(gossip, address(host(i), gossipPort).String())
+		gossip = append(gossip, fmt.Sprint(host(i), ":", simnet.GossipPort))
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("n%d", i+1)
@@ -124,7 +125,7 @@ func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
 			content: newContent(), starting: make(chan struct{}, 1),
 			config: cluster.Config{
 				Name: name, DataDir: t.TempDir(), Log: s.log.With("node", name),
-				PeerAddr: address(host(i), peerPort).String(), GossipAddr: gossip[i], AdvertiseHTTP: host(i) + ":80",
+				PeerAddr: fmt.Sprint(host(i), ":", simnet.PeerPort), GossipAddr: gossip[i], AdvertiseHTTP: host(i) + ":80",
 				Join: gossip, BootstrapExpect: 3, RaftMultiplier: s.multiplier,
 				SnapshotThreshold: snapshotThreshold, TrailingLogs: snapshotThreshold / 4,
 				ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) { // Idle nodes need less CPU time.

@@ -1,4 +1,4 @@
-package simulation
+package simnet
 
 import (
 	"context"
@@ -14,32 +14,33 @@ import (
 
 // The ports of a node.
 const (
-	peerPort   = 7301
-	gossipPort = 7302
+	PeerPort   = 7301
+	GossipPort = 7302
 )
 
 func address(host string, port int) *net.TCPAddr {
 	return &net.TCPAddr{IP: net.ParseIP(host), Port: port}
 }
 
-// transport connects one process to the network. It implements [cluster.Network] and [memberlist.Transport].
-type transport struct {
-	network *network
+// Transport connects one process to the network. It implements [peer.Network] and [memberlist.Transport].
+type Transport struct {
+	network *Network
 	host    string
 	packets chan *memberlist.Packet
 	gossip  *listener
 	closed  bool // guarded by the network's mutex
 }
 
-func (n *network) newTransport(host string) *transport {
-	t := &transport{network: n, host: host, packets: make(chan *memberlist.Packet, 256)}
-	t.gossip = t.listen(address(host, gossipPort))
+// NewTransport connects a process on a host, and opens its gossip port.
+func (n *Network) NewTransport(host string) *Transport {
+	t := &Transport{network: n, host: host, packets: make(chan *memberlist.Packet, 256)}
+	t.gossip = t.listen(address(host, GossipPort))
 	return t
 }
 
-// disconnect ends all connections of a process that was killed. After a silent end, like a power failure, the other hosts
+// Disconnect ends all connections of a process that was killed. After a silent end, like a power failure, the other hosts
 // notice only when their connections time out.
-func (t *transport) disconnect(silent bool) {
+func (t *Transport) Disconnect(silent bool) {
 	n := t.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -69,14 +70,14 @@ func (t *transport) disconnect(silent bool) {
 
 // listener is a [net.Listener].
 type listener struct {
-	transport *transport
+	transport *Transport
 	address   *net.TCPAddr
 	conns     chan net.Conn
 	closed    chan struct{}
 	once      sync.Once
 }
 
-func (t *transport) listen(at *net.TCPAddr) *listener {
+func (t *Transport) listen(at *net.TCPAddr) *listener {
 	t.network.mu.Lock()
 	defer t.network.mu.Unlock()
 	l := &listener{transport: t, address: at, conns: make(chan net.Conn, 64), closed: make(chan struct{})}
@@ -110,8 +111,8 @@ func (l *listener) close() {
 	l.once.Do(func() { close(l.closed) })
 }
 
-// Listen implements [cluster.Network].
-func (t *transport) Listen(_ context.Context, address string) (net.Listener, error) {
+// Listen implements [peer.Network].
+func (t *Transport) Listen(_ context.Context, address string) (net.Listener, error) {
 	at, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
 		return nil, err
@@ -119,8 +120,8 @@ func (t *transport) Listen(_ context.Context, address string) (net.Listener, err
 	return t.listen(at), nil
 }
 
-// Dial implements [cluster.Network]. While one of the two links is cut, it waits until ctx ends.
-func (t *transport) Dial(ctx context.Context, address string) (net.Conn, error) {
+// Dial implements [peer.Network]. While one of the two links is cut, it waits until ctx ends.
+func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -132,7 +133,7 @@ func (t *transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 }
 
 // pass waits until a packet has passed a link. It returns false if ctx ends first.
-func (n *network) pass(ctx context.Context, from, to string) bool {
+func (n *Network) pass(ctx context.Context, from, to string) bool {
 	for {
 		n.mu.Lock()
 		l := n.link(from, to)
@@ -149,7 +150,7 @@ func (n *network) pass(ctx context.Context, from, to string) bool {
 	}
 }
 
-func (t *transport) connect(host, to string) (net.Conn, error) {
+func (t *Transport) connect(host, to string) (net.Conn, error) {
 	n := t.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -166,14 +167,13 @@ func (t *transport) connect(host, to string) (net.Conn, error) {
 	return &conn{in: back, out: there, local: local, remote: l.address}, nil
 }
 
-// The following methods implement [memberlist.Transport].
-
-func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return net.ParseIP(t.host), gossipPort, nil
+// FinalAdvertiseAddr implements [memberlist.Transport].
+func (t *Transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return net.ParseIP(t.host), GossipPort, nil
 }
 
 // WriteTo sends a packet. It may be lost, and packets may overtake each other.
-func (t *transport) WriteTo(b []byte, to string) (time.Time, error) {
+func (t *Transport) WriteTo(b []byte, to string) (time.Time, error) {
 	now := time.Now()
 	host, _, err := net.SplitHostPort(to)
 	if err != nil {
@@ -186,7 +186,7 @@ func (t *transport) WriteTo(b []byte, to string) (time.Time, error) {
 	if lost || t.closed {
 		return now, nil
 	}
-	packet := &memberlist.Packet{Buf: append([]byte(nil), b...), From: address(t.host, gossipPort), Timestamp: now.Add(delay)}
+	packet := &memberlist.Packet{Buf: append([]byte(nil), b...), From: address(t.host, GossipPort), Timestamp: now.Add(delay)}
 	time.AfterFunc(delay, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -200,13 +200,18 @@ func (t *transport) WriteTo(b []byte, to string) (time.Time, error) {
 	return now, nil
 }
 
-func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
+// PacketCh implements [memberlist.Transport].
+func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-func (t *transport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+// DialTimeout implements [memberlist.Transport].
+func (t *Transport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return t.Dial(ctx, address)
 }
 
-func (t *transport) StreamCh() <-chan net.Conn { return t.gossip.conns }
-func (t *transport) Shutdown() error           { return t.gossip.Close() }
+// StreamCh implements [memberlist.Transport].
+func (t *Transport) StreamCh() <-chan net.Conn { return t.gossip.conns }
+
+// Shutdown implements [memberlist.Transport].
+func (t *Transport) Shutdown() error { return t.gossip.Close() }

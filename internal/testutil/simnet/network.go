@@ -1,4 +1,6 @@
-package simulation
+// Package simnet is a network in memory for clusters that run in the virtual time of [testing/synctest]. It delays, loses and cuts
+// traffic. Everything in it can be used concurrently.
+package simnet
 
 import (
 	"errors"
@@ -19,8 +21,8 @@ var (
 	errRefused = errors.New("connection refused")
 )
 
-// network connects hosts, which are named by their IP addresses. Its mutex guards all links, streams and listeners.
-type network struct {
+// Network connects hosts, which are named by their IP addresses. Its mutex guards all links, streams and listeners.
+type Network struct {
 	mu        sync.Mutex
 	random    *rand.Rand
 	links     map[[2]string]*link // by sender and receiver
@@ -28,25 +30,26 @@ type network struct {
 	streams   map[*stream]bool // open ones
 }
 
-func newNetwork(random *rand.Rand) *network {
-	return &network{
+// New returns a network without faults.
+func New(random *rand.Rand) *Network {
+	return &Network{
 		random: random, links: map[[2]string]*link{}, listeners: map[string]*listener{}, streams: map[*stream]bool{},
 	}
 }
 
-// quality describes the packets of a link. Each packet is delayed by delay plus a random part of jitter.
-type quality struct {
-	delay, jitter time.Duration
-	loss          float64 // share of lost packets
+// Quality describes the packets of a link. Each packet is delayed by Delay plus a random part of Jitter.
+type Quality struct {
+	Delay, Jitter time.Duration
+	Loss          float64 // share of lost packets
 }
 
-// normal is the quality of a link without faults.
-var normal = quality{delay: 200 * time.Microsecond, jitter: 300 * time.Microsecond}
+// Normal returns the quality of a link without faults.
+func Normal() Quality { return Quality{Delay: 200 * time.Microsecond, Jitter: 300 * time.Microsecond} }
 
 // link is one direction between two hosts.
 type link struct {
 	from, to string
-	quality  quality
+	quality  Quality
 	cuts     int           // number of faults that cut the link
 	healing  chan struct{} // closed when the current cut ends
 	healed   time.Time     // when the last cut ended
@@ -54,17 +57,17 @@ type link struct {
 }
 
 // link returns the link between two hosts. The network must be locked.
-func (n *network) link(from, to string) *link {
+func (n *Network) link(from, to string) *link {
 	key := [2]string{from, to}
 	if n.links[key] == nil {
-		n.links[key] = &link{from: from, to: to, quality: normal, healing: make(chan struct{})}
+		n.links[key] = &link{from: from, to: to, quality: Normal(), healing: make(chan struct{})}
 	}
 	return n.links[key]
 }
 
-// cut loses all packets from one host to another until heal is called. TCP sends lost data again afterwards. If the cut
+// Cut loses all packets from one host to another until heal is called. TCP sends lost data again afterwards. If the cut
 // takes longer than the connection timeout, all connections between the hosts fail.
-func (n *network) cut(from, to string) (heal func()) {
+func (n *Network) Cut(from, to string) (heal func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l, start := n.link(from, to), time.Now()
@@ -97,20 +100,21 @@ func (n *network) cut(from, to string) (heal func()) {
 	}
 }
 
-func (n *network) setQuality(from, to string, q quality) {
+// SetQuality changes the packets from one host to another.
+func (n *Network) SetQuality(from, to string, q Quality) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link(from, to).quality = q
 }
 
 // packet returns the delay of the next packet, and whether it is lost. The network must be locked.
-func (n *network) packet(l *link) (delay time.Duration, lost bool) {
-	delay = l.quality.delay + time.Duration(n.random.Int64N(int64(l.quality.jitter)))
-	return delay, l.cuts > 0 || n.random.Float64() < l.quality.loss
+func (n *Network) packet(l *link) (delay time.Duration, lost bool) {
+	delay = l.quality.Delay + time.Duration(n.random.Int64N(int64(l.quality.Jitter)))
+	return delay, l.cuts > 0 || n.random.Float64() < l.quality.Loss
 }
 
 // segment returns the delay of data that TCP sends again after each loss. The network must be locked.
-func (n *network) segment(l *link) time.Duration {
+func (n *Network) segment(l *link) time.Duration {
 	delay, lost := n.packet(l)
 	for timeout := 200 * time.Millisecond; lost && l.cuts == 0 && timeout < connectionTimeout; timeout *= 2 {
 		var next time.Duration
@@ -153,7 +157,7 @@ func (c *conn) Close() error {
 
 // stream is one direction of a connection. Its fields are guarded by the network's mutex.
 type stream struct {
-	network  *network
+	network  *Network
 	link     *link
 	changed  chan struct{} // wakes the reader
 	segments []segment
@@ -169,7 +173,7 @@ type segment struct {
 }
 
 // newStream opens a stream. The network must be locked.
-func (n *network) newStream(from, to string) *stream {
+func (n *Network) newStream(from, to string) *stream {
 	s := &stream{network: n, link: n.link(from, to), changed: make(chan struct{}, 1)}
 	n.streams[s] = true
 	return s
