@@ -28,8 +28,8 @@ const (
 type batcher struct {
 	codec    CommandCodec
 	leader   string                                               // the Raft id of this node
-	append   func(ctx context.Context, entry []byte) (any, error) // [Member.appendEntry]
-	versions func() int                                           // [Member.CommandVersion]
+	append   func(ctx context.Context, entry []byte) (any, error) // [appender.appendEntry]
+	versions func() int                                           // [contacts.supportedCommands]
 
 	mu      sync.Mutex
 	queue   []*proposal
@@ -88,7 +88,7 @@ func (b *batcher) enqueue(p *proposal) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
-		return ErrNotLeader
+		return fault.ErrNotLeader
 	}
 	if len(b.queue) >= maxQueued {
 		return fmt.Errorf("%w: %d writes are queued on the leader", fault.ErrOverloaded, maxQueued)
@@ -208,7 +208,7 @@ func (b *batcher) close() {
 	for _, p := range b.queue {
 		if !p.taken {
 			p.taken = true
-			p.done <- proposalResult{err: ErrNotLeader}
+			p.done <- proposalResult{err: fault.ErrNotLeader}
 		}
 	}
 	b.queue = nil

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -193,7 +192,7 @@ func TestBatcherRefusesCommands(t *testing.T) {
 		want    error
 	}{
 		"the queue is full":                     {full, 1, fault.ErrOverloaded},
-		"the batcher has stopped":               {stopped, 1, ErrNotLeader},
+		"the batcher has stopped":               {stopped, 1, fault.ErrNotLeader},
 		"a node does not support the version 3": {upgrading, 3, fault.ErrNodeTooOld},
 	} {
 		_, err := c.b.propose(t.Context(), Command{Data: []byte("x"), Keys: []string{"x"}, Version: c.version})
@@ -205,35 +204,13 @@ func TestBatcherRefusesCommands(t *testing.T) {
 
 func TestAFailedEntryFailsItsCommands(t *testing.T) {
 	t.Parallel()
-	batching(t, &batchLog{err: ErrNotLeader}, func(t *testing.T, b *batcher) {
+	batching(t, &batchLog{err: fault.ErrNotLeader}, func(t *testing.T, b *batcher) {
 		for _, name := range []string{"a", "b"} {
-			if _, err := b.propose(t.Context(), commandOf(name)); !errors.Is(err, ErrNotLeader) {
+			if _, err := b.propose(t.Context(), commandOf(name)); !errors.Is(err, fault.ErrNotLeader) {
 				t.Errorf("error %v", err)
 			}
 		}
 	})
-}
-
-func TestProposeOnAnyNode(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 3, fastMembership)
-	c.leader()
-	for _, n := range c.nodes {
-		name := n.config.Name
-		if result, err := n.Propose(testContext(t), commandOf(name)); err != nil || result != "applied "+name {
-			t.Errorf("on %s: result %v, error %v", name, result, err)
-		}
-	}
-	follower := c.others(c.leader())[0]
-	if _, err := follower.Propose(testContext(t), Command{Version: 1}); err == nil || fault.IsUnknown(err) {
-		t.Errorf("an invalid command from another node: error %v", err)
-	}
-	if _, err := follower.ProposeAsLeader(testContext(t), commandOf("x")); !errors.Is(err, ErrNotLeader) {
-		t.Errorf("a follower proposed as the leader: error %v", err)
-	}
-	if !bytes.Contains([]byte(strings.Join(c.leader().machine.Entries(), ",")), []byte(commandPrefix)) {
-		t.Error("the log has no commands")
-	}
 }
 
 // All writers have seen the same version of an instance. With the state machine of package fsm, one of them succeeds.

@@ -14,20 +14,20 @@ import (
 // message per commit, with the same content as Raft's: an AppendEntries request without entries. A follower that does not
 // have the entry refuses the request. The response is ignored.
 type commitNotifier struct {
-	member  *Member
+	raft       *raftNode
+	leadership *leadership
+	directory  *directory
+
 	pending chan raft.Log // the newest committed entry that was not sent yet
+	sending sync.WaitGroup
 
 	mu   sync.Mutex
 	busy map[raft.ServerID]bool // followers that have not answered the last notification
 }
 
-func newCommitNotifier(m *Member) *commitNotifier {
-	return &commitNotifier{member: m, pending: make(chan raft.Log, 1), busy: map[raft.ServerID]bool{}}
-}
-
 // committed is called on the goroutine on which Raft applies entries. It must not block.
 func (n *commitNotifier) committed(index, term uint64) {
-	if n.member.leadership.readyTerm.Load() != term {
+	if n.leadership.readyTerm.Load() != term {
 		return
 	}
 	for {
@@ -44,10 +44,11 @@ func (n *commitNotifier) committed(index, term uint64) {
 }
 
 func (n *commitNotifier) run(ctx context.Context) {
+	defer n.sending.Wait()
 	for {
 		select {
 		case entry := <-n.pending:
-			if n.member.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
+			if n.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
 				n.notify(entry)
 			}
 		case <-ctx.Done():
@@ -57,26 +58,24 @@ func (n *commitNotifier) run(ctx context.Context) {
 }
 
 func (n *commitNotifier) notify(entry raft.Log) {
-	m := n.member
 	request := n.request(entry)
-	for _, s := range m.servers() {
-		if string(s.ID) == m.RaftID() || !n.begin(s.ID) {
+	for _, s := range n.raft.others() {
+		if !n.begin(s.ID) {
 			continue
 		}
-		m.wait.Go(func() {
+		n.sending.Go(func() {
 			defer n.done(s.ID)
-			_ = m.transport.AppendEntries(s.ID, s.Address, request, new(raft.AppendEntriesResponse))
+			_ = n.raft.transport.AppendEntries(s.ID, s.Address, request, new(raft.AppendEntriesResponse))
 		})
 	}
 }
 
 func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
-	m := n.member
 	return &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(m.RaftID()),
-			Addr:            m.transport.EncodePeer(raft.ServerID(m.RaftID()), raft.ServerAddress(m.PeerAddr())),
+			ID:              []byte(n.raft.id),
+			Addr:            n.raft.transport.EncodePeer(raft.ServerID(n.raft.id), raft.ServerAddress(n.directory.self.PeerAddr)),
 		},
 		Term:              entry.Term, // also the current term; see committed
 		PrevLogEntry:      entry.Index,

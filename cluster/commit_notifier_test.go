@@ -10,57 +10,61 @@ import (
 // Without the notifier, the followers would learn of the commit after the CommitTimeout, which is an hour here.
 func TestFollowersLearnOfCommitsImmediately(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, func(c *Config) {
-		c.TuneRaft = func(r *raft.Config) {
-			fastElections(r)
-			r.CommitTimeout = time.Hour
-		}
-	})
-	for _, entry := range []string{"a", "b", "c"} {
-		index := c.commit(entry)
-		for _, n := range c.nodes {
-			if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
-				t.Fatalf("%s has not applied %q: %v", n.config.Name, entry, err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3, func(c *Config) {
+			c.TuneRaft = func(r *raft.Config) {
+				r.CommitTimeout = time.Hour
+			}
+		})
+		for _, entry := range []string{"a", "b", "c"} {
+			// The slower follower would refuse a notification that overtakes its entry.
+			time.AfterFunc(50*time.Millisecond, c.leader().machine.hold())
+			index := c.commit(entry)
+			for _, n := range c.nodes {
+				if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
+					t.Fatalf("%s has not applied %q: %v", n.config.Name, entry, err)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 2)
-	index := c.commit("a")
-	leader := c.leader()
-	follower := c.others(leader)[0]
-	if err := follower.machine.WaitForIndex(testContext(t), index); err != nil {
-		t.Fatal(err)
-	}
-	for _, a := range []struct {
-		name    string
-		entry   raft.Log
-		success bool
-	}{
-		{"current term", raft.Log{Index: index, Term: leader.Term()}, true},
-		{"earlier term", raft.Log{Index: index, Term: leader.Term() - 1}, false},
-		{"unknown entry", raft.Log{Index: index + 1000, Term: leader.Term()}, false},
-	} {
-		var answer raft.AppendEntriesResponse
-		err := leader.transport.AppendEntries(raft.ServerID(follower.RaftID()), "", leader.notifier.request(a.entry), &answer)
-		if err != nil || answer.Success != a.success {
-			t.Errorf("%s: success %v, %v", a.name, answer.Success, err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(2)
+		index := c.commit("a")
+		leader := c.leader()
+		follower := c.others(leader)[0]
+		if err := follower.machine.WaitForIndex(testContext(t), index); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if commit := follower.raft.CommitIndex(); commit >= index+1000 {
-		t.Errorf("the commit index of the follower is %d", commit)
-	}
+		for _, a := range []struct {
+			name    string
+			entry   raft.Log
+			success bool
+		}{
+			{"current term", raft.Log{Index: index, Term: leader.Term()}, true},
+			{"earlier term", raft.Log{Index: index, Term: leader.Term() - 1}, false},
+			{"unknown entry", raft.Log{Index: index + 1000, Term: leader.Term()}, false},
+		} {
+			var answer raft.AppendEntriesResponse
+			err := leader.raft.transport.AppendEntries(raft.ServerID(follower.RaftID()), "", leader.notifier.request(a.entry), &answer)
+			if err != nil || answer.Success != a.success {
+				t.Errorf("%s: success %v, %v", a.name, answer.Success, err)
+			}
+		}
+		if commit := follower.raft.CommitIndex(); commit >= index+1000 {
+			t.Errorf("the commit index of the follower is %d", commit)
+		}
+	})
 }
 
 func TestOnlyCommitsOfTheCurrentTermAreNotified(t *testing.T) {
 	t.Parallel()
-	m := &Member{leadership: newLeadership()}
-	n := newCommitNotifier(m)
+	n := &commitNotifier{leadership: newLeadership(nil), pending: make(chan raft.Log, 1)}
 	n.committed(1, 3)
-	m.leadership.readyTerm.Store(4)
+	n.leadership.readyTerm.Store(4)
 	n.committed(1, 3)
 	if len(n.pending) != 0 {
 		t.Error("a commit of another term is pending")
@@ -75,7 +79,7 @@ func TestOnlyCommitsOfTheCurrentTermAreNotified(t *testing.T) {
 
 func TestCommitNotifierSendsOneMessagePerFollowerAtATime(t *testing.T) {
 	t.Parallel()
-	n := newCommitNotifier(nil)
+	n := &commitNotifier{busy: map[raft.ServerID]bool{}}
 	if !n.begin("x") || n.begin("x") || !n.begin("y") {
 		t.Error("a follower gets two messages at once, or none because of another follower")
 	}

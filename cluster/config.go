@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/store/diskspace"
-	"github.com/musterhq/muster/store/raftlog"
 )
 
 // Config is the configuration of a [Member].
@@ -79,7 +78,7 @@ type Config struct {
 	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
 	Storage Storage
 
-	Network Network
+	Network peer.Network
 	Machine StateMachine
 	Log     *slog.Logger
 
@@ -89,7 +88,7 @@ type Config struct {
 	// TuneRaft changes the configuration of Raft, in tests.
 	TuneRaft func(*raft.Config)
 
-	timing timing // tests use a shorter one
+	addressSettling time.Duration // tests replace defaultAddressSettling
 }
 
 // Rejoin names the cluster that a node belonged to before it lost its files. The zero value names none.
@@ -111,37 +110,11 @@ type StateMachine interface {
 	WaitForIndex(ctx context.Context, index uint64) error
 }
 
-// timing has the intervals of the leader's work on the membership.
-type timing struct {
-	checkInterval   time.Duration // between two checks of all servers
-	stabilization   time.Duration // how long a new node must keep up before it becomes a voter
-	replaceAfter    time.Duration // how long a node must be unreachable before another node can take its name
-	addressSettling time.Duration // how long a node must have a new address before it is written into the configuration
-}
-
-func defaultTiming(raftMultiplier int) timing {
-	return timing{
-		checkInterval:   time.Second,
-		stabilization:   2 * time.Second * time.Duration(raftMultiplier),
-		replaceAfter:    10 * time.Second,
-		addressSettling: 5 * time.Second,
-	}
-}
-
-const (
-	defaultDeadAfter         = time.Hour
-	defaultReadIndexInterval = 200 * time.Millisecond
-
-	// More entries are kept than lie between two snapshots, because a snapshot for a follower costs more than entries.
-	defaultSnapshotThreshold = 8192
-	defaultTrailingLogs      = 10240
-)
-
 func (c Config) withDefaults() Config {
 	c.DeadAfter = cmp.Or(c.DeadAfter, defaultDeadAfter)
 	c.ReadIndexInterval = cmp.Or(c.ReadIndexInterval, defaultReadIndexInterval)
 	c.BootstrapDelay *= time.Duration(c.RaftMultiplier)
-	c.timing = cmp.Or(c.timing, defaultTiming(c.RaftMultiplier))
+	c.addressSettling = cmp.Or(c.addressSettling, defaultAddressSettling)
 	if c.Unfit == nil {
 		c.Unfit = func() error { return nil }
 	}
@@ -172,75 +145,4 @@ func (c Config) Validate() error {
 		return errors.New("a member needs a network, a state machine and a log")
 	}
 	return nil
-}
-
-// validateName checks that a node's name can be part of a [Server] address.
-func validateName(name string) error {
-	if name == "" {
-		return errors.New("the node's name is missing")
-	}
-	if strings.ContainsAny(name, "/@") {
-		return fmt.Errorf("the node's name %q must not contain / or @", name)
-	}
-	return nil
-}
-
-// The timeouts of Raft, before the multiplier.
-const (
-	heartbeatTimeout = 500 * time.Millisecond
-	electionTimeout  = 500 * time.Millisecond
-	leaseTimeout     = 250 * time.Millisecond
-)
-
-func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- bool) *raft.Config {
-	config := raft.DefaultConfig()
-	config.LocalID = raft.ServerID(raftID)
-	config.HeartbeatTimeout = heartbeatTimeout * time.Duration(c.RaftMultiplier)
-	config.ElectionTimeout = electionTimeout * time.Duration(c.RaftMultiplier)
-	config.LeaderLeaseTimeout = leaseTimeout * time.Duration(c.RaftMultiplier)
-	config.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
-	config.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
-	if c.SnapshotThreshold > 0 {
-		config.SnapshotInterval = time.Second // how often Raft checks the threshold
-	}
-	config.NoSnapshotRestoreOnStart = skipSnapshot
-	config.NoLegacyTelemetry = true
-	config.NotifyCh = leadership
-	config.Logger = raftLogger(c.Log.With("part", "raft"))
-	if c.TuneRaft != nil {
-		c.TuneRaft(config)
-	}
-	return config
-}
-
-// Storage keeps the log, the term, the vote and the snapshots of Raft. Only Log is called concurrently.
-type Storage interface {
-	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
-	// snapshot. See [raftlog.Store.Recover].
-	Recover(applied uint64) (fromCheckpoint bool, err error)
-
-	// StartRaft starts Raft with the stored state.
-	StartRaft(config *raft.Config, machine raft.BatchingFSM, transport raft.Transport) (*raft.Raft, error)
-
-	// Log returns the log for reading, also while Raft runs.
-	Log() raft.LogStore
-
-	// Close is called after Raft has stopped.
-	Close() error
-}
-
-// openStorage opens the files of Raft in the data directory, unless the configuration has another storage.
-func (m *Member) openStorage() (Storage, error) {
-	c := m.config
-	if c.Storage != nil {
-		return c.Storage, nil
-	}
-	disk, err := raftlog.Open(raftlog.Config{
-		DataDir: c.DataDir, RaftID: m.RaftID(), New: m.identity.isNew, OnFailure: m.fail,
-		Logger: c.Log, RaftLogger: raftLogger(c.Log.With("part", "raft")),
-	})
-	if err != nil {
-		return nil, err
-	}
-	return disk, nil
 }

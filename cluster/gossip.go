@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -55,11 +54,6 @@ func (m nodeMeta) fits() error {
 	return err
 }
 
-// isForeign reports whether two nodes are members of different clusters.
-func (m nodeMeta) isForeign(other nodeMeta) bool {
-	return m.ClusterID != "" && other.ClusterID != "" && m.ClusterID != other.ClusterID
-}
-
 // gossipNode is a node that gossip knows. Gossip finds nodes, but no decision may depend on it alone.
 type gossipNode struct {
 	nodeMeta
@@ -67,9 +61,14 @@ type gossipNode struct {
 	GossipAddr string
 }
 
+func (n gossipNode) server() Server {
+	return Server{RaftID: n.RaftID, Name: n.Name, PeerAddr: n.PeerAddr, CommandVersion: n.CommandVersion}
+}
+
 // gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
 // may have the same name.
 type gossip struct {
+	raftID  string
 	list    *memberlist.Memberlist
 	address string // of this node
 	log     *slog.Logger
@@ -91,19 +90,17 @@ const (
 	pushPullInterval = 5 * time.Second
 )
 
-func newGossip(log *slog.Logger, local nodeMeta) *gossip {
+func newGossip(log *slog.Logger, raftID string, local nodeMeta, hear func(clusterID, from string)) *gossip {
 	return &gossip{
-		log: log, hear: func(string, string) {}, local: local, known: map[string]gossipNode{}, logged: map[string]bool{},
+		log: log, raftID: raftID, hear: hear, local: local, known: map[string]gossipNode{}, logged: map[string]bool{},
 		udp: udpMonitor{log: log, blocked: map[string]string{}},
 	}
 }
 
-func openGossip(c Config, raftID string, local nodeMeta, hear func(clusterID, from string)) (*gossip, error) {
-	log := c.Log.With("part", "gossip")
-	g := newGossip(log, local)
-	g.hear = hear
+// start opens the gossip port.
+func (g *gossip) start(c Config) error {
 	config := memberlist.DefaultLANConfig()
-	config.Name = raftID
+	config.Name = g.raftID
 	config.Transport = c.GossipTransport
 	config.Delegate = gossipDelegate{g}
 	config.Events = gossipEvents{g}
@@ -120,19 +117,22 @@ func openGossip(c Config, raftID string, local nodeMeta, hear func(clusterID, fr
 	config.TCPTimeout = gossipTimeout
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(c.GossipAddr); err != nil {
-		return nil, fmt.Errorf("--gossip-addr: %w", err)
+		return fmt.Errorf("--gossip-addr: %w", err)
 	}
 	if c.AdvertiseGossip != "" {
 		if config.AdvertiseAddr, config.AdvertisePort, err = resolveAddress(c.AdvertiseGossip); err != nil {
-			return nil, fmt.Errorf("--advertise-gossip: %w", err)
+			return fmt.Errorf("--advertise-gossip: %w", err)
 		}
 	}
 	if g.list, err = memberlist.Create(config); err != nil {
-		return nil, fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
+		return fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
 	}
 	g.address = g.list.LocalNode().Address() // Reading it later would be a data race with memberlist.
-	return g, nil
+	return nil
 }
+
+// GossipAddr returns the address at which gossip reaches this node.
+func (g *gossip) GossipAddr() string { return g.address }
 
 // updateMeta changes the metadata of this node.
 func (g *gossip) updateMeta(change func(*nodeMeta)) {
@@ -193,6 +193,9 @@ func (g *gossip) join(address string) error {
 
 // close tells the other nodes that this one leaves, and stops.
 func (g *gossip) close(timeout time.Duration) error {
+	if g.list == nil {
+		return nil // It has not started.
+	}
 	if err := g.list.Leave(timeout); err != nil {
 		g.log.Debug("the other nodes may not know yet that this node has stopped", "error", err)
 	}
@@ -211,15 +214,19 @@ func (d gossipDelegate) NodeMeta(int) []byte {
 	return b
 }
 
-func (gossipDelegate) NotifyMsg([]byte)                {}
+func (gossipDelegate) NotifyMsg([]byte) {}
+
 func (gossipDelegate) GetBroadcasts(int, int) [][]byte { return nil }
-func (gossipDelegate) LocalState(bool) []byte          { return nil }
-func (gossipDelegate) MergeRemoteState([]byte, bool)   {}
+
+func (gossipDelegate) LocalState(bool) []byte { return nil }
+
+func (gossipDelegate) MergeRemoteState([]byte, bool) {}
 
 // gossipEvents updates gossip.known.
 type gossipEvents struct{ g *gossip }
 
-func (e gossipEvents) NotifyJoin(n *memberlist.Node)   { e.update(n) }
+func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
+
 func (e gossipEvents) NotifyUpdate(n *memberlist.Node) { e.update(n) }
 
 // NotifyLeave keeps the node: it will probably come back at the same address.
@@ -247,66 +254,6 @@ func (e gossipEvents) NotifyConflict(known, other *memberlist.Node) {
 	}
 }
 
-var errForeignCluster = errors.New("the node is a member of another cluster")
-
-// foreignFilter keeps members of other clusters out of gossip. Otherwise two clusters that know one address of each other
-// would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
-type foreignFilter struct{ g *gossip }
-
-// NotifyAlive refuses a node of another cluster, and forgets what is known of it from before it had a cluster.
-func (f foreignFilter) NotifyAlive(node *memberlist.Node) error {
-	err := f.check(node)
-	if err != nil {
-		f.g.forget(node.Name)
-	}
-	return err
-}
-
-// NotifyMerge fails the exchange with a node that only knows members of other clusters. One of them is not enough for that:
-// a new node that knows two clusters must be able to talk to both.
-func (f foreignFilter) NotifyMerge(nodes []*memberlist.Node) error {
-	var refusal error
-	for _, node := range nodes {
-		err := f.check(node)
-		if err == nil {
-			return nil
-		}
-		refusal = err
-	}
-	return refusal
-}
-
-func (f foreignFilter) check(node *memberlist.Node) error {
-	var m nodeMeta
-	if err := json.Unmarshal(node.Meta, &m); err != nil {
-		return nil //nolint:nilerr // gossipEvents ignores the node
-	}
-	local := f.g.localMeta()
-	if !m.isForeign(local) {
-		return nil
-	}
-	if f.g.firstSeen(m.ClusterID) {
-		f.g.log.Warn("gossip has found a node of another cluster and ignores it: --join must name nodes of one cluster only",
-			"node", m.Name, "address", node.Address(), "cluster", m.ClusterID, "own_cluster", local.ClusterID)
-	}
-	return fmt.Errorf("%w: %s, not %s", errForeignCluster, m.ClusterID, local.ClusterID)
-}
-
-// blockedNode returns the node that can't be reached over UDP according to a message of memberlist. The reason may be a firewall on
-// the way, or one on this machine that rejects the packet at once.
-func (g *gossip) blockedNode(message string) (gossipNode, bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for id, n := range g.known {
-		if strings.HasPrefix(message, "Was able to connect to "+id+" over TCP but UDP probes failed") ||
-			strings.HasPrefix(message, "Failed to send UDP ping") && strings.Contains(message, "->"+n.GossipAddr+": ") &&
-				strings.HasSuffix(message, syscall.EPERM.Error()) {
-			return n, true
-		}
-	}
-	return gossipNode{}, false
-}
-
 // withNames replaces the Raft ids in a text with the names of the nodes.
 func (g *gossip) withNames(text string) string {
 	g.mu.Lock()
@@ -326,12 +273,6 @@ func (g *gossip) firstSeen(what string) bool {
 	return first
 }
 
-func (g *gossip) forget(raftID string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	delete(g.known, raftID)
-}
-
 // Peer is a node of this cluster as gossip knows it.
 type Peer struct {
 	RaftID, Name                   string
@@ -341,17 +282,16 @@ type Peer struct {
 
 // Peers returns the nodes of this cluster that gossip has found since the start, this one and dead ones included. No
 // decision may depend on it alone.
-func (m *Member) Peers() []Peer {
-	alive := map[string]bool{m.RaftID(): true}
-	for _, n := range m.gossip.aliveNodes() {
+func (g *gossip) Peers() []Peer {
+	alive := map[string]bool{g.raftID: true}
+	for _, n := range g.aliveNodes() {
 		alive[n.RaftID] = true
 	}
-	g := m.gossip
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	peers := make([]Peer, 0, len(g.known))
 	for id, n := range g.known {
-		if id == m.RaftID() || g.local.ClusterID != "" && n.ClusterID == g.local.ClusterID {
+		if id == g.raftID || g.local.ClusterID != "" && n.ClusterID == g.local.ClusterID {
 			peers = append(peers, Peer{
 				RaftID: id, Name: n.Name, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr, Alive: alive[id],
 			})

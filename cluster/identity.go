@@ -95,8 +95,14 @@ func (id *identity) get() identityRecord {
 	return id.rec
 }
 
-// clusterID returns the cluster of which the node is a member or for which it has voted.
-func (id *identity) clusterID() string {
+// RaftID returns the id of this data directory in Raft.
+func (id *identity) RaftID() string { return id.get().RaftID }
+
+// ClusterID returns the id of the cluster, or "" if the node is no member yet.
+func (id *identity) ClusterID() string { return id.get().ClusterID }
+
+// chosenCluster returns the cluster of which the node is a member or for which it has voted.
+func (id *identity) chosenCluster() string {
 	rec := id.get()
 	if rec.ClusterID == "" && rec.Vote != nil {
 		return rec.Vote.ClusterID
@@ -147,8 +153,8 @@ func (id *identity) vote(v bootstrapVote) error {
 	})
 }
 
-// formedCluster reports whether this process has voted to form its cluster.
-func (id *identity) formedCluster() bool {
+// FormedCluster reports whether this process has voted to form its cluster. Then no earlier process of this node had clients.
+func (id *identity) FormedCluster() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.formed

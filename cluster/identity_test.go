@@ -55,12 +55,12 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
 	vote := bootstrapVote{ClusterID: "A", Servers: []Server{{RaftID: "1", Name: "n1", PeerAddr: "p1"}, {RaftID: "2"}}}
-	if id.formedCluster() {
+	if id.FormedCluster() {
 		t.Error("the node has formed a cluster before it has voted")
 	}
 	for _, restarted := range []bool{false, true} {
-		if err := id.vote(vote); err != nil || id.formedCluster() == restarted {
-			t.Errorf("restarted %t: error %v, formed the cluster: %t", restarted, err, id.formedCluster())
+		if err := id.vote(vote); err != nil || id.FormedCluster() == restarted {
+			t.Errorf("restarted %t: error %v, formed the cluster: %t", restarted, err, id.FormedCluster())
 		}
 		for name, other := range map[string]bootstrapVote{
 			"another cluster": {ClusterID: "B", Servers: vote.Servers},
@@ -74,7 +74,7 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 		if err := id.join("B"); err == nil {
 			t.Errorf("restarted %t: the node joined another cluster", restarted)
 		}
-		if got := id.get(); id.clusterID() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
+		if got := id.get(); id.chosenCluster() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
 			t.Errorf("restarted %t: %+v", restarted, got)
 		}
 		id = newIdentity(t, dir)
@@ -85,8 +85,8 @@ func TestIdentityKeepsItsCluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	if err := id.join("A"); err != nil || id.formedCluster() {
-		t.Fatalf("error %v, formed the cluster: %t", err, id.formedCluster())
+	if err := id.join("A"); err != nil || id.FormedCluster() {
+		t.Fatalf("error %v, formed the cluster: %t", err, id.FormedCluster())
 	}
 	for range 2 { // before and after a restart
 		if got := id.get(); got.ClusterID != "A" || got.Vote != nil {

@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -22,8 +26,16 @@ const (
 	lateAnswerWait = 250 * time.Millisecond
 )
 
+// router sends calls to the leader, whichever node that is.
+type router struct {
+	raft       *raftNode
+	leadership *leadership
+	directory  *directory
+	diagnosis  *diagnosis
+}
+
 // CallLeader has the leader handle a request, and returns the answer. If this node is the leader, its handler is called
-// directly. The handler must return [ErrNotLeader] if its node is not, or no longer, the leader.
+// directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
 //
 // CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node was not the leader or
 // could not be reached. It stops waiting for an answer soon after another node has become the leader, because the previous
@@ -31,45 +43,49 @@ const (
 //
 // The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the request
 // although no answer came, [fault.IsUnknown] is true.
-func (m *Member) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
-	return m.callLeader(ctx, name, request, false)
+func (r *router) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
+	return r.callLeader(ctx, name, request, false)
 }
 
 // CallLeaderIdempotent is like [Member.CallLeader], for requests that may be handled more than once: it also tries again if
 // the leader may have handled the request but did not answer.
-func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
-	return m.callLeader(ctx, name, request, true)
+func (r *router) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
+	return r.callLeader(ctx, name, request, true)
 }
 
-func (m *Member) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (answer []byte, err error) {
-	call := m.newLeaderCall(name, request, &answer)
+func (r *router) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (answer []byte, err error) {
+	call := r.newLeaderCall(name, request, &answer)
 	call.idempotent = idempotent
 	err = call.run(ctx)
 	return answer, err
 }
 
-// newLeaderCall returns a call of the leader's handler with a name. It stores the answer.
-func (m *Member) newLeaderCall(name string, request []byte, answer *[]byte) leaderCall {
-	return leaderCall{cluster: m, try: func(ctx context.Context, to route) (err error) {
-		if to.leader == m.RaftID() {
-			*answer, err = m.peers.handlers[name](ctx, request)
-		} else {
-			*answer, err = m.callRemoteLeader(ctx, to, name, request)
-		}
-		return err
-	}}
+func (r *router) newCall(try func(context.Context, route) error) leaderCall {
+	return leaderCall{self: r.raft.id, route: r.leadership.route, writeError: r.diagnosis.WriteError, try: try}
 }
 
-// callRemoteLeader is one try of a call to another node. It returns [ErrNotLeader] if nothing was done.
-func (m *Member) callRemoteLeader(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
+// newLeaderCall returns a call of the leader's handler with a name. It stores the answer.
+func (r *router) newLeaderCall(name string, request []byte, answer *[]byte) leaderCall {
+	return r.newCall(func(ctx context.Context, to route) (err error) {
+		if to.leader == r.raft.id {
+			*answer, err = r.directory.callAny(ctx, to.leader, name, request)
+		} else {
+			*answer, err = r.callRemoteLeader(ctx, to, name, request)
+		}
+		return err
+	})
+}
+
+// callRemoteLeader is one try of a call to another node. It returns [fault.ErrNotLeader] if nothing was done.
+func (r *router) callRemoteLeader(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
 	if to.via != "" {
 		name, request = callForward, forwardRequest(name, request)
 	}
-	answer, err := m.Call(ctx, to.next(), name, request)
-	if errors.Is(err, ErrUnreachable) {
-		return nil, ErrNotLeader
+	answer, err := r.directory.Call(ctx, to.next(), name, request)
+	if errors.Is(err, peer.ErrUnreachable) {
+		return nil, fault.ErrNotLeader
 	}
-	if errors.Is(err, ErrNoAnswer) {
+	if errors.Is(err, peer.ErrNoAnswer) {
 		return nil, fault.Unknown(fmt.Errorf("%w has answered: %w", fault.ErrNoLeader, err))
 	}
 	return answer, err
@@ -77,19 +93,14 @@ func (m *Member) callRemoteLeader(ctx context.Context, to route, name string, re
 
 // leaderCall is a call to the leader, with as many tries as it needs.
 type leaderCall struct {
-	cluster    leaderSource
+	self       string // Raft id
+	route      func() (r route, changed <-chan struct{})
+	writeError func() error
 	idempotent bool
 
-	// try calls a node that is said to be the leader. [ErrNotLeader] means that nothing was done, [fault.IsUnknown] that the
+	// try calls a node that is said to be the leader. [fault.ErrNotLeader] means that nothing was done, [fault.IsUnknown] that the
 	// call may have taken effect.
 	try func(ctx context.Context, to route) error
-}
-
-// leaderSource is the part of [Member] that a leaderCall needs.
-type leaderSource interface {
-	RaftID() string
-	route() (r route, changed <-chan struct{})
-	WriteError() error
 }
 
 func (c leaderCall) run(ctx context.Context) error {
@@ -97,9 +108,9 @@ func (c leaderCall) run(ctx context.Context) error {
 	defer giveUp.Stop()
 	uncertain := false // an earlier try may have taken effect
 	for {
-		to, changed := c.cluster.route()
+		to, changed := c.route()
 		err := c.tryOnce(ctx, to)
-		retry := errors.Is(err, ErrNotLeader) || c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil
+		retry := errors.Is(err, fault.ErrNotLeader) || c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil
 		if !retry {
 			if ctx.Err() != nil && errors.Is(err, fault.ErrTimeout) {
 				err = c.explainTimeout(err)
@@ -107,23 +118,21 @@ func (c leaderCall) run(ctx context.Context) error {
 			return afterTries(err, uncertain)
 		}
 		uncertain = uncertain || fault.IsUnknown(err)
-		pause := time.NewTimer(leaderRetryInterval)
 		select {
 		case <-changed:
-		case <-pause.C:
+		case <-time.After(leaderRetryInterval):
 		case <-giveUp.C:
-			return afterTries(noLeaderError(c.cluster.WriteError(), "has accepted the request"), uncertain)
+			return afterTries(noLeaderError(c.writeError(), "has accepted the request"), uncertain)
 		case <-ctx.Done():
-			reason := noLeaderError(c.cluster.WriteError(), "has accepted the request")
+			reason := noLeaderError(c.writeError(), "has accepted the request")
 			return afterTries(fmt.Errorf("%w: %s", fault.ErrTimeout, reason.Error()), uncertain)
 		}
-		pause.Stop()
 	}
 }
 
 // explainTimeout adds why writes fail at present, if that is known.
 func (c leaderCall) explainTimeout(err error) error {
-	if reason := c.cluster.WriteError(); reason != nil {
+	if reason := c.writeError(); reason != nil {
 		return fmt.Errorf("%w: %s", err, reason.Error())
 	}
 	return err
@@ -142,8 +151,8 @@ func afterTries(err error, uncertain bool) error {
 func (c leaderCall) tryOnce(ctx context.Context, to route) error {
 	switch to.leader {
 	case "":
-		return ErrNotLeader
-	case c.cluster.RaftID():
+		return fault.ErrNotLeader
+	case c.self:
 		return c.try(ctx, to)
 	}
 	tryCtx, cancel := context.WithCancel(ctx)
@@ -165,7 +174,7 @@ func (c leaderCall) tryOnce(ctx context.Context, to route) error {
 // awaitSuccessor waits until another node has been the leader for a moment. It returns false if ctx ends before.
 func (c leaderCall) awaitSuccessor(ctx context.Context, leader string) bool {
 	for {
-		current, changed := c.cluster.route()
+		current, changed := c.route()
 		if current.leader != leader && current.leader != "" {
 			break
 		}
@@ -175,10 +184,23 @@ func (c leaderCall) awaitSuccessor(ctx context.Context, leader string) bool {
 			return false
 		}
 	}
-	select {
-	case <-time.After(lateAnswerWait):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return pause.For(ctx, lateAnswerWait)
+}
+
+// callForward asks a node to pass a request on to the leader that it follows. The request has the name of the call, a line
+// break and the request for the leader.
+const callForward = "forward"
+
+func forwardRequest(name string, request []byte) []byte {
+	return slices.Concat([]byte(name), []byte("\n"), request)
+}
+
+// handleForward tries the leader once, and only directly, so a request never passes more than one other node. The caller
+// repeats it if necessary.
+func (r *router) handleForward(ctx context.Context, b []byte) (answer []byte, err error) {
+	name, request, _ := bytes.Cut(b, []byte("\n"))
+	leader, _ := r.leadership.Leader()
+	call := r.newLeaderCall(string(name), request, &answer)
+	err = call.tryOnce(ctx, route{leader: leader})
+	return answer, err
 }

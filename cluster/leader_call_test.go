@@ -3,15 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
 )
 
 // fakeLeaderSource is a cluster whose leader the test sets. This node is "self".
@@ -25,9 +22,7 @@ func newFakeLeaderSource(leader string) *fakeLeaderSource {
 	return &fakeLeaderSource{leader: leader, changed: make(chan struct{})}
 }
 
-func (e *fakeLeaderSource) RaftID() string { return "self" }
-
-func (e *fakeLeaderSource) WriteError() error { return nil }
+func noError() error { return nil }
 
 func (e *fakeLeaderSource) route() (route, <-chan struct{}) {
 	e.mu.Lock()
@@ -61,7 +56,7 @@ func TestLeaderCall(t *testing.T) {
 	}{
 		{name: "the first leader answers", tries: 1},
 		{name: "the handler's error is returned", old: fault.ErrConflict, want: fault.ErrConflict, tries: 1},
-		{name: "nothing was done", old: ErrNotLeader, tries: retries, took: time.Second},
+		{name: "nothing was done", old: fault.ErrNotLeader, tries: retries, took: time.Second},
 		{name: "lost", old: errLost, want: fault.ErrNoLeader, unknown: true, tries: 1},
 		{name: "lost and idempotent", old: errLost, idempotent: true, tries: retries, took: time.Second},
 		{name: "paused", old: noAnswer, want: fault.ErrNoLeader, unknown: true, tries: 1, took: time.Second + lateAnswerWait},
@@ -80,7 +75,7 @@ func TestLeaderCall(t *testing.T) {
 					cluster.elect("new")
 				})
 				tries := 0
-				call := leaderCall{cluster: cluster, idempotent: c.idempotent, try: func(ctx context.Context, to route) error {
+				call := leaderCall{self: "self", route: cluster.route, writeError: noError, idempotent: c.idempotent, try: func(ctx context.Context, to route) error {
 					tries++
 					if to.leader == "new" {
 						return c.new
@@ -108,7 +103,7 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("")
-		call := leaderCall{cluster: cluster, try: func(context.Context, route) error { return nil }}
+		call := leaderCall{self: "self", route: cluster.route, writeError: noError, try: func(context.Context, route) error { return nil }}
 		start := time.Now()
 		err := call.run(t.Context())
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) || time.Since(start) != leaderWait {
@@ -132,7 +127,7 @@ func TestLeaderCallWaitsForItsAnswerUntilAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("leader")
-		call := leaderCall{cluster: cluster, try: func(ctx context.Context, to route) error {
+		call := leaderCall{self: "self", route: cluster.route, writeError: noError, try: func(ctx context.Context, to route) error {
 			cluster.elect("")
 			time.Sleep(10 * lateAnswerWait)
 			cluster.elect(to.leader)
@@ -141,45 +136,6 @@ func TestLeaderCallWaitsForItsAnswerUntilAnotherNodeLeads(t *testing.T) {
 		}}
 		if err := call.run(t.Context()); err != nil {
 			t.Error(err)
-		}
-	})
-}
-
-func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
-	t.Parallel()
-	kinds := []error{
-		fault.ErrConflict, fault.ErrNodeNotFound, fault.ErrTimeout, fault.ErrNoLeader, fault.ErrOverloaded, fault.ErrDiskFull,
-		registry.ErrInvalid, registry.ErrInstanceNotFound, registry.ErrPreconditionFailed, registry.ErrSuperseded,
-		fault.ErrNodeTooOld, errors.New("other"),
-	}
-	handlers := map[string]Handler{}
-	sent := map[string]error{}
-	for i, kind := range kinds {
-		wrapped := fmt.Errorf("%w: details", kind)
-		for j, err := range []error{wrapped, fault.Unknown(wrapped), &operation.Error{Position: i, Err: wrapped}} {
-			name := fmt.Sprintf("%d-%d", i, j)
-			sent[name] = err
-			handlers[name] = func(context.Context, []byte) ([]byte, error) { return nil, err }
-		}
-	}
-	synctest.Test(t, func(t *testing.T) {
-		k := newPeerPair(t, "A", "A", handlers)
-		defer k.end(t)
-		for name, want := range sent {
-			_, got := k.call(t, name, nil)
-			if got.Error() != want.Error() || fault.IsUnknown(got) != fault.IsUnknown(want) {
-				t.Errorf("%q became %q", want, got)
-			}
-			for _, kind := range kinds[:len(kinds)-1] {
-				if errors.Is(got, kind) != errors.Is(want, kind) {
-					t.Errorf("%q: errors.Is(%v) is %t", want, kind, errors.Is(got, kind))
-				}
-			}
-			wantOp, _ := errors.AsType[*operation.Error](want)
-			gotOp, _ := errors.AsType[*operation.Error](got)
-			if (wantOp == nil) != (gotOp == nil) || wantOp != nil && wantOp.Position != gotOp.Position {
-				t.Errorf("%q: operation %v, want %v", want, gotOp, wantOp)
-			}
 		}
 	})
 }

@@ -2,19 +2,21 @@ package cluster
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/pause"
 )
 
 // leadership follows which node is the leader.
 type leadership struct {
 	changes      chan bool             // whether this node became or ceased to be the leader; Raft waits for the receiver
 	observations chan raft.Observation // of other changes
-	observer     *raft.Observer
-	raft         *raft.Raft
+	raft         *raftNode
 
 	// readyTerm is the term in which this node is the leader and has applied all entries of earlier terms, or 0.
 	readyTerm atomic.Uint64
@@ -26,8 +28,9 @@ type leadership struct {
 	changed chan struct{} // closed when leader or the route changes
 }
 
-func newLeadership() *leadership {
+func newLeadership(r *raftNode) *leadership {
 	return &leadership{
+		raft:         r,
 		changes:      make(chan bool, 16),
 		observations: make(chan raft.Observation, 64),
 		changed:      make(chan struct{}),
@@ -37,23 +40,15 @@ func newLeadership() *leadership {
 
 // observe starts to receive observations. Raft drops observations if the channel is full, because waiting for the receiver
 // could block its shutdown. That does no harm: after each observation, update asks Raft for the current leader.
-func (l *leadership) observe(r *raft.Raft) {
-	l.raft = r
-	l.observer = raft.NewObserver(l.observations, false, func(o *raft.Observation) bool {
+func (l *leadership) observe() {
+	l.raft.RegisterObserver(raft.NewObserver(l.observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation:
 			return true
 		}
 		return false
-	})
-	r.RegisterObserver(l.observer)
+	}))
 	l.update()
-}
-
-func (l *leadership) close() {
-	if l.observer != nil {
-		l.raft.DeregisterObserver(l.observer)
-	}
 }
 
 // update asks Raft for the leader. It returns the previous and the current one.
@@ -96,171 +91,75 @@ func (l *leadership) currentView() leaderView {
 	return l.view
 }
 
-func (l *leadership) current() (raft.ServerID, <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.leader, l.changed
-}
-
 // IsLeader reports whether Raft considers this node the leader. Another node may have been elected already.
-func (m *Member) IsLeader() bool { return m.raft.State() == raft.Leader }
+func (l *leadership) IsLeader() bool { return l.raft.isLeader() }
 
 // ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0. Another
 // node may have been elected already.
-func (m *Member) ReadyTerm() uint64 { return m.leadership.readyTerm.Load() }
+func (l *leadership) ReadyTerm() uint64 { return l.readyTerm.Load() }
 
 // Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when the
 // leader changes, and sometimes without a change.
-func (m *Member) Leader() (raftID string, changed <-chan struct{}) {
-	leader, changed := m.leadership.current()
-	return string(leader), changed
+func (l *leadership) Leader() (raftID string, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return string(l.leader), l.changed
 }
 
 // LeaderSince returns since when this node knows the current leader, or none.
-func (m *Member) LeaderSince() time.Time {
-	m.leadership.mu.Lock()
-	defer m.leadership.mu.Unlock()
-	return m.leadership.since
+func (l *leadership) LeaderSince() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.since
 }
 
 // route returns the way of requests to the leader. The channel is closed when it changes.
-func (m *Member) route() (r route, changed <-chan struct{}) {
-	m.leadership.mu.Lock()
-	defer m.leadership.mu.Unlock()
-	return m.leadership.view.route, m.leadership.changed
+func (l *leadership) route() (r route, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.view.route, l.changed
 }
 
 // Term returns the current Raft term.
-func (m *Member) Term() uint64 { return m.raft.CurrentTerm() }
+func (l *leadership) Term() uint64 { return l.raft.CurrentTerm() }
 
-// watchLeadership runs the tasks of the leader while this node is the leader, and logs changes, until ctx ends.
-func (m *Member) watchLeadership(ctx context.Context) {
-	var tasks leaderTasks
-	defer tasks.stop()
-	unreachable := unreachablePeers{}
-	for {
-		select {
-		case leading := <-m.leadership.changes:
-			m.stopLeading(&tasks)
-			clear(unreachable)
-			if leading {
-				m.contact.begin(m.raft.CurrentTerm())
-				tasks.start(ctx, m.awaitReady, m.runAutopilot, m.updateAddresses, m.recordEvents)
-			}
-		case o := <-m.leadership.observations:
-			if previous, leader := m.leadership.update(); leader != previous {
-				m.logLeader(previous, leader)
-			}
-			if !m.IsLeader() {
-				continue
-			}
-			switch id, change := unreachable.update(o); change {
-			case becameUnreachable:
-				if m.hasStopped(id) {
-					m.config.Log.Info("a node has stopped", "node", m.nameOf(string(id)))
-				} else {
-					m.config.Log.Warn("a node does not answer", "node", m.nameOf(string(id)))
-				}
-			case becameReachable:
-				m.config.Log.Info("a node answers again", "node", m.nameOf(string(id)))
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
+// stateLeader is the [Member.State] of a leader.
+const stateLeader = "leader"
 
-// stopLeading resets readyTerm before it stops the tasks, because that may take time, and again after it, because awaitReady
-// may have set it meanwhile.
-func (m *Member) stopLeading(tasks *leaderTasks) {
-	m.leadership.readyTerm.Store(0)
-	tasks.stop()
-	m.leadership.readyTerm.Store(0)
-	m.health.Store(nil)
-}
-
-func (m *Member) logLeader(previous, leader raft.ServerID) {
-	log := m.config.Log.With("term", m.raft.CurrentTerm())
-	switch {
-	case string(previous) == m.RaftID() && leader == "":
-		log.Info("this node is not the leader any more")
-	case leader == "":
-		log.Info("this node does not hear from the leader any more", "leader", m.nameOf(string(previous)))
-	case string(leader) == m.RaftID():
-		log.Info("this node is the leader")
-	default:
-		log.Info("this node follows the leader", "leader", m.nameOf(string(leader)))
-	}
-}
+// State returns this node's role in Raft: leader, follower, candidate or shutdown.
+func (l *leadership) State() string { return strings.ToLower(l.raft.State().String()) }
 
 // awaitReady sets readyTerm when a barrier has passed the state machine of a new leader. All entries of earlier terms are
 // applied then. The term is compared afterwards, because this node may have lost the leadership and won another term.
-func (m *Member) awaitReady(ctx context.Context) {
-	for m.raft.State() == raft.Leader {
-		term := m.raft.CurrentTerm()
-		err := m.await(ctx, m.raft.Barrier(enqueueAttempt))
-		if err == nil && m.raft.State() == raft.Leader && m.raft.CurrentTerm() == term {
-			m.leadership.readyTerm.Store(term)
+func (l *leadership) awaitReady(ctx context.Context) {
+	for l.raft.isLeader() {
+		term := l.raft.CurrentTerm()
+		err := l.raft.await(ctx, l.raft.Barrier(enqueueAttempt))
+		if err == nil && l.raft.isLeader() && l.raft.CurrentTerm() == term {
+			l.readyTerm.Store(term)
 			return
 		}
-		select {
-		case <-time.After(leaderRetryInterval): // Raft fails at once while leadership is being transferred.
-		case <-ctx.Done():
+		if !pause.For(ctx, leaderRetryInterval) { // Raft fails at once while leadership is being transferred.
 			return
 		}
 	}
 }
 
-// leaderTasks are the goroutines that work for the cluster while this node is the leader. It is used by one goroutine.
-type leaderTasks struct {
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+// LeaderHTTP returns the address of the leader's API, or "" if it is unknown. This node may not be able to reach it.
+func (m *Member) LeaderHTTP() string {
+	to, _ := m.leadership.route()
+	if to.leader == m.RaftID() {
+		return m.config.AdvertiseHTTP
+	}
+	n, _ := m.gossip.node(to.leader)
+	return n.HTTPAddr
 }
 
-func (t *leaderTasks) start(ctx context.Context, tasks ...func(context.Context)) {
-	t.stop()
-	ctx, t.cancel = context.WithCancel(ctx)
-	for _, task := range tasks {
-		t.running.Go(func() { task(ctx) })
+// LeaderName returns the name of the leader, or "" if it is unknown. This node may not be able to reach it.
+func (m *Member) LeaderName() string {
+	to, _ := m.leadership.route()
+	if to.leader == "" {
+		return ""
 	}
-}
-
-// stop waits until all tasks have ended. It can be called without any.
-func (t *leaderTasks) stop() {
-	if t.cancel != nil {
-		t.cancel()
-		t.running.Wait()
-		t.cancel = nil
-	}
-}
-
-// unreachableAfter is how long a node must be unreachable before the log says so.
-const unreachableAfter = 2 * time.Second
-
-// unreachablePeers are the nodes that do not answer the heartbeats of this leader. Raft reports each failed heartbeat; only
-// a longer failure and the recovery are worth a log line.
-type unreachablePeers map[raft.ServerID]bool
-
-type reachability int
-
-const (
-	unchanged reachability = iota
-	becameUnreachable
-	becameReachable
-)
-
-func (u unreachablePeers) update(o raft.Observation) (raft.ServerID, reachability) {
-	switch data := o.Data.(type) {
-	case raft.FailedHeartbeatObservation:
-		if !u[data.PeerID] && time.Since(data.LastContact) > unreachableAfter {
-			u[data.PeerID] = true
-			return data.PeerID, becameUnreachable
-		}
-	case raft.ResumedHeartbeatObservation:
-		if u[data.PeerID] {
-			delete(u, data.PeerID)
-			return data.PeerID, becameReachable
-		}
-	}
-	return "", unchanged
+	return m.directory.nameOf(to.leader)
 }

@@ -1,10 +1,7 @@
 package cluster
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,11 +59,12 @@ func TestRaftNeverWaitsForItsObserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []*leadership
 		rafts, transports := startRafts(t, 3, func(int) chan<- bool {
-			all = append(all, newLeadership())
+			all = append(all, newLeadership(&raftNode{}))
 			return all[len(all)-1].changes
 		})
 		for i, r := range rafts {
-			all[i].observe(r)
+			all[i].raft.Raft = r
+			all[i].observe()
 		}
 		for range 3 {
 			time.Sleep(5 * time.Second)
@@ -82,40 +80,22 @@ func TestRaftNeverWaitsForItsObserver(t *testing.T) {
 				}
 			}
 		}
-		for i, r := range rafts {
+		for _, r := range rafts {
 			if err := r.Shutdown().Error(); err != nil { // would block if a goroutine of Raft waited
 				t.Error(err)
 			}
-			all[i].close()
 		}
 	})
-}
-
-// A task of the leader may set readyTerm while it is being stopped.
-func TestFormerLeaderIsNotReady(t *testing.T) {
-	t.Parallel()
-	m := &Member{leadership: newLeadership()}
-	m.leadership.readyTerm.Store(7)
-	var tasks leaderTasks
-	var meanwhile uint64
-	tasks.start(t.Context(), func(ctx context.Context) {
-		<-ctx.Done()
-		meanwhile = m.leadership.readyTerm.Load()
-		m.leadership.readyTerm.Store(7)
-	})
-	m.stopLeading(&tasks)
-	if afterwards := m.leadership.readyTerm.Load(); meanwhile != 0 || afterwards != 0 {
-		t.Errorf("ready in term %d during the stop, and in term %d after it", meanwhile, afterwards)
-	}
 }
 
 func TestLeadershipFollowsRaft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLeadership()
+		l := newLeadership(&raftNode{})
 		rafts, _ := startRafts(t, 1, func(int) chan<- bool { return l.changes })
-		l.observe(rafts[0])
-		before, changed := l.current()
+		l.raft.Raft = rafts[0]
+		l.observe()
+		before, changed := l.Leader()
 		time.Sleep(time.Minute)
 		select {
 		case <-l.observations:
@@ -130,7 +110,7 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 		default:
 			t.Error("the channel is not closed")
 		}
-		if now, _ := l.current(); before != "" || now != "0" {
+		if now, _ := l.Leader(); before != "" || now != "0" {
 			t.Errorf("the leader was %q and is %q", before, now)
 		}
 		if previous, leader := l.update(); previous != leader {
@@ -139,102 +119,39 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 		if err := rafts[0].Shutdown().Error(); err != nil {
 			t.Error(err)
 		}
-		l.close()
 	})
-}
-
-func TestUnreachablePeersAreReportedOnce(t *testing.T) {
-	t.Parallel()
-	unreachable := unreachablePeers{}
-	failed := raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "x"}}
-	short := raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "x", LastContact: time.Now()}}
-	resumed := raft.Observation{Data: raft.ResumedHeartbeatObservation{PeerID: "x"}}
-	for i, c := range []struct {
-		observation raft.Observation
-		want        reachability
-	}{
-		{resumed, unchanged}, {short, unchanged}, {resumed, unchanged}, {failed, becameUnreachable}, {failed, unchanged}, {resumed, becameReachable}, {resumed, unchanged},
-		{failed, becameUnreachable}, {raft.Observation{Data: raft.LeaderObservation{}}, unchanged},
-	} {
-		if _, got := unreachable.update(c.observation); got != c.want {
-			t.Errorf("observation %d: %v, want %v", i, got, c.want)
-		}
-	}
-}
-
-func TestLeaderLogsUnreachableNodesOnce(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 3, func(c *Config) {
-		c.TuneRaft = func(r *raft.Config) { // no election
-			r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = 2*time.Second, 2*time.Second, 1900*time.Millisecond
-		}
-	})
-	leader := c.leader()
-	away := c.others(leader)[0]
-	for _, n := range c.others(away) {
-		c.network.disconnect(away.config.Name, n.config.Name)
-	}
-	leader.logs.waitFor(t, `msg="a node does not answer" node=`+away.config.Name)
-	c.network.reconnect()
-	leader.logs.waitFor(t, `msg="a node answers again" node=`+away.config.Name)
-	if n := len(leader.logs.lines("does not answer")); n != 1 {
-		t.Errorf("logged %d times", n)
-	}
-	if errs := leader.logs.lines("level=ERROR"); len(errs) > 0 {
-		t.Errorf("errors were logged:\n%s", strings.Join(errs, ""))
-	}
 }
 
 func TestLeaderIsReadyAfterItHasAppliedTheLog(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 1)
-	index := c.commit("before")
-	n := c.nodes[0]
-	n.stop()
-	n.open()
-	release := n.machine.hold()
-	defer release()
-	if err := n.Start(); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-n.machine.held:
-	case <-testContext(t).Done():
-		t.Fatal("the log is not being applied")
-	}
-	testutil.Eventually(t, testTimeout, func() error {
-		if !n.IsLeader() {
-			return fmt.Errorf("the node is not the leader")
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		index := c.commit("before")
+		n := c.nodes[0]
+		n.stop()
+		n.open()
+		release := n.machine.hold()
+		defer release()
+		if err := n.Start(); err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
-	if read, err := n.confirmAsLeader(t.Context()); err == nil {
-		t.Errorf("the leader confirms %d before it has applied %d", read, index)
-	}
-	release()
-	if read, err := n.ReadIndex(testContext(t)); err != nil || read < index {
-		t.Errorf("read index %d (%v), want %d", read, err, index)
-	}
-}
-
-func TestLeaderTasksEndWithTheLeadership(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, 3, fastMembership)
-	old := c.leader()
-	next := c.others(old)[0]
-	testutil.Eventually(t, testTimeout, func() error {
-		if _, ok := old.contact.lastStatus(raft.ServerID(next.RaftID())); !ok {
-			return errors.New("the leader has asked no node")
+		select {
+		case <-n.machine.held:
+		case <-testContext(t).Done():
+			t.Fatal("the log is not being applied")
 		}
-		return nil
-	})
-	if _, err := old.TransferLeadership(testContext(t), next.config.Name); err != nil {
-		t.Fatal(err)
-	}
-	testutil.Eventually(t, testTimeout, func() error {
-		if silent := old.sinceAnswer(next); silent < 5*old.config.timing.checkInterval {
-			return fmt.Errorf("the former leader has asked %s ago", silent)
+		testutil.Eventually(t, testTimeout, func() error {
+			if !n.IsLeader() {
+				return fmt.Errorf("the node is not the leader")
+			}
+			return nil
+		})
+		if read, err := n.confirmer.confirmAsLeader(t.Context()); err == nil {
+			t.Errorf("the leader confirms %d before it has applied %d", read, index)
 		}
-		return nil
+		release()
+		if read, err := n.ReadIndex(testContext(t)); err != nil || read < index {
+			t.Errorf("read index %d (%v), want %d", read, err, index)
+		}
 	})
 }

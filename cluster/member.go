@@ -1,178 +1,224 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-	autopilot "github.com/hashicorp/raft-autopilot"
+
+	"github.com/musterhq/muster/cluster/peer"
 )
 
-// Member is this process as a member of a cluster. Its methods can be called concurrently.
+// Member is this process as a member of a cluster. It assembles, starts and closes the parts, none of which knows the member.
+// Its methods can be called concurrently.
 type Member struct {
-	config   Config
-	identity *identity
-	port     *peerPort
-	peers    *peers
-	gossip   *gossip
-	storage  Storage
+	// The exported methods of these parts are those of the member.
+	*identity
+	*gossip
+	*leadership
+	*directory
+	*bootstrapper
+	*removalWatcher
+	*transferrer
+	*diagnosis
+	*router
+	*proposer
+	*reader
+	*eventRecorder
 
-	started    time.Time
-	transport  *raft.NetworkTransport
-	raft       *raft.Raft
-	leadership *leadership
-	notifier   *commitNotifier
-	freshness  freshness
-	contact    contacts                     // of this node as the leader
-	removed    atomic.Pointer[removedError] // nil unless this node was removed
-	health     atomic.Pointer[autopilot.State]
-	handover   atomic.Pointer[handover] // the last transfer of the leadership to this node
-	removals   removals                 // by this node as the leader
-
-	batcher      *batcher
+	port         *peer.Port
 	resigner     *resigner
-	gate         transferGate
-	transferring chan struct{} // has a value during a transfer of the leadership
+	batcher      *batcher
+	raft         *raftNode
+	heard        *heardClusters
+	notifier     *commitNotifier
+	joiner       *gossipJoiner
+	finder       *finder
+	contacts     *contacts
+	appender     *appender
+	routeWatcher *routeWatcher
+	confirmer    *confirmer
+	membership   *membership
+	pilot        *pilot
 
-	changingServers chan struct{} // see lockServers
-
-	rounds       *coalescer[confirmation] // for the reads on this node
-	leaderRounds *coalescer[confirmation] // for all nodes that ask this leader
-
-	joinTried    atomic.Bool // all join addresses were contacted once
-	joinFailures atomic.Pointer[[]joinFailure]
-	listenUntil  time.Time             // see Config.BootstrapDelay
-	findMu       sync.Mutex            // held while this node looks for a cluster or forms one
-	notFound     atomic.Pointer[error] // why this node has found no cluster; nil before the first try
-	lastHeard    atomic.Pointer[heardNode]
-
-	cancel      context.CancelFunc // of the goroutines
-	wait        sync.WaitGroup     // for the goroutines
-	raftStopped chan struct{}
-	failed      chan error
+	config  Config
+	started time.Time
+	cancel  context.CancelFunc // of the goroutines
+	wait    sync.WaitGroup     // for the goroutines
+	failed  chan error
 }
 
 // New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
-func New(ctx context.Context, c Config) (_ *Member, err error) {
+func New(ctx context.Context, c Config) (*Member, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	m := &Member{
-		config: c.withDefaults(), transferring: make(chan struct{}, 1), changingServers: make(chan struct{}, 1),
-		cancel: func() {}, raftStopped: make(chan struct{}), failed: make(chan error, 1),
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, m.Close(ctx))
-		}
-	}()
+	m := &Member{config: c.withDefaults(), cancel: func() {}, failed: make(chan error, 1)}
+	var err error
 	if m.identity, err = openIdentity(c.DataDir, m.fail); err != nil {
 		return nil, err
 	}
-	if c.Rejoin.ClusterID != "" && m.identity.clusterID() == "" {
+	if c.Rejoin.ClusterID != "" && m.identity.chosenCluster() == "" {
 		m.config.BootstrapExpect = 0
 		m.config.Join = append(slices.Clone(c.Join), c.Rejoin.Gossip...)
 	}
-	if m.storage, err = m.openStorage(); err != nil {
+	storage, err := m.openStorage()
+	if err != nil {
 		return nil, err
 	}
-	if err = m.identity.save(); err != nil {
-		return nil, err
+	if err := m.identity.save(); err != nil {
+		return nil, errors.Join(err, storage.Close())
 	}
 	m.identity.hear(c.Rejoin.ClusterID)
-	if m.port, err = openPort(ctx, c.Network, c.PeerAddr, m.RaftID(), m.identity.clusterID, m.hear, c.Log); err != nil {
-		return nil, err
+	m.heard = &heardClusters{identity: m.identity, log: c.Log}
+	m.port, err = peer.Open(ctx, peer.Config{
+		Network: c.Network, Listen: c.PeerAddr, RaftID: m.RaftID(), ClusterID: m.identity.chosenCluster, Hear: m.heard.hearPeer, Log: c.Log,
+	})
+	if err != nil {
+		return nil, errors.Join(err, storage.Close())
 	}
-	if err = m.gossipMeta().fits(); err != nil {
-		return nil, err
-	}
-	m.peers = newPeers(m.port.connections, m.RaftID(), m.identity.clusterID, c.Log)
-	m.peers.hear = m.hear
-	m.leadership = newLeadership()
-	m.rounds = newCoalescer(m.confirm)
-	m.leaderRounds = newCoalescer(m.confirmAsLeader)
-	m.batcher = newBatcher(c.Machine, m.RaftID(), m.appendEntry, m.SupportedCommands)
-	m.resigner = &resigner{cluster: m, unfit: m.config.Unfit, log: c.Log}
+	m.assemble(storage)
 	m.setHandlers()
+	if err := m.gossip.localMeta().fits(); err != nil {
+		return nil, errors.Join(err, m.Close(ctx))
+	}
 	return m, nil
 }
 
-func (m *Member) setHandlers() {
-	m.Handle(callTerm, m.handleTerm)
-	m.Handle(callReadIndex, m.handleReadIndex)
-	m.Handle(callStatus, m.handleStatus)
-	m.Handle(callCanVote, m.handleCanVote)
-	m.Handle(callVote, m.handleVote)
-	m.Handle(callInit, m.handleInit)
-	m.Handle(callJoin, m.handleJoin)
-	m.Handle(callIsMember, m.handleIsMember)
-	m.Handle(callPropose, m.handlePropose)
-	m.Handle(callFit, m.resigner.handleFit)
-	m.Handle(callTransfer, m.handleTransfer)
-	m.Handle(callRemove, m.handleRemove)
-	m.Handle(callHandover, m.handleHandover)
-	m.Handle(callHealth, m.handleHealth)
-	m.Handle(callForward, m.handleForward)
+// assemble creates the parts. Each depends only on parts that are created before it.
+func (m *Member) assemble(storage Storage) {
+	c, gate := m.config, new(transferGate)
+	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
+	m.raft = &raftNode{id: self.RaftID, multiplier: c.RaftMultiplier, storage: storage, stopped: make(chan struct{})}
+	m.gossip = newGossip(c.Log.With("part", "gossip"), self.RaftID, m.gossipMeta(), m.heard.hear)
+	m.leadership = newLeadership(m.raft)
+	m.directory = &directory{raft: m.raft, gossip: m.gossip, port: m.port, self: self}
+	m.notifier = &commitNotifier{
+		raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1),
+		busy: map[raft.ServerID]bool{},
+	}
+
+	// Finding a cluster, and leaving it.
+	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, log: c.Log}
+	m.bootstrapper = &bootstrapper{
+		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
+		expect: c.BootstrapExpect, log: c.Log, deciding: make(contextMutex, 1),
+	}
+	m.finder = &finder{
+		identity: m.identity, raft: m.raft, gossip: m.gossip, heard: m.heard, directory: m.directory, joiner: m.joiner,
+		bootstrapper: m.bootstrapper, rejoin: c.Rejoin, log: c.Log,
+	}
+	m.removalWatcher = &removalWatcher{
+		identity: m.identity, raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, log: c.Log,
+	}
+
+	// Writes on the leader.
+	m.contacts = &contacts{raft: m.raft, gossip: m.gossip, directory: m.directory}
+	m.transferrer = &transferrer{
+		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts, gate: gate,
+		log: c.Log, transferring: make(contextMutex, 1),
+	}
+	m.resigner = &resigner{unfit: c.Unfit, log: c.Log, cluster: struct {
+		*identity
+		*leadership
+		*directory
+		*transferrer
+	}{m.identity, m.leadership, m.directory, m.transferrer}}
+	m.appender = &appender{raft: m.raft, gate: gate, resigner: m.resigner, name: c.Name}
+	m.batcher = newBatcher(c.Machine, self.RaftID, m.appender.appendEntry, m.contacts.supportedCommands)
+
+	// Requests to the leader.
+	m.diagnosis = &diagnosis{
+		raft: m.raft, leadership: m.leadership, directory: m.directory, finder: m.finder, removalWatcher: m.removalWatcher,
+		appender: m.appender, batcher: m.batcher,
+	}
+	m.routeWatcher = &routeWatcher{
+		identity: m.identity, raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis, log: c.Log,
+	}
+	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
+	m.proposer = &proposer{raft: m.raft, router: m.router, batcher: m.batcher, machine: c.Machine}
+	m.confirmer = &confirmer{raft: m.raft, leadership: m.leadership, directory: m.directory, machine: c.Machine}
+	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
+	m.reader = &reader{
+		raft: m.raft, removalWatcher: m.removalWatcher, diagnosis: m.diagnosis, router: m.router, interval: c.ReadIndexInterval,
+		machine: c.Machine,
+	}
+	m.reader.rounds = newCoalescer(m.reader.confirm)
+
+	// The leader's work on the cluster.
+	m.membership = &membership{
+		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, contacts: m.contacts,
+		transferrer: m.transferrer, confirmer: m.confirmer, addressSettling: c.addressSettling, log: c.Log,
+		changing: make(contextMutex, 1),
+	}
+	m.pilot = &pilot{raft: m.raft, contacts: m.contacts, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log}
+	m.eventRecorder = &eventRecorder{
+		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts,
+		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, pilot: m.pilot, process: c.Run,
+		events: c.Events, log: c.Log,
+	}
 }
+
+func (m *Member) setHandlers() {
+	m.Handle(callTerm, m.confirmer.handleTerm)
+	m.Handle(callReadIndex, m.confirmer.handleReadIndex)
+	m.Handle(callStatus, m.handleStatus)
+	m.Handle(callCanVote, peer.JSONHandler(m.bootstrapper.handleCanVote))
+	m.Handle(callVote, peer.JSONHandler(m.bootstrapper.handleVote))
+	m.Handle(callInit, peer.JSONHandler(m.bootstrapper.handleInit))
+	m.Handle(callJoin, peer.JSONHandler(m.membership.handleJoin))
+	m.Handle(callIsMember, m.membership.handleIsMember)
+	m.Handle(callPropose, m.proposer.handlePropose)
+	m.Handle(callFit, m.resigner.handleFit)
+	m.Handle(callTransfer, m.transferrer.handleTransfer)
+	m.Handle(callRemove, peer.JSONHandler(m.membership.handleRemove))
+	m.Handle(callHandover, peer.JSONHandler(m.transferrer.handleHandover))
+	m.Handle(callHealth, m.pilot.handleHealth)
+	m.Handle(callForward, m.router.handleForward)
+}
+
+// Handle sets the handler for the calls with a name. It must be called before [Member.Start].
+func (m *Member) Handle(name string, h peer.Handler) { m.port.Handle(name, h) }
+
+// HandleStream is like [Member.Handle], for the calls of [Member.Stream].
+func (m *Member) HandleStream(name string, h peer.StreamHandler) { m.port.HandleStream(name, h) }
 
 // Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader; see
 // [Member.Leader]. After an error, call [Member.Close].
 func (m *Member) Start() error {
 	m.started = time.Now()
-	var err error
-	m.listenUntil = time.Now().Add(m.config.BootstrapDelay)
-	if m.gossip, err = openGossip(m.config, m.RaftID(), m.gossipMeta(), m.hear); err != nil {
+	m.bootstrapper.listenUntil = m.started.Add(m.config.BootstrapDelay)
+	if err := m.gossip.start(m.config); err != nil {
 		return err
 	}
-	if err := m.startRaft(); err != nil {
+	machine := notifyingMachine{StateMachine: m.config.Machine, committed: m.notifier.committed}
+	if err := m.raft.start(m.config, m.port, addressProvider{m.gossip}, machine, m.leadership.changes); err != nil {
 		return err
 	}
-	m.warnLoopback()
+	m.leadership.observe()
+	if err := m.raft.electOnlyVoter(); err != nil {
+		return err
+	}
+	m.finder.warnLoopback()
 	var ctx context.Context
 	ctx, m.cancel = context.WithCancel(context.Background())
 	m.wait.Go(func() {
-		if err := m.peers.serve(m.port.rpc); err != nil {
+		if err := m.port.Serve(); err != nil {
 			m.fail(fmt.Errorf("serve the peer port: %w", err))
 		}
 	})
 	for _, run := range []func(context.Context){
-		m.watchLeadership, m.batcher.run, m.resigner.run, m.notifier.run, m.watchRoute, m.keepFresh, m.retryJoin, m.findCluster, m.watchRemoval,
+		m.watchLeadership, m.batcher.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
+		m.reader.keepFresh, m.joiner.run, m.finder.run, m.removalWatcher.run,
 	} {
 		m.wait.Go(func() { run(ctx) })
 	}
 	return nil
-}
-
-func (m *Member) startRaft() error {
-	m.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream:                raftStreamLayer{connQueue: m.port.raft, port: m.port},
-		ServerAddressProvider: addressProvider{m},
-		MaxPool:               3,
-
-		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
-		// entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining gains little.
-		MaxRPCsInFlight: 1,
-
-		Timeout: 10 * time.Second,
-		Logger:  raftLogger(m.config.Log.With("part", "raft")),
-	})
-	skipSnapshot, err := m.storage.Recover(m.config.Machine.Applied())
-	if err != nil {
-		return err
-	}
-	config := m.config.raftConfig(m.RaftID(), skipSnapshot, m.leadership.changes)
-	m.notifier = newCommitNotifier(m)
-	machine := notifyingMachine{StateMachine: m.config.Machine, committed: m.notifier.committed}
-	if m.raft, err = m.storage.StartRaft(config, machine, m.transport); err != nil {
-		return err
-	}
-	m.leadership.observe(m.raft)
-	return m.electOnlyVoter()
 }
 
 // gossipMeta returns the metadata of this node for gossip.
@@ -185,31 +231,8 @@ func (m *Member) gossipMeta() nodeMeta {
 	}
 }
 
-// self returns this node as a server.
-func (m *Member) self() Server {
-	return Server{RaftID: m.RaftID(), Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion}
-}
-
-// RaftID returns the id of this data directory in Raft.
-func (m *Member) RaftID() string { return m.identity.get().RaftID }
-
-// FormedCluster reports whether this process took part in forming the cluster. Then no earlier process of this node had
-// clients.
-func (m *Member) FormedCluster() bool { return m.identity.formedCluster() }
-
-// ClusterID returns the id of the cluster, or "" if the node is no member yet.
-func (m *Member) ClusterID() string { return m.identity.get().ClusterID }
-
 // PeerAddr returns the address at which other nodes reach the peer port.
-func (m *Member) PeerAddr() string {
-	if m.config.AdvertisePeer != "" {
-		return m.config.AdvertisePeer
-	}
-	return m.port.listener.Addr().String()
-}
-
-// GossipAddr returns the address at which gossip reaches this node.
-func (m *Member) GossipAddr() string { return m.gossip.address }
+func (m *Member) PeerAddr() string { return cmp.Or(m.config.AdvertisePeer, m.port.Addr()) }
 
 // Failed returns a channel with the error after which the process must end.
 func (m *Member) Failed() <-chan error { return m.failed }
@@ -221,49 +244,16 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// closeTimeout limits each step of [Member.Close] that waits for other nodes.
+// closeTimeout limits how long [Member.Close] waits until gossip has told other nodes of the stop.
 const closeTimeout = time.Second
 
 // Close stops the member and closes its files. The node stays in the cluster. Call [Member.StepDown] first. The context
 // limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
 func (m *Member) Close(ctx context.Context) error {
-	var errs []error
 	m.cancel()
-	if m.rounds != nil {
-		m.rounds.close()
-		m.leaderRounds.close()
-	}
-	if m.gossip != nil {
-		errs = append(errs, m.gossip.close(closeTimeout))
-	}
-	if m.peers != nil {
-		errs = append(errs, m.peers.close(ctx))
-	}
-	errs = append(errs, m.closeRaft())
+	m.reader.rounds.close()
+	m.confirmer.rounds.close()
+	err := errors.Join(m.gossip.close(closeTimeout), m.port.StopServing(ctx), m.raft.stop(m.port))
 	m.wait.Wait()
-	if m.storage != nil {
-		errs = append(errs, m.storage.Close())
-	}
-	return errors.Join(errs...)
-}
-
-// closeRaft closes the peer port before it waits for Raft, because Raft waits for the answers of other nodes.
-func (m *Member) closeRaft() error {
-	var stopped raft.Future
-	var errs []error
-	if m.raft != nil {
-		stopped = m.raft.Shutdown()
-	}
-	if m.transport != nil {
-		errs = append(errs, m.transport.Close())
-	}
-	if m.port != nil {
-		m.port.close()
-	}
-	if stopped != nil {
-		errs = append(errs, stopped.Error())
-		m.leadership.close()
-	}
-	close(m.raftStopped)
-	return errors.Join(errs...)
+	return errors.Join(err, m.raft.storage.Close())
 }

@@ -12,22 +12,12 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// listenUnresponsive returns an address that accepts connections and never answers.
-func listenUnresponsive(t *testing.T) string {
-	t.Helper()
-	listener, err := TCP{}.Listen(t.Context(), "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = listener.Close() })
-	return listener.Addr().String()
-}
-
 // breakStart makes a start fail.
-func breakStart(t *testing.T, cause string, c *Config) {
+func breakStart(t *testing.T, w *testNetwork, cause string, c *Config) {
 	t.Helper()
 	var err error
 	switch cause {
@@ -36,9 +26,9 @@ func breakStart(t *testing.T, cause string, c *Config) {
 	case "the identity":
 		err = os.WriteFile(filepath.Join(c.DataDir, "node.json"), []byte("{"), 0o600)
 	case "the peer port":
-		c.PeerAddr = listenUnresponsive(t)
+		c.PeerAddr = w.listenUnresponsive()
 	case "the gossip port":
-		c.GossipAddr = listenUnresponsive(t)
+		c.GossipAddr = w.listenUnresponsive()
 	case "the advertised gossip address":
 		c.AdvertiseGossip = "no address"
 	case "the log":
@@ -63,10 +53,11 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 	} {
 		t.Run(c.cause, func(t *testing.T) {
 			defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-			n := newTestNode(t, "n1")
+			w := loopback(t)
+			n := w.newNode("n1")
 			config := n.config
 			config.Machine, config.Log = newTestMachine(), n.logs.log()
-			breakStart(t, c.cause, &config)
+			breakStart(t, w, c.cause, &config)
 			m, err := New(t.Context(), config)
 			if err == nil {
 				err = m.Start()
@@ -87,9 +78,10 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 
 func TestCloseBeforeStart(t *testing.T) {
 	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-	n := newTestNode(t, "n1").open()
-	conn := dial(t, TCP{}, n.PeerAddr())
-	if _, err := conn.Write(preamble("A", "v")); err != nil {
+	w := loopback(t)
+	n := w.newNode("n1").open()
+	conn := dial(t, peer.TCP{}, n.PeerAddr())
+	if _, err := conn.Write([]byte("PRI")); err != nil {
 		t.Fatal(err)
 	}
 	n.stop()
@@ -99,37 +91,41 @@ func TestCloseBeforeStart(t *testing.T) {
 
 func TestInvalidConfigIsRejected(t *testing.T) {
 	t.Parallel()
-	for message, change := range map[string]func(*Config){
-		"the data directory is missing":   func(c *Config) { c.DataDir = "" },
-		"the node's name is missing":      func(c *Config) { c.Name = "" },
-		"from 1 to 20, not 0":             func(c *Config) { c.RaftMultiplier = 0 },
-		"from 1 to 20, not 21":            func(c *Config) { c.RaftMultiplier = 21 },
-		"1 to 9 voters, not 10":           func(c *Config) { c.BootstrapExpect = 10 },
-		"1 to 9 voters, not -1":           func(c *Config) { c.BootstrapExpect = -1 },
-		"needs the address of another":    func(c *Config) { c.BootstrapExpect = 0 },
-		"a read replica takes no part":    func(c *Config) { c.NonVoter = true },
-		"a network, a state machine and ": func(c *Config) { c.Network = nil },
-	} {
-		n := newTestNode(t, "n1", change)
-		n.config.Machine, n.config.Log = newTestMachine(), n.logs.log()
-		if _, err := New(t.Context(), n.config); err == nil || !strings.Contains(err.Error(), message) {
-			t.Errorf("%q: %v", message, err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		for message, change := range map[string]func(*Config){
+			"the data directory is missing":   func(c *Config) { c.DataDir = "" },
+			"the node's name is missing":      func(c *Config) { c.Name = "" },
+			"from 1 to 20, not 0":             func(c *Config) { c.RaftMultiplier = 0 },
+			"from 1 to 20, not 21":            func(c *Config) { c.RaftMultiplier = 21 },
+			"1 to 9 voters, not 10":           func(c *Config) { c.BootstrapExpect = 10 },
+			"1 to 9 voters, not -1":           func(c *Config) { c.BootstrapExpect = -1 },
+			"needs the address of another":    func(c *Config) { c.BootstrapExpect = 0 },
+			"a read replica takes no part":    func(c *Config) { c.NonVoter = true },
+			"a network, a state machine and ": func(c *Config) { c.Network = nil },
+		} {
+			n := w.newNode("n1", change)
+			n.config.Machine, n.config.Log = newTestMachine(), n.logs.log()
+			if _, err := New(t.Context(), n.config); err == nil || !strings.Contains(err.Error(), message) {
+				t.Errorf("%q: %v", message, err)
+			}
 		}
-	}
+	})
 }
 
 func TestCloseLeavesNoGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-	c := startCluster(t, 3)
+	w := loopback(t)
+	c := w.startCluster(3)
 	c.commit("x")
 	leader := c.leader()
 	for _, n := range c.nodes {
-		if _, err := n.ReadIndex(testContext(t)); err != nil {
-			t.Error(err)
-		}
+		testutil.Eventually(t, testTimeout, func() error {
+			_, err := n.ReadIndex(t.Context())
+			return err
+		})
 	}
 	for _, sent := range []string{"", "P", "R\x05"} { // incomplete preambles
-		if _, err := dial(t, TCP{}, leader.PeerAddr()).Write([]byte(sent)); err != nil {
+		if _, err := dial(t, peer.TCP{}, leader.PeerAddr()).Write([]byte(sent)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -143,14 +139,15 @@ func TestCloseLeavesNoGoroutines(t *testing.T) {
 // Calls during a stop return errors. They do not block or panic.
 func TestCloseDuringCalls(t *testing.T) {
 	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-	c := startCluster(t, 2)
+	w := loopback(t)
+	c := w.startCluster(2)
 	leader := c.leader()
 	other := c.others(leader)[0]
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	calls := []func(*testNode){
 		func(n *testNode) { _, _ = n.ReadIndex(ctx) },
-		func(n *testNode) { _, _ = n.appendEntry(ctx, []byte("x")) },
+		func(n *testNode) { _, _ = n.appender.appendEntry(ctx, []byte("x")) },
 		func(n *testNode) { _, _ = n.Call(ctx, other.RaftID(), callReadIndex, nil) },
 		func(n *testNode) { _, _ = n.Call(ctx, leader.RaftID(), callStatus, nil) },
 		func(n *testNode) { _ = n.Nodes(ctx) },
@@ -166,6 +163,7 @@ func TestCloseDuringCalls(t *testing.T) {
 			go func() {
 				for ctx.Err() == nil {
 					call(n)
+					time.Sleep(100 * time.Microsecond) // Raft needs the CPU too.
 				}
 				done <- struct{}{}
 			}()
@@ -193,59 +191,54 @@ func TestCloseDuringCalls(t *testing.T) {
 
 // The kernel of a machine accepts packets even if the process is paused.
 func TestCloseDoesNotWaitForAnUnresponsiveNode(t *testing.T) {
-	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-	c := startCluster(t, 1)
-	leader := c.leader()
-	unresponsive := listenUnresponsive(t)
-	if err := leader.raft.AddNonvoter("paused", raft.ServerAddress(unresponsive), 0, testTimeout).Error(); err != nil {
-		t.Fatal(err)
-	}
-	c.commit("x") // The notifier sends it to the paused node.
-	calling := make(chan error, 1)
-	go func() {
-		_, err := leader.Call(context.Background(), "paused", callStatus, nil)
-		calling <- err
-	}()
-	testutil.Eventually(t, testTimeout, func() error {
-		leader.notifier.mu.Lock()
-		defer leader.notifier.mu.Unlock()
-		if !leader.notifier.busy["paused"] {
-			return errors.New("the notifier has sent nothing")
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		leader := c.leader()
+		unresponsive := w.listenUnresponsive()
+		if err := leader.raft.AddNonvoter("paused", raft.ServerAddress(unresponsive), 0, testTimeout).Error(); err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		c.commit("x") // The notifier sends it to the paused node.
+		calling := make(chan error, 1)
+		go func() {
+			_, err := leader.Call(context.Background(), "paused", callStatus, nil)
+			calling <- err
+		}()
+		testutil.Eventually(t, testTimeout, func() error {
+			leader.notifier.mu.Lock()
+			defer leader.notifier.mu.Unlock()
+			if !leader.notifier.busy["paused"] {
+				return errors.New("the notifier has sent nothing")
+			}
+			return nil
+		})
+		began := time.Now()
+		leader.stop()
+		if took := time.Since(began); took > 6*time.Second { // The timeout of Raft is 10 s.
+			t.Errorf("the stop took %v", took)
+		}
+		select {
+		case err := <-calling:
+			if err == nil {
+				t.Error("the paused node answered")
+			}
+		case <-time.After(testTimeout):
+			t.Error("the call still waits")
+		}
 	})
-	began := time.Now()
-	leader.stop()
-	if took := time.Since(began); took > 6*time.Second { // The timeout of Raft is 10 s.
-		t.Errorf("the stop took %v", took)
-	}
-	select {
-	case err := <-calling:
-		if err == nil {
-			t.Error("the paused node answered")
-		}
-	case <-time.After(testTimeout):
-		t.Error("the call still waits")
-	}
 }
 
 func TestCloseDoesNotWaitForUnresponsiveJoinAddresses(t *testing.T) {
-	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
-	unresponsive := listenUnresponsive(t)
-	n := newTestNode(t, "n1", func(c *Config) { c.Join = []string{unresponsive, unresponsive, unresponsive} })
-	n.start().waitForCluster()
-	began := time.Now()
-	n.stop()
-	if took := time.Since(began); took > 6*time.Second { // The timeout of memberlist is 10 s.
-		t.Errorf("the stop took %v", took)
-	}
-}
-
-func TestInvalidNamesAreRejected(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"", "a/b", "a@b"} {
-		if err := validateName(name); err == nil || !strings.Contains(err.Error(), "name") {
-			t.Errorf("%q: %v", name, err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		unresponsive := w.listenUnresponsive()
+		n := w.newNode("n1", func(c *Config) { c.Join = []string{unresponsive, unresponsive, unresponsive} })
+		n.start().waitForCluster()
+		began := time.Now()
+		n.stop()
+		if took := time.Since(began); took > 6*time.Second { // The timeout of memberlist is 10 s.
+			t.Errorf("the stop took %v", took)
 		}
-	}
+	})
 }

@@ -2,11 +2,7 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -43,25 +39,34 @@ type CommandCodec interface {
 	DecodeResult(data []byte) (any, error)
 }
 
+// proposer takes commands from any node to the batcher of the leader.
+type proposer struct {
+	raft    *raftNode
+	router  *router
+	batcher *batcher
+	machine StateMachine
+}
+
 // Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
 // [Member.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
 //
 // The error is that of the state machine, see [fault.IndexOf], or one of package fault.
-func (m *Member) Propose(ctx context.Context, c Command) (result any, err error) {
-	call := leaderCall{cluster: m, idempotent: c.Idempotent, try: func(ctx context.Context, to route) (err error) {
-		if to.leader == m.RaftID() {
-			result, err = m.batcher.propose(ctx, c)
+func (p *proposer) Propose(ctx context.Context, c Command) (result any, err error) {
+	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
+		if to.leader == p.raft.id {
+			result, err = p.batcher.propose(ctx, c)
 			return err
 		}
-		answer, err := m.callRemoteLeader(ctx, to, callPropose, c.Data)
+		answer, err := p.router.callRemoteLeader(ctx, to, callPropose, c.Data)
 		if err != nil {
 			return err
 		}
-		if result, err = m.config.Machine.DecodeResult(answer); err != nil {
+		if result, err = p.machine.DecodeResult(answer); err != nil {
 			return fault.Unknown(fmt.Errorf("can't read the leader's answer: %w", err))
 		}
 		return nil
-	}}
+	})
+	call.idempotent = c.Idempotent
 	if err = call.run(ctx); err != nil {
 		return nil, err
 	}
@@ -69,112 +74,23 @@ func (m *Member) Propose(ctx context.Context, c Command) (result any, err error)
 }
 
 // ProposeAsLeader is like [Member.Propose], for a decision that only this node as the leader can make. It returns
-// [ErrNotLeader] if this node is not the leader.
-func (m *Member) ProposeAsLeader(ctx context.Context, c Command) (result any, err error) {
-	return m.batcher.propose(ctx, c)
+// [fault.ErrNotLeader] if this node is not the leader.
+func (p *proposer) ProposeAsLeader(ctx context.Context, c Command) (result any, err error) {
+	return p.batcher.propose(ctx, c)
 }
 
 // handlePropose is the leader's side of [Member.Propose].
-func (m *Member) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
-	if !m.IsLeader() {
-		return nil, ErrNotLeader
+func (p *proposer) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
+	if !p.raft.isLeader() {
+		return nil, fault.ErrNotLeader
 	}
-	keys, version, err := m.config.Machine.CheckCommand(data)
+	keys, version, err := p.machine.CheckCommand(data)
 	if err != nil {
 		return nil, err
 	}
-	result, err := m.batcher.propose(ctx, Command{Data: data, Keys: keys, Version: version})
+	result, err := p.batcher.propose(ctx, Command{Data: data, Keys: keys, Version: version})
 	if err != nil {
 		return nil, err
 	}
-	return m.config.Machine.EncodeResult(result), nil
-}
-
-const (
-	// enqueueTimeout is how long an entry waits for Raft to accept it if the disk is slow.
-	enqueueTimeout = 2 * time.Second
-
-	// enqueueAttempt is the part of that time after which the entry can be withdrawn.
-	enqueueAttempt = 50 * time.Millisecond
-)
-
-// appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored the
-// entry and this node has applied it. It returns [ErrNotLeader] if this node is not the leader.
-//
-// If [fault.IsUnknown] is true for an error, the entry may be or become committed. Otherwise it is not in the log.
-func (m *Member) appendEntry(ctx context.Context, entry []byte) (any, error) {
-	if err := m.refusal(); err != nil {
-		return nil, err
-	}
-	if !m.gate.enter() {
-		return nil, ErrNotLeader // The leadership is being transferred.
-	}
-	defer m.gate.leave()
-	start := time.Now()
-	for {
-		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%w before Raft accepted the write", fault.ErrTimeout)
-		}
-		future := m.raft.Apply(entry, enqueueAttempt)
-		err := m.await(ctx, future)
-		switch {
-		case err == nil:
-			return future.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && m.gate.isClosed():
-			return nil, ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
-		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
-			continue
-		case errors.Is(err, ctx.Err()):
-			return nil, fault.Unknown(fmt.Errorf("%w while the write was being replicated", fault.ErrTimeout))
-		default:
-			return nil, appendError(err)
-		}
-	}
-}
-
-// refusal returns why this leader takes no writes, or nil. It is [ErrNotLeader] if another node is about to take over.
-func (m *Member) refusal() error {
-	err := m.resigner.refusal()
-	if err == nil || errors.Is(err, ErrNotLeader) {
-		return err
-	}
-	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", m.config.Name, err)
-}
-
-// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures without a
-// result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
-func (m *Member) await(ctx context.Context, future raft.Future) error {
-	result := make(chan error, 1)
-	go func() { result <- future.Error() }() // may stay until the process ends
-	var gaveUp error
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		gaveUp = ctx.Err()
-	case <-m.raftStopped:
-		gaveUp = raft.ErrRaftShutdown
-	}
-	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome would be unknown.
-	select {
-	case err := <-result:
-		return err
-	case <-time.After(5 * time.Millisecond):
-		return gaveUp
-	}
-}
-
-// appendError converts an error of Raft. Only some errors mean that the entry is not in the log.
-func appendError(err error) error {
-	switch {
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return ErrNotLeader
-	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: Raft on the leader has not accepted the write within %s; its disk or its CPU may be too slow",
-			fault.ErrOverloaded, enqueueTimeout)
-	case errors.Is(err, raft.ErrAbortedByRestore):
-		return fmt.Errorf("%w: the write was interrupted by a restore", fault.ErrConflict)
-	default: // leadership lost, shutdown, a failed disk
-		return fault.Unknown(fmt.Errorf("%w has confirmed the write: %w", fault.ErrNoLeader, err))
-	}
+	return p.machine.EncodeResult(result), nil
 }

@@ -16,7 +16,7 @@ func TestMetricsOfAllLibrariesAreExported(t *testing.T) {
 	}
 	t.Cleanup(metrics.Shutdown)
 	t.Cleanup(armon.Shutdown)
-	startCluster(t, 1).commit("x")
+	loopback(t).startCluster(1).commit("x")
 	families, err := exported.Gather()
 	if err != nil {
 		t.Fatal(err)

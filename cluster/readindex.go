@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +24,8 @@ const (
 
 	// confirmTimeout limits how long the leader waits for the voters, before the multiplier.
 	confirmTimeout = time.Second
+
+	defaultReadIndexInterval = 200 * time.Millisecond // see [Config.ReadIndexInterval]
 )
 
 // confirmation is the position of the leader at the start of a round in which a majority confirmed its leadership.
@@ -33,14 +34,27 @@ type confirmation struct {
 	committed uint64 // the last committed entry of any type
 }
 
+// reader gets read indexes from the leader.
+type reader struct {
+	raft           *raftNode
+	removalWatcher *removalWatcher
+	diagnosis      *diagnosis
+	router         *router
+	interval       time.Duration
+	machine        StateMachine
+
+	rounds    *coalescer[confirmation] // for the reads on this node
+	freshness freshness
+}
+
 // ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied it can
 // answer a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader that was
 // isolated or paused can't return an old index. The index also includes every write that any node had applied: what one read
 // has shown, a later one on another node shows too. Concurrent calls share a round.
 //
 // ReadIndex waits for a leader for 2 s times the Raft multiplier. The error is [fault.ErrNoLeader] then.
-func (m *Member) ReadIndex(ctx context.Context) (uint64, error) {
-	c, err := m.confirmation(ctx)
+func (r *reader) ReadIndex(ctx context.Context) (uint64, error) {
+	c, err := r.confirmation(ctx)
 	return c.command, err
 }
 
@@ -48,61 +62,71 @@ func (m *Member) ReadIndex(ctx context.Context) (uint64, error) {
 // has seen the log of another cluster. See [Member.ReadIndex] for waiting and errors.
 //
 // It is not a read index: the last committed entry may never reach a state machine, so do not wait until it is applied.
-func (m *Member) MaxCommitIndex(ctx context.Context) (uint64, error) {
-	c, err := m.confirmation(ctx)
+func (r *reader) MaxCommitIndex(ctx context.Context) (uint64, error) {
+	c, err := r.confirmation(ctx)
 	return c.committed, err
 }
 
-func (m *Member) confirmation(ctx context.Context) (confirmation, error) {
-	if err := m.Removed(); err != nil {
+func (r *reader) confirmation(ctx context.Context) (confirmation, error) {
+	if err := r.removalWatcher.Removed(); err != nil {
 		return confirmation{}, err
 	}
-	wait, cancel := context.WithTimeout(ctx, readIndexWait*time.Duration(m.config.RaftMultiplier))
+	wait, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
 	defer cancel()
-	c, err := m.rounds.ask(wait)
+	c, err := r.rounds.ask(wait)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fault.ErrNoLeader) {
-		err = noLeaderError(m.WriteError(), "has confirmed a read")
+		err = noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
 	}
 	return c, err
 }
 
 // confirm asks the leader for a confirmation. It is a round of all reads that wait on this node.
-func (m *Member) confirm(ctx context.Context) (confirmation, error) {
-	ctx, cancel := context.WithTimeout(ctx, readIndexWait*time.Duration(m.config.RaftMultiplier))
+func (r *reader) confirm(ctx context.Context) (confirmation, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
 	defer cancel()
-	answer, err := m.CallLeaderIdempotent(ctx, callReadIndex, nil)
+	answer, err := r.router.CallLeaderIdempotent(ctx, callReadIndex, nil)
 	if err != nil {
-		return confirmation{}, noLeaderError(m.WriteError(), "has confirmed a read")
+		return confirmation{}, noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
 	}
 	return decodeConfirmation(answer)
 }
 
-func (m *Member) handleReadIndex(ctx context.Context, _ []byte) ([]byte, error) {
-	c, err := m.leaderRounds.ask(ctx)
+// confirmer is the leader's side of a read index: it has a majority confirm its leadership.
+type confirmer struct {
+	raft       *raftNode
+	leadership *leadership
+	directory  *directory
+	machine    StateMachine
+
+	rounds *coalescer[confirmation] // for all nodes that ask this leader
+}
+
+func (f *confirmer) handleReadIndex(ctx context.Context, _ []byte) ([]byte, error) {
+	c, err := f.rounds.ask(ctx)
 	if err != nil {
-		return nil, ErrNotLeader // There may be another leader, or this one may be confirmed soon.
+		return nil, fault.ErrNotLeader // There may be another leader, or this one may be confirmed soon.
 	}
 	return c.encode(), nil
 }
 
 // confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write that a
 // later leader acknowledges before the round makes the round fail.
-func (m *Member) confirmAsLeader(ctx context.Context) (confirmation, error) {
-	term := m.raft.CurrentTerm()
-	if m.raft.State() != raft.Leader || m.leadership.readyTerm.Load() != term {
+func (f *confirmer) confirmAsLeader(ctx context.Context) (confirmation, error) {
+	term := f.raft.CurrentTerm()
+	if !f.raft.isLeader() || f.leadership.readyTerm.Load() != term {
 		return confirmation{}, fmt.Errorf("%w: this node is not a leader that is ready", fault.ErrNoLeader)
 	}
-	committed := m.raft.CommitIndex()
-	command, err := m.lastCommand(committed)
+	committed := f.raft.CommitIndex()
+	command, err := f.lastCommand(committed)
 	if err != nil {
 		return confirmation{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout*time.Duration(m.config.RaftMultiplier))
+	ctx, cancel := context.WithTimeout(ctx, f.raft.scaled(confirmTimeout))
 	defer cancel()
-	if err := m.confirmTerm(ctx, term); err != nil {
+	if err := f.confirmTerm(ctx, term); err != nil {
 		return confirmation{}, err
 	}
-	if m.raft.CurrentTerm() != term {
+	if f.raft.CurrentTerm() != term {
 		return confirmation{}, fmt.Errorf("%w: this node lost its leadership", fault.ErrNoLeader)
 	}
 	return confirmation{command, committed}, nil
@@ -110,10 +134,10 @@ func (m *Member) confirmAsLeader(ctx context.Context) (confirmation, error) {
 
 // lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the state
 // machine. The index that the state machine of this leader has applied may be lower, and a follower may have applied more.
-func (m *Member) lastCommand(committed uint64) (uint64, error) {
-	for index := committed; index > m.config.Machine.Applied(); index-- {
+func (f *confirmer) lastCommand(committed uint64) (uint64, error) {
+	for index := committed; index > f.machine.Applied(); index-- {
 		var entry raft.Log
-		err := m.storage.Log().GetLog(index, &entry)
+		err := f.raft.storage.Log().GetLog(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // A snapshot of the state machine includes it.
 		}
@@ -124,7 +148,7 @@ func (m *Member) lastCommand(committed uint64) (uint64, error) {
 			return index, nil
 		}
 	}
-	return m.config.Machine.Applied(), nil
+	return f.machine.Applied(), nil
 }
 
 // confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter stores a
@@ -132,8 +156,8 @@ func (m *Member) lastCommand(committed uint64) (uint64, error) {
 //
 // VerifyLeader of raft v1.8.0 is not enough: it counts the answers of nonvoters, and answers to heartbeats that were sent
 // before the call. A leader that had been paused could confirm a stale read.
-func (m *Member) confirmTerm(ctx context.Context, term uint64) error {
-	voters := m.voters()
+func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
+	voters := f.raft.voters()
 	ctx, cancel := context.WithCancel(ctx)
 	var calls sync.WaitGroup
 	defer calls.Wait()
@@ -141,12 +165,12 @@ func (m *Member) confirmTerm(ctx context.Context, term uint64) error {
 	answers := make(chan bool, len(voters))
 	confirmed, pending := 0, 0
 	for _, v := range voters {
-		if string(v.ID) == m.RaftID() {
+		if string(v.ID) == f.raft.id {
 			confirmed++
 			continue
 		}
 		pending++
-		calls.Go(func() { answers <- m.isInTerm(ctx, string(v.ID), term) })
+		calls.Go(func() { answers <- f.isInTerm(ctx, string(v.ID), term) })
 	}
 	for confirmed <= len(voters)/2 {
 		if pending == 0 {
@@ -160,13 +184,13 @@ func (m *Member) confirmTerm(ctx context.Context, term uint64) error {
 	return nil
 }
 
-func (m *Member) isInTerm(ctx context.Context, raftID string, term uint64) bool {
-	answer, err := m.Call(ctx, raftID, callTerm, nil)
+func (f *confirmer) isInTerm(ctx context.Context, raftID string, term uint64) bool {
+	answer, err := f.directory.Call(ctx, raftID, callTerm, nil)
 	return err == nil && len(answer) == 8 && binary.BigEndian.Uint64(answer) == term
 }
 
-func (m *Member) handleTerm(context.Context, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, m.raft.CurrentTerm()), nil
+func (f *confirmer) handleTerm(context.Context, []byte) ([]byte, error) {
+	return binary.BigEndian.AppendUint64(nil, f.raft.CurrentTerm()), nil
 }
 
 func (c confirmation) encode() []byte {
@@ -178,147 +202,4 @@ func decodeConfirmation(b []byte) (confirmation, error) {
 		return confirmation{}, fmt.Errorf("the leader's confirmation has %d bytes, not 16", len(b))
 	}
 	return confirmation{command: binary.BigEndian.Uint64(b), committed: binary.BigEndian.Uint64(b[8:])}, nil
-}
-
-// freshness is the age of this node's state. The time since the last contact with the leader would not be enough: the
-// heartbeats of Raft carry no commit index, so a follower may get all of them and miss every write.
-type freshness struct {
-	asked  atomic.Pointer[time.Time] // when the newest read index was requested that is applied here; nil before the first
-	target atomic.Uint64             // the newest read index
-}
-
-// Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied. It
-// returns false if the node has not caught up since its start.
-func (m *Member) Age() (age time.Duration, ok bool) {
-	asked := m.freshness.asked.Load()
-	if asked == nil || m.Removed() != nil {
-		return 0, false
-	}
-	return time.Since(*asked), true
-}
-
-// TargetIndex returns the index that this node must apply to have caught up since its start. It is 0 if the node has caught up
-// or does not know the index yet.
-func (m *Member) TargetIndex() uint64 {
-	if _, caughtUp := m.Age(); caughtUp {
-		return 0
-	}
-	return m.freshness.target.Load()
-}
-
-// keepFresh requests read indexes until ctx ends: often until the node has caught up, then at intervals.
-func (m *Member) keepFresh(ctx context.Context) {
-	for m.Removed() == nil {
-		m.refresh(ctx)
-		pause := m.config.ReadIndexInterval
-		if _, caughtUp := m.Age(); !caughtUp {
-			pause = leaderRetryInterval
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// refresh requests a read index and waits until it is applied.
-func (m *Member) refresh(ctx context.Context) {
-	asked := time.Now()
-	c, err := m.rounds.ask(ctx)
-	if err == nil {
-		m.freshness.target.Store(c.command)
-	}
-	if err == nil && m.config.Machine.WaitForIndex(ctx, c.command) == nil {
-		m.freshness.asked.Store(&asked)
-	}
-}
-
-// errStopping is the error of requests to a closed coalescer.
-var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
-
-// coalescer answers concurrent requests with few rounds of one function. A request gets the result of a round that started
-// after the request.
-type coalescer[T any] struct {
-	do func(context.Context) (T, error)
-
-	mu      sync.Mutex
-	next    *round[T]          // for the requests since the current round started; nil if there are none
-	cancel  context.CancelFunc // of the current round; nil if there is none
-	closed  bool
-	running sync.WaitGroup
-}
-
-type round[T any] struct {
-	done   chan struct{}
-	result T
-	err    error
-}
-
-func newCoalescer[T any](do func(context.Context) (T, error)) *coalescer[T] {
-	return &coalescer[T]{do: do}
-}
-
-// ask returns the result of a round that starts after the call.
-func (c *coalescer[T]) ask(ctx context.Context) (result T, err error) {
-	r, err := c.join()
-	if err != nil {
-		return result, err
-	}
-	select {
-	case <-r.done:
-		return r.result, r.err
-	case <-ctx.Done():
-		return result, ctx.Err()
-	}
-}
-
-// join returns the next round, and starts it if there is no current one.
-func (c *coalescer[T]) join() (*round[T], error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return nil, errStopping
-	}
-	if c.next == nil {
-		c.next = &round[T]{done: make(chan struct{})}
-	}
-	if c.cancel == nil {
-		ctx, cancel := context.WithCancel(context.Background()) // No request may cancel the round of the others.
-		c.cancel = cancel
-		c.running.Go(func() { c.run(ctx) })
-	}
-	return c.next, nil
-}
-
-// run does rounds as long as there are requests.
-func (c *coalescer[T]) run(ctx context.Context) {
-	for r := c.start(); r != nil; r = c.start() {
-		r.result, r.err = c.do(ctx)
-		close(r.done)
-	}
-}
-
-// start makes the next round the current one. It returns nil if there are no requests.
-func (c *coalescer[T]) start() *round[T] {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.next
-	c.next = nil
-	if r == nil {
-		c.cancel()
-		c.cancel = nil
-	}
-	return r
-}
-
-// close cancels the current round and waits for it.
-func (c *coalescer[T]) close() {
-	c.mu.Lock()
-	c.closed = true
-	if c.cancel != nil {
-		c.cancel()
-	}
-	c.mu.Unlock()
-	c.running.Wait()
 }

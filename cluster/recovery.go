@@ -15,6 +15,7 @@ import (
 // safe for concurrent use.
 type Recovery struct {
 	dir      string
+	identity *identity
 	rec      identityRecord
 	store    *raftlog.Store
 	log      *slog.Logger
@@ -34,7 +35,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if id.isNew || id.get().ClusterID == "" {
 		return nil, fmt.Errorf("there is no node of a cluster in %s", dir)
 	}
-	r := &Recovery{dir: dir, rec: id.get(), log: log}
+	r := &Recovery{dir: dir, identity: id, rec: id.get(), log: log}
 	r.store, err = raftlog.Open(raftlog.Config{
 		DataDir: dir, RaftID: r.rec.RaftID, OnFailure: func(error) {}, Logger: log, RaftLogger: raftLogger(log),
 	})
@@ -122,12 +123,8 @@ func (r *Recovery) Recover(machine func(clusterID string) raft.FSM) (clusterID s
 	if !r.checked {
 		return "", errors.New("the files of the node were not checked")
 	}
-	id, err := openIdentity(r.dir, func(error) {})
-	if err != nil {
-		return "", err
-	}
 	clusterID = ulid.Make().String()
-	err = id.change(func(rec *identityRecord) error {
+	err = r.identity.change(func(rec *identityRecord) error {
 		*rec = identityRecord{RaftID: r.rec.RaftID, ClusterID: clusterID}
 		return nil
 	})

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -11,6 +12,7 @@ import (
 // recoverNode recovers a stopped node, and returns the id of the new cluster.
 func (n *testNode) recoverNode() (clusterID string) {
 	n.t.Helper()
+	time.Sleep(time.Millisecond) // The name of a snapshot has the time.
 	r, err := OpenRecovery(n.config.DataDir, n.logs.log())
 	if err != nil {
 		n.t.Fatal(err)
@@ -32,64 +34,70 @@ func (n *testNode) recoverNode() (clusterID string) {
 
 func TestRecoverOneNodeOfThree(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, fastMembership)
-	left := c.others(c.leader())[0]
-	old := left.ClusterID()
-	if err := left.machine.WaitForIndex(testContext(t), c.leader().commit("before")); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range c.nodes {
-		n.stop()
-	}
-	for range 2 { // It can be repeated.
-		if id := left.recoverNode(); id == old {
-			t.Error("the cluster has the same id")
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		left := c.others(c.leader())[0]
+		old := left.ClusterID()
+		if err := left.machine.WaitForIndex(testContext(t), c.leader().commit("before")); err != nil {
+			t.Fatal(err)
 		}
-	}
-	left.start()
-	c.nodes = []*testNode{left}
-	c.waitForServers(c.nodes, left.config.Name+":voter")
-	c.leader().commit("after")
-	if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
-		t.Errorf("the recovered node has %v", got)
-	}
-	added := c.add("new", fastMembership).start().waitForCluster()
-	c.waitForServers(c.nodes, left.config.Name+":voter", "new:voter")
-	if got := added.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
-		t.Errorf("the new node has %v", got)
-	}
+		for _, n := range c.nodes {
+			n.stop()
+		}
+		for range 2 { // It can be repeated.
+			if id := left.recoverNode(); id == old {
+				t.Error("the cluster has the same id")
+			}
+		}
+		left.start()
+		c.nodes = []*testNode{left}
+		c.waitForServers(c.nodes, left.config.Name+":voter")
+		c.leader().commit("after")
+		if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+			t.Errorf("the recovered node has %v", got)
+		}
+		added := c.add("new").start().waitForCluster()
+		c.waitForServers(c.nodes, left.config.Name+":voter", "new:voter")
+		if got := added.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+			t.Errorf("the new node has %v", got)
+		}
+	})
 }
 
 func TestRecoverARemovedNode(t *testing.T) {
 	needAddressChanges(t)
 	t.Parallel()
-	c := startCluster(t, 3, fastMembership)
-	left := c.others(c.leader())[0]
-	name := left.config.Name
-	if _, err := c.leader().RemoveNode(testContext(t), name, false, ""); err != nil {
-		t.Fatal(err)
-	}
-	left.waitForRemoval()
-	for _, n := range c.nodes {
-		n.stop()
-	}
-	left.recoverNode()
-	left.start()
-	c.nodes = []*testNode{left}
-	c.leader().commit("after")
-	c.waitForServers(c.nodes, name+":voter")
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		left := c.others(c.leader())[0]
+		name := left.config.Name
+		if _, err := c.leader().RemoveNode(testContext(t), name, false, ""); err != nil {
+			t.Fatal(err)
+		}
+		left.waitForRemoval()
+		for _, n := range c.nodes {
+			n.stop()
+		}
+		left.recoverNode()
+		left.start()
+		c.nodes = []*testNode{left}
+		c.leader().commit("after")
+		c.waitForServers(c.nodes, name+":voter")
+	})
 }
 
 func TestRecoveryNeedsANodeOfACluster(t *testing.T) {
 	t.Parallel()
-	const message = "no node of a cluster"
-	_, err := OpenRecovery(t.TempDir(), new(logRecorder).log())
-	if err == nil || !strings.Contains(err.Error(), message) {
-		t.Errorf("an empty directory: %v", err)
-	}
-	n := newTestNode(t, "n1", func(c *Config) { c.BootstrapExpect = 3 }).start()
-	n.stop()
-	if _, err := OpenRecovery(n.config.DataDir, n.logs.log()); err == nil || !strings.Contains(err.Error(), message) {
-		t.Errorf("a node that never had a cluster: %v", err)
-	}
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		const message = "no node of a cluster"
+		_, err := OpenRecovery(t.TempDir(), new(logRecorder).log())
+		if err == nil || !strings.Contains(err.Error(), message) {
+			t.Errorf("an empty directory: %v", err)
+		}
+		n := w.newNode("n1", func(c *Config) { c.BootstrapExpect = 3 }).start()
+		n.stop()
+		if _, err := OpenRecovery(n.config.DataDir, n.logs.log()); err == nil || !strings.Contains(err.Error(), message) {
+			t.Errorf("a node that never had a cluster: %v", err)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -46,19 +47,15 @@ func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason
 	return removed, err
 }
 
-func (m *Member) handleRemove(ctx context.Context, b []byte) ([]byte, error) {
-	var request removeRequest
-	if err := json.Unmarshal(b, &request); err != nil {
-		return nil, err
-	}
+func (m *membership) handleRemove(ctx context.Context, request removeRequest) ([]byte, error) {
 	if err := m.lockServers(ctx); err != nil {
 		return nil, err
 	}
 	defer m.unlockServers()
-	if !m.IsLeader() {
-		return nil, ErrNotLeader
+	if !m.raft.isLeader() {
+		return nil, fault.ErrNotLeader
 	}
-	servers := m.servers()
+	servers := m.raft.servers()
 	s, ok := serverIn(servers, raft.ServerID(request.RaftID))
 	if !ok {
 		return nil, unknownNodeError(request.RaftID)
@@ -66,29 +63,29 @@ func (m *Member) handleRemove(ctx context.Context, b []byte) ([]byte, error) {
 	if err := m.checkQuorumWithout(ctx, servers, s, request.Force); err != nil {
 		return nil, err
 	}
-	if string(s.ID) == m.RaftID() {
-		if _, err := m.transferLeadership(ctx, m.transferCandidates(), "the node is being removed"); err != nil {
+	if string(s.ID) == m.raft.id {
+		if _, err := m.transferrer.transferLeadership(ctx, m.transferrer.transferCandidates(), "the node is being removed"); err != nil {
 			return nil, err
 		}
-		return nil, ErrNotLeader // so that the caller asks the new leader
+		return nil, fault.ErrNotLeader // so that the caller asks the new leader
 	}
 	m.removals.add(s.ID, store.CauseOperator, request.Reason)
 	if err := m.removeServer(ctx, s.ID); err != nil {
 		return nil, err
 	}
-	m.config.Log.Info("a node was removed by request", "node", m.nameOf(request.RaftID), "raft_id", s.ID, "forced", request.Force)
+	m.log.Info("a node was removed by request", "node", m.directory.nameOf(request.RaftID), "raft_id", s.ID, "forced", request.Force)
 	return nil, nil
 }
 
 // checkQuorumWithout returns an error if the cluster would lose its quorum without a server.
-func (m *Member) checkQuorumWithout(ctx context.Context, servers []raft.Server, s raft.Server, force bool) error {
+func (m *membership) checkQuorumWithout(ctx context.Context, servers []raft.Server, s raft.Server, force bool) error {
 	if s.Suffrage != raft.Voter {
 		return nil
 	}
 	others := slices.DeleteFunc(slices.Clone(servers), func(other raft.Server) bool {
 		return other.ID == s.ID || other.Suffrage != raft.Voter
 	})
-	name := m.nameOf(string(s.ID))
+	name := m.directory.nameOf(string(s.ID))
 	if len(others) == 0 {
 		return fmt.Errorf("%w: node %q is the only voter and can't be removed", fault.ErrConflict, name)
 	}
@@ -97,7 +94,7 @@ func (m *Member) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, quorumCheckTimeout)
 	defer cancel()
-	answered := len(m.fetchStatuses(ctx, others))
+	answered := len(m.directory.fetchStatuses(ctx, others))
 	if needed := len(others)/2 + 1; answered < needed {
 		return fmt.Errorf("%w: without node %q, %d of %d voters must answer, and %d do: the cluster would lose its quorum; "+
 			"start other nodes again, or remove the dead ones first", fault.ErrConflict, name, needed, len(others), answered)
@@ -105,9 +102,9 @@ func (m *Member) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	return nil
 }
 
-// removeServer removes a server from the configuration. The caller must hold [Member.lockServers].
-func (m *Member) removeServer(ctx context.Context, id raft.ServerID) error {
-	err := m.await(ctx, m.raft.RemoveServer(id, 0, enqueueTimeout))
+// removeServer removes a server from the configuration. The caller must hold [membership.lockServers].
+func (m *membership) removeServer(ctx context.Context, id raft.ServerID) error {
+	err := m.raft.await(ctx, m.raft.RemoveServer(id, 0, enqueueTimeout))
 	switch {
 	case err == nil:
 		return nil
@@ -141,94 +138,26 @@ func unknownNodeError(node string) error {
 	return fmt.Errorf("%w: the cluster has no node %q", fault.ErrNodeNotFound, node)
 }
 
-// removedError is the error of a node that was removed from its cluster, a [fault.ErrNotReady].
-type removedError struct{ clusterID string }
-
-func (e *removedError) Error() string {
-	return fmt.Sprintf("this node was removed from cluster %s, and its data is no longer updated. "+
-		"Stop it, or empty its data directory and start it again to let it join as a new node", e.clusterID)
+// removals has the reasons why this node has removed servers.
+type removals struct {
+	mu   sync.Mutex
+	byID map[string]removal
 }
 
-func (*removedError) Is(target error) bool { return target == fault.ErrNotReady }
+type removal struct{ cause, reason string }
 
-// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster. That is final.
-func (m *Member) Removed() error {
-	if e := m.removed.Load(); e != nil {
-		return e
+// add must be called before the server is removed.
+func (r *removals) add(id raft.ServerID, cause, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byID == nil {
+		r.byID = map[string]removal{}
 	}
-	return nil
+	r.byID[string(id)] = removal{cause, shorten(reason)}
 }
 
-// watchRemoval finds out whether this node was removed, until ctx ends. Leaders do not tell the servers that they remove, so
-// a node without a leader asks the other nodes.
-func (m *Member) watchRemoval(ctx context.Context) {
-	tick := time.NewTicker(m.config.timing.checkInterval)
-	defer tick.Stop()
-	leaderless := 0 // consecutive checks
-	for m.Removed() == nil {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		leader, _ := m.Leader()
-		if leader != "" || m.ClusterID() == "" {
-			leaderless = 0
-			continue
-		}
-		if leaderless++; leaderless > 1 && m.askRemoved(ctx) {
-			e := &removedError{m.ClusterID()}
-			m.removed.Store(e)
-			m.config.Log.Warn(e.Error())
-			if err := m.raft.Shutdown().Error(); err != nil {
-				m.config.Log.Warn("Raft could not be stopped", "error", err)
-			}
-		}
-	}
-}
-
-// askRemoved asks all nodes until the leader answers.
-func (m *Member) askRemoved(ctx context.Context) bool {
-	members := map[string]bool{}
-	for _, s := range m.servers() {
-		members[string(s.ID)] = true
-	}
-	for _, n := range m.gossip.aliveNodes() {
-		members[n.RaftID] = n.ClusterID != ""
-	}
-	delete(members, m.RaftID())
-	for id, isMember := range members {
-		if !isMember {
-			continue
-		}
-		if belongs, err := m.askIsMember(ctx, id); err == nil {
-			return !belongs
-		}
-	}
-	return false
-}
-
-func (m *Member) askIsMember(ctx context.Context, leader string) (isMember bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	answer, err := m.Call(ctx, leader, callIsMember, []byte(m.RaftID()))
-	if err != nil {
-		return false, err
-	}
-	return isMember, json.Unmarshal(answer, &isMember)
-}
-
-// handleIsMember answers only while no change is in progress, and if a majority confirms this leader afterwards, so that
-// there can't be a newer configuration.
-func (m *Member) handleIsMember(ctx context.Context, raftID []byte) ([]byte, error) {
-	if err := m.lockServers(ctx); err != nil {
-		return nil, err
-	}
-	defer m.unlockServers()
-	servers := m.servers()
-	if _, err := m.leaderRounds.ask(ctx); err != nil {
-		return nil, ErrNotLeader
-	}
-	_, isMember := serverIn(servers, raft.ServerID(raftID))
-	return json.Marshal(isMember)
+func (r *removals) get(id string) removal {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byID[id]
 }

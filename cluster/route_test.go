@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -31,102 +30,108 @@ func (n *testNode) waitForError(of func() error, texts ...string) {
 // The third node reaches both, so the leader stays the leader.
 func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	leader := c.leader()
-	cutOff, between := c.others(leader)[0], c.others(leader)[1]
-	term := leader.Term()
-	c.network.disconnect(cutOff.config.Name, leader.config.Name)
-	cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(), "through "+between.config.Name)
-	if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
-		t.Errorf("the node does not follow a leader: %v", err)
-	}
-	if err := cutOff.WriteError(); err != nil {
-		t.Errorf("writes are said to fail: %v", err)
-	}
-	if got := cutOff.LeaderName(); got != leader.config.Name {
-		t.Errorf("the leader is said to be %q", got)
-	}
-	if _, err := cutOff.Health(testContext(t)); err != nil {
-		t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
-	}
-	cutOff.logs.waitFor(t, "can't reach the leader "+leader.config.Name)
-	if lines := cutOff.logs.lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
-		t.Errorf("the node speaks of an election: %s", lines)
-	}
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		cutOff, between := c.others(leader)[0], c.others(leader)[1]
+		term := leader.Term()
+		w.disconnect(cutOff.config.Name, leader.config.Name)
+		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(), "through "+between.config.Name)
+		if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
+			t.Errorf("the node does not follow a leader: %v", err)
+		}
+		if err := cutOff.WriteError(); err != nil {
+			t.Errorf("writes are said to fail: %v", err)
+		}
+		if got := cutOff.LeaderName(); got != leader.config.Name {
+			t.Errorf("the leader is said to be %q", got)
+		}
+		if _, err := cutOff.Health(testContext(t)); err != nil {
+			t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
+		}
+		cutOff.logs.waitFor(t, "can't reach the leader "+leader.config.Name)
+		if lines := cutOff.logs.lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
+			t.Errorf("the node speaks of an election: %s", lines)
+		}
 
-	read, err := cutOff.ReadIndex(testContext(t))
-	if err != nil || cutOff.machine.Applied() < read {
-		t.Errorf("nothing was written, but a read waits for index %d: %v", read, err)
-	}
-	result, err := cutOff.Propose(testContext(t), Command{Data: []byte("x"), Version: 1})
-	if err != nil || result != "applied x" {
-		t.Errorf("the write returned %v, %v", result, err)
-	}
-	if read, err = cutOff.ReadIndex(testContext(t)); err != nil || cutOff.machine.Applied() >= read {
-		t.Errorf("a read would miss the write: index %d, %v", read, err)
-	}
-	if !leader.IsLeader() || leader.Term() != term {
-		t.Errorf("the leader has changed: term %d instead of %d", leader.Term(), term)
-	}
+		read, err := cutOff.ReadIndex(testContext(t))
+		if err != nil || cutOff.machine.Applied() < read {
+			t.Errorf("nothing was written, but a read waits for index %d: %v", read, err)
+		}
+		result, err := cutOff.Propose(testContext(t), Command{Data: []byte("x"), Version: 1})
+		if err != nil || result != "applied x" {
+			t.Errorf("the write returned %v, %v", result, err)
+		}
+		if read, err = cutOff.ReadIndex(testContext(t)); err != nil || cutOff.machine.Applied() >= read {
+			t.Errorf("a read would miss the write: index %d, %v", read, err)
+		}
+		if !leader.IsLeader() || leader.Term() != term {
+			t.Errorf("the leader has changed: term %d instead of %d", leader.Term(), term)
+		}
 
-	c.network.reconnect()
-	if c.leader() != leader || leader.Term() != term {
-		t.Error("the leader has changed after the repair")
-	}
-	if err := cutOff.machine.WaitForIndex(testContext(t), read); err != nil {
-		t.Error(err)
-	}
-	cutOff.logs.waitFor(t, "requests reach the leader again")
+		w.reconnect()
+		if c.leader() != leader || leader.Term() != term {
+			t.Error("the leader has changed after the repair")
+		}
+		if err := cutOff.machine.WaitForIndex(testContext(t), read); err != nil {
+			t.Error(err)
+		}
+		cutOff.logs.waitFor(t, "requests reach the leader again")
+	})
 }
 
 // A firewall stops the connections between the leader and another node in one direction only.
 func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	leader := c.leader()
-	other, between := c.others(leader)[0], c.others(leader)[1]
-	write := func(data string) {
-		t.Helper()
-		if _, err := other.Propose(testContext(t), Command{Data: []byte(data), Version: 1}); err != nil {
-			t.Errorf("write %s: %v", data, err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		other, between := c.others(leader)[0], c.others(leader)[1]
+		write := func(data string) {
+			t.Helper()
+			if _, err := other.Propose(testContext(t), Command{Data: []byte(data), Version: 1}); err != nil {
+				t.Errorf("write %s: %v", data, err)
+			}
 		}
-	}
-	leaderFault := func() error { return errors.New(other.LeaderFault()) }
+		leaderFault := func() error { return errors.New(other.LeaderFault()) }
 
-	c.network.block(other.config.Name, leader.config.Name)
-	other.waitForError(leaderFault, "although the leader reaches this node", "through "+between.config.Name)
-	write("x")
-	if err := other.FollowError(); err != nil {
-		t.Errorf("the node receives new writes, but says: %v", err)
-	}
-	c.network.reconnect()
-	testutil.Eventually(t, testTimeout, func() error {
-		if text := other.LeaderFault(); text != "" {
-			return errors.New(text)
+		w.block(other.config.Name, leader.config.Name)
+		other.waitForError(leaderFault, "although the leader reaches this node", "through "+between.config.Name)
+		write("x")
+		if err := other.FollowError(); err != nil {
+			t.Errorf("the node receives new writes, but says: %v", err)
 		}
-		return nil
+		w.reconnect()
+		testutil.Eventually(t, testTimeout, func() error {
+			if text := other.LeaderFault(); text != "" {
+				return errors.New(text)
+			}
+			return nil
+		})
+
+		w.block(leader.config.Name, other.config.Name)
+		other.waitForError(other.FollowError, "gets no new writes", other.PeerAddr())
+		write("y")
 	})
-
-	c.network.block(leader.config.Name, other.config.Name)
-	other.waitForError(other.FollowError, "gets no new writes", other.PeerAddr())
-	write("y")
 }
 
 // A node that sends its own requests through another node does not do so with requests of others. They could go in circles.
 func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	leader := c.leader()
-	cutOff, between := c.others(leader)[0], c.others(leader)[1]
-	c.network.disconnect(cutOff.config.Name, leader.config.Name)
-	cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
-	request := forwardRequest(callPropose, []byte("x"))
-	if _, err := between.Call(testContext(t), cutOff.RaftID(), callForward, request); !errors.Is(err, ErrNotLeader) {
-		t.Errorf("a node without a connection to the leader returned %v", err)
-	}
-	if answer, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil || string(answer) != "applied x" {
-		t.Errorf("a node with a connection to the leader returned %s, %v", answer, err)
-	}
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		cutOff, between := c.others(leader)[0], c.others(leader)[1]
+		w.disconnect(cutOff.config.Name, leader.config.Name)
+		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
+		request := forwardRequest(callPropose, []byte("x"))
+		if _, err := between.Call(testContext(t), cutOff.RaftID(), callForward, request); !errors.Is(err, fault.ErrNotLeader) {
+			t.Errorf("a node without a connection to the leader returned %v", err)
+		}
+		if answer, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil || string(answer) != "applied x" {
+			t.Errorf("a node with a connection to the leader returned %s, %v", answer, err)
+		}
+	})
 }
 
 func TestChooseRoute(t *testing.T) {
@@ -177,53 +182,15 @@ func TestChooseRoute(t *testing.T) {
 	}
 }
 
-func TestWriteErrorNamesTheNodesThatDoNotAnswer(t *testing.T) {
+func TestWaitForTheClusterDoesNotCountAsFailingWrites(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
-	leader := c.leader()
-	stopped, left := c.others(leader)[0], c.others(leader)[1]
-	for _, n := range c.nodes {
-		if err := n.WriteError(); err != nil {
-			t.Errorf("%s: %v", n.config.Name, err)
-		}
-	}
-	stopped.stop()
-	leader.stop()
-	left.waitForError(left.WriteError, "1 of 3 voters seen",
-		"no answer from "+min(leader.config.Name, stopped.config.Name), max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
-	want := left.WriteError().Error()
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	_, err := left.Propose(ctx, Command{Data: []byte("x"), Version: 1})
-	if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), want) {
-		t.Errorf("a write fails with %v, want %s", err, want)
-	}
-}
-
-// The disks of the majority hang. Raft's heartbeats go on, so the leader stays the leader.
-func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
-	t.Parallel()
-	log := &batchLog{delay: time.Minute}
-	batching(t, log, func(t *testing.T, b *batcher) {
-		m := &Member{
-			config: Config{Name: "n1", RaftMultiplier: 1}, batcher: b, resigner: &resigner{unfit: func() error { return nil }},
-		}
-		done := make(chan struct{})
-		go func() {
-			_, _ = b.propose(t.Context(), Command{Data: []byte("x"), Version: 1})
-			close(done)
-		}()
-		time.Sleep(maxEntryWait)
-		if err := m.leaderWriteError(); err != nil {
-			t.Errorf("after %s: %v", maxEntryWait, err)
-		}
-		time.Sleep(time.Second)
-		if err := m.leaderWriteError(); !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), "disks") {
-			t.Errorf("a write is not stored for more than %s: %v", maxEntryWait, err)
-		}
-		<-done
-		if err := m.leaderWriteError(); err != nil {
-			t.Errorf("after the write: %v", err)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		n := w.newNode("n1").open()
+		started := time.Now().Add(-time.Hour)
+		n.routeWatcher.failing = started
+		n.routeWatcher.logView(leaderView{noWrites: errors.New("no leader")})
+		if !n.routeWatcher.failing.After(started) {
+			t.Error("the first election will be logged as an outage")
 		}
 	})
 }

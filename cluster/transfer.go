@@ -17,16 +17,22 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-const (
-	// callTransfer asks the leader to transfer its leadership. It returns the name of the new leader, if the leader chose it.
-	callTransfer = "transfer-leadership"
+// callTransfer asks the leader to transfer its leadership to the voter with a Raft id. If the request is empty, the leader
+// chooses the voter and returns its name.
+const callTransfer = "transfer-leadership"
 
-	// callFit asks a voter whether it is fit to lead. It returns an error if not.
-	callFit = "fit"
-)
+// transferrer transfers the leadership of this node to another voter.
+type transferrer struct {
+	raft       *raftNode
+	gossip     *gossip
+	leadership *leadership
+	directory  *directory
+	contacts   *contacts
+	gate       *transferGate
+	log        *slog.Logger
 
-type transferRequest struct {
-	To string `json:"to,omitempty"` // Raft id
+	transferring contextMutex
+	handover     atomic.Pointer[handover] // the last transfer to this node
 }
 
 // TransferLeadership makes another voter the leader and returns its name. The parameter to is the name that [Member.Nodes]
@@ -41,76 +47,59 @@ func (m *Member) TransferLeadership(ctx context.Context, to string) (leader stri
 			return "", err
 		}
 	}
-	request, err := json.Marshal(transferRequest{chosen.RaftID})
-	if err != nil {
-		return "", err
-	}
-	answer, err := m.CallLeaderIdempotent(ctx, callTransfer, request)
+	answer, err := m.CallLeaderIdempotent(ctx, callTransfer, []byte(chosen.RaftID))
 	return cmp.Or(chosen.Name, string(answer)), err
 }
 
-func (m *Member) handleTransfer(ctx context.Context, b []byte) ([]byte, error) {
-	var request transferRequest
-	if err := json.Unmarshal(b, &request); err != nil {
-		return nil, err
-	}
-	if !m.IsLeader() {
-		return nil, ErrNotLeader
+func (t *transferrer) handleTransfer(ctx context.Context, to []byte) ([]byte, error) {
+	if !t.raft.isLeader() {
+		return nil, fault.ErrNotLeader
 	}
 	const reason = "an operator has requested it"
-	if request.To == "" {
-		leader, err := m.transferLeadership(ctx, m.transferCandidates(), reason)
+	if len(to) == 0 {
+		leader, err := t.transferLeadership(ctx, t.transferCandidates(), reason)
 		return []byte(leader), err
 	}
-	return nil, m.transferToVoter(ctx, request.To, reason)
+	return nil, t.transferToVoter(ctx, string(to), reason)
 }
 
 // StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Member.Close], so that the
 // cluster needs no election timeout.
-func (m *Member) StepDown(ctx context.Context) {
-	candidates := m.transferCandidates()
-	if !m.IsLeader() || len(candidates) == 0 {
+func (t *transferrer) StepDown(ctx context.Context) {
+	candidates := t.transferCandidates()
+	if !t.raft.isLeader() || len(candidates) == 0 {
 		return
 	}
-	if _, err := m.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
-		m.config.Log.Warn("the leadership could not be transferred", "error", err)
+	if _, err := t.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
+		t.log.Warn("the leadership could not be transferred", "error", err)
 	}
 }
 
-// transferTo transfers the leadership to the voter with a Raft id, because this node is not fit to lead.
-func (m *Member) transferTo(ctx context.Context, raftID string) error {
-	reason := ""
-	if unfit := m.config.Unfit(); unfit != nil {
-		reason = unfit.Error()
-	}
-	return m.transferToVoter(ctx, raftID, reason)
-}
-
-func (m *Member) transferToVoter(ctx context.Context, raftID, reason string) error {
-	s, ok := serverIn(m.servers(), raft.ServerID(raftID))
+func (t *transferrer) transferToVoter(ctx context.Context, raftID, reason string) error {
+	s, ok := serverIn(t.raft.servers(), raft.ServerID(raftID))
 	switch {
-	case !m.IsLeader():
-		return ErrNotLeader
+	case !t.raft.isLeader():
+		return fault.ErrNotLeader
 	case !ok:
 		return unknownNodeError(raftID)
-	case raftID == m.RaftID():
+	case raftID == t.raft.id:
 		return nil
 	case s.Suffrage != raft.Voter:
-		return fmt.Errorf("%w: node %q is not a voter and can't be the leader", fault.ErrConflict, m.nameOf(raftID))
+		return fmt.Errorf("%w: node %q is not a voter and can't be the leader", fault.ErrConflict, t.directory.nameOf(raftID))
 	}
-	_, err := m.transferLeadership(ctx, []raft.Server{s}, reason)
+	_, err := t.transferLeadership(ctx, []raft.Server{s}, reason)
 	return err
 }
 
 // transferCandidates returns the other live voters. Those with the longest logs come first, because they can take over
 // soonest.
-func (m *Member) transferCandidates() []raft.Server {
-	others := slices.DeleteFunc(m.voters(), func(s raft.Server) bool {
-		return string(s.ID) == m.RaftID() || !m.gossip.isAlive(string(s.ID))
+func (t *transferrer) transferCandidates() []raft.Server {
+	others := slices.DeleteFunc(t.raft.voters(), func(s raft.Server) bool {
+		return string(s.ID) == t.raft.id || !t.gossip.isAlive(string(s.ID))
 	})
 	slices.SortStableFunc(others, func(a, b raft.Server) int {
-		first, _ := m.contact.lastStatus(a.ID)
-		second, _ := m.contact.lastStatus(b.ID)
+		first, _ := t.contacts.lastStatus(a.ID)
+		second, _ := t.contacts.lastStatus(b.ID)
 		return cmp.Compare(second.LastIndex, first.LastIndex)
 	})
 	return others
@@ -121,35 +110,33 @@ const drainTimeout = time.Second
 
 // transferLeadership tries the candidates until one of them is the leader, and returns its name. The reason is for the events
 // of the cluster.
-func (m *Member) transferLeadership(
+func (t *transferrer) transferLeadership(
 	ctx context.Context, candidates []raft.Server, reason string,
 ) (leader string, err error) {
-	select {
-	case m.transferring <- struct{}{}:
-		defer func() { <-m.transferring }()
-	case <-ctx.Done():
+	if !t.transferring.lock(ctx) {
 		return "", fmt.Errorf("%w during another transfer of the leadership", fault.ErrTimeout)
 	}
+	defer t.transferring.unlock()
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	m.gate.close(drain)
-	defer m.gate.open()
+	t.gate.close(drain)
+	defer t.gate.open()
 	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
 	for _, s := range candidates {
-		if !m.IsLeader() {
-			return "", ErrNotLeader
+		if !t.raft.isLeader() {
+			return "", fault.ErrNotLeader
 		}
-		name := m.nameOf(string(s.ID))
-		m.announceHandover(ctx, s.ID, reason)
-		if err = m.await(ctx, m.raft.LeadershipTransferToServer(s.ID, s.Address)); err == nil {
-			err = m.awaitLeader(ctx, s.ID)
+		name := t.directory.nameOf(string(s.ID))
+		t.announceHandover(ctx, s.ID, reason)
+		if err = t.raft.await(ctx, t.raft.LeadershipTransferToServer(s.ID, s.Address)); err == nil {
+			err = t.awaitLeader(ctx, s.ID)
 		}
 		if errors.Is(err, raft.ErrNotLeader) {
-			return "", ErrNotLeader
+			return "", fault.ErrNotLeader
 		}
 		if err == nil {
-			m.config.Log.Info("the leadership was transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
+			t.log.Info("the leadership was transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
 			return name, nil
 		}
 		if ctx.Err() != nil {
@@ -161,16 +148,16 @@ func (m *Member) transferLeadership(
 }
 
 // awaitLeader waits until this node knows that its successor was elected.
-func (m *Member) awaitLeader(ctx context.Context, id raft.ServerID) error {
-	timeout := time.After(2 * electionTimeout * time.Duration(m.config.RaftMultiplier))
+func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
+	timeout := time.After(t.raft.scaled(2 * electionTimeout))
 	for {
-		leader, changed := m.Leader()
+		leader, changed := t.leadership.Leader()
 		switch leader {
 		case string(id):
 			return nil
-		case "", m.RaftID():
+		case "", t.raft.id:
 		default:
-			return fmt.Errorf("node %q was elected instead", m.nameOf(leader))
+			return fmt.Errorf("node %q was elected instead", t.directory.nameOf(leader))
 		}
 		select {
 		case <-changed:
@@ -242,129 +229,41 @@ func (g *transferGate) open() {
 	g.shut, g.empty = false, nil
 }
 
+// callHandover tells a voter that the leader is about to transfer the leadership to it. The request is a [handover].
+const callHandover = "handover"
+
 const (
-	// fitnessInterval is how often a leader checks whether it is fit to lead.
-	fitnessInterval = 100 * time.Millisecond
+	// handoverTimeout limits how long the announcement may delay the transfer.
+	handoverTimeout = 100 * time.Millisecond
 
-	// fitTimeout limits how long another voter may take to answer whether it is fit.
-	fitTimeout = 500 * time.Millisecond
-
-	// A node that is elected again soon after it has handed leadership over waits longer each time. Otherwise leadership would
-	// move in circles if no voter is fit.
-	minResignPause = time.Second
-	maxResignPause = 30 * time.Second
+	// handoverValidity is how long an announcement counts. The transfer may fail, and the leader may be lost later.
+	handoverValidity = 10 * time.Second
 )
 
-// errNoFitVoter means that an unfit leader must stay the leader.
-var errNoFitVoter = errors.New("no other voter answers that it is fit to lead")
+// handover is an announced transfer of the leadership.
+type handover struct {
+	Term   uint64 `json:"term"` // of the previous leader
+	Reason string `json:"reason,omitempty"`
 
-// resignerCluster is the part of [Member] that a resigner needs.
-type resignerCluster interface {
-	RaftID() string
-	IsLeader() bool
-	Leader() (raftID string, changed <-chan struct{})
-	Voters() []string
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
-	transferTo(ctx context.Context, raftID string) error
+	at time.Time // when it was announced
 }
 
-// resigner hands leadership over to a fit voter while this node is the leader and not fit to be.
-type resigner struct {
-	cluster resignerCluster
-	unfit   func() error // [Config.Unfit]
-	log     *slog.Logger
-
-	stuck atomic.Bool // this node is an unfit leader and found no successor
-
-	// Used only by run.
-	pause     time.Duration
-	lastTried time.Time
-}
-
-func (r *resigner) run(ctx context.Context) {
-	tick := time.NewTicker(fitnessInterval)
-	defer tick.Stop()
-	for {
-		_, changed := r.cluster.Leader()
-		r.check(ctx)
-		select {
-		case <-tick.C:
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// check hands leadership over if necessary, unless it was tried recently.
-func (r *resigner) check(ctx context.Context) {
-	reason := r.unfit()
-	if reason == nil || !r.cluster.IsLeader() {
-		r.stuck.Store(false)
-		return
-	}
-	since := time.Since(r.lastTried)
-	switch {
-	case since < r.pause:
-		r.stuck.Store(true)
-		return
-	case since > r.pause+maxResignPause:
-		r.pause = minResignPause
-	default:
-		r.pause = min(2*r.pause, maxResignPause)
-	}
-	err := r.resign(ctx, reason)
-	r.lastTried = time.Now()
-	if err != nil && !r.stuck.Swap(true) {
-		r.log.Warn("this node is not fit to lead and could not hand leadership over", "reason", reason, "error", err)
-	}
-}
-
-func (r *resigner) resign(ctx context.Context, reason error) error {
-	err := errNoFitVoter
-	for _, id := range r.fitVoters(ctx) {
-		r.log.Info("this node is not fit to lead and hands leadership over", "reason", reason)
-		if err = r.cluster.transferTo(ctx, id); err == nil {
-			return nil
-		}
-	}
-	return err
-}
-
-// fitVoters returns the other voters that answer that they are fit to lead.
-func (r *resigner) fitVoters(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, fitTimeout)
+// announceHandover tells a voter why it becomes the leader, so that it can record the reason. Without an answer, the transfer
+// goes on.
+func (t *transferrer) announceHandover(ctx context.Context, to raft.ServerID, reason string) {
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	voters := r.cluster.Voters()
-	fit := make([]bool, len(voters))
-	var calls sync.WaitGroup
-	for i, id := range voters {
-		if id == r.cluster.RaftID() {
-			continue
-		}
-		calls.Go(func() {
-			_, err := r.cluster.Call(ctx, id, callFit, nil)
-			fit[i] = err == nil
-		})
+	request, err := json.Marshal(handover{Term: t.raft.CurrentTerm(), Reason: reason})
+	if err == nil {
+		_, err = t.directory.Call(ctx, string(to), callHandover, request)
 	}
-	calls.Wait()
-	var found []string
-	for i, id := range voters {
-		if fit[i] {
-			found = append(found, id)
-		}
+	if err != nil {
+		t.log.Debug("the next leader does not know the reason of the transfer", "error", err)
 	}
-	return found
 }
 
-func (r *resigner) handleFit(context.Context, []byte) ([]byte, error) { return nil, r.unfit() }
-
-// refusal returns the error for writes that reach this node as an unfit leader. As long as another node may take over, the
-// writes wait for it, as during an election.
-func (r *resigner) refusal() error {
-	reason := r.unfit()
-	if reason != nil && !r.stuck.Load() {
-		return ErrNotLeader
-	}
-	return reason
+func (t *transferrer) handleHandover(_ context.Context, h handover) ([]byte, error) {
+	h.at = time.Now()
+	t.handover.Store(&h)
+	return nil, nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -56,4 +57,19 @@ func (u *udpMonitor) update(raftID, description string) {
 	}
 	u.log.Warn("gossip reaches some nodes over TCP, but not over UDP: a firewall may block UDP on the gossip port of this node or "+
 		"of the others", "nodes", nodes)
+}
+
+// blockedNode returns the node that can't be reached over UDP according to a message of memberlist. The reason may be a firewall on
+// the way, or one on this machine that rejects the packet at once.
+func (g *gossip) blockedNode(message string) (gossipNode, bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for id, n := range g.known {
+		if strings.HasPrefix(message, "Was able to connect to "+id+" over TCP but UDP probes failed") ||
+			strings.HasPrefix(message, "Failed to send UDP ping") && strings.Contains(message, "->"+n.GossipAddr+": ") &&
+				strings.HasSuffix(message, syscall.EPERM.Error()) {
+			return n, true
+		}
+	}
+	return gossipNode{}, false
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // Config is the configuration of a [Node].
@@ -73,7 +73,7 @@ type Config struct {
 	Version    string
 
 	// Network carries the calls between nodes. Nil means TCP.
-	Network cluster.Network
+	Network peer.Network
 
 	// Metrics is the registry behind /metrics. Nil means a new one.
 	Metrics *prometheus.Registry
@@ -87,7 +87,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.RaftMultiplier = cmp.Or(c.RaftMultiplier, 1)
 	if c.Network == nil {
-		c.Network = cluster.TCP{}
+		c.Network = peer.TCP{}
 	}
 	if c.Metrics == nil {
 		c.Metrics = prometheus.NewRegistry()

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/lease"
@@ -110,7 +109,7 @@ func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
 }
 
 // Other nodes send heartbeats and the results of checks to the leader. They try the next leader only after
-// [cluster.ErrNotLeader].
+// [fault.ErrNotLeader].
 func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
 	nodes := startTestCluster(t)
 	leader, followers := leaderOf(t, nodes)
@@ -122,7 +121,7 @@ func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
 		for name, request := range map[string]string{lease.CallRenew: heartbeat, check.CallReport: "[]"} {
 			testutil.Eventually(t, testTimeout, func() error {
 				_, err := caller.Call(t.Context(), to.member.RaftID(), name, []byte(request))
-				if want == nil && errors.Is(err, cluster.ErrNotLeader) {
+				if want == nil && errors.Is(err, fault.ErrNotLeader) {
 					return err // The leader may not have noticed its election yet.
 				}
 				if !errors.Is(err, want) {
@@ -133,9 +132,9 @@ func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
 		}
 	}
 	call(leader, nil)
-	call(followers[1], cluster.ErrNotLeader)
+	call(followers[1], fault.ErrNotLeader)
 	leader.machine.Stop(fault.ErrNotReady)
-	call(leader, cluster.ErrNotLeader)
+	call(leader, fault.ErrNotLeader)
 }
 
 func TestDifferentStatesWithoutMajorityOnlyCauseAnAlarm(t *testing.T) {

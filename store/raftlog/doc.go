@@ -13,4 +13,6 @@
 //
 // The files are in the folder raft of the data directory: raft.db holds the log, the term and the vote; the folder snapshots
 // holds the snapshots.
+//
+// This package is part of the Muster server. It is not a stable API.
 package raftlog

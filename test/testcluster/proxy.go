@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // Proxy forwards TCP connections to a target until a test blocks it. Its methods are safe for concurrent use.
@@ -169,7 +169,7 @@ func (n *ProxyNetwork) proxy(from, to string) *Proxy {
 
 // nodeNetwork is the [ProxyNetwork] as used by the node with a peer address.
 type nodeNetwork struct {
-	cluster.TCP
+	peer.TCP
 	network *ProxyNetwork
 	address string
 }

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/raft"
 )
 
 // udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.
@@ -25,17 +23,17 @@ type Link struct {
 }
 
 // ProbeLinks contacts the peer port and the gossip port of all other nodes. It takes about 2 s if one does not answer.
-func (m *Member) ProbeLinks(ctx context.Context) []Link {
+func (d *directory) ProbeLinks(ctx context.Context) []Link {
 	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
 	defer cancel()
-	others := slices.DeleteFunc(slices.Clone(m.servers()), func(s raft.Server) bool { return string(s.ID) == m.RaftID() })
+	others := d.raft.others()
 	links := make([]Link, len(others))
 	var probes sync.WaitGroup
 	for i, s := range others {
 		link := &links[i]
-		link.RaftID, link.Name = string(s.ID), m.nameOf(string(s.ID))
-		probes.Go(func() { _, link.Peer = m.fetchStatus(ctx, link.RaftID) })
-		probes.Go(func() { link.GossipTCP, link.GossipUDP = m.gossip.probe(link.RaftID) })
+		link.RaftID, link.Name = string(s.ID), d.nameOf(string(s.ID))
+		probes.Go(func() { _, link.Peer = d.fetchStatus(ctx, link.RaftID) })
+		probes.Go(func() { link.GossipTCP, link.GossipUDP = d.gossip.probe(link.RaftID) })
 	}
 	probes.Wait()
 	return links

@@ -43,7 +43,7 @@ func TestRaftLoggerLevel(t *testing.T) {
 func TestGossipLogger(t *testing.T) {
 	t.Parallel()
 	logs := &logRecorder{}
-	g := newGossip(logs.log(), nodeMeta{})
+	g := newGossip(logs.log(), "", nodeMeta{}, nil)
 	g.known["01ABC"] = gossipNode{nodeMeta: nodeMeta{Name: "n2"}, GossipAddr: "10.0.0.2:7302"}
 	log := gossipLogger(g)
 	log.Print("[ERR] memberlist: first")

@@ -2,15 +2,14 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
+	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store"
 )
 
@@ -55,70 +54,84 @@ const (
 	maxEventText = 200
 )
 
-// recordEvents records what has happened to the cluster, until ctx ends. It compares what this leader sees with the recorded
+// eventRecorder writes the events of the cluster to the log.
+type eventRecorder struct {
+	raft        *raftNode
+	gossip      *gossip
+	leadership  *leadership
+	directory   *directory
+	contacts    *contacts
+	transferrer *transferrer
+	proposer    *proposer
+	membership  *membership
+	pilot       *pilot
+	process     Run
+	events      EventLog
+	log         *slog.Logger
+}
+
+// run records what has happened to the cluster, until ctx ends. It compares what this leader sees with the recorded
 // events. So it also records what happened while there was no leader, or what the previous leader could not record.
-func (m *Member) recordEvents(ctx context.Context) {
-	for m.config.Events != nil {
-		pause := m.config.timing.checkInterval
-		if m.ReadyTerm() == 0 {
-			pause = eventInterval
-		} else if err := m.recordMissingEvents(ctx); err != nil && ctx.Err() == nil {
-			m.config.Log.Debug("events of the cluster could not be recorded yet", "error", err)
+func (r *eventRecorder) run(ctx context.Context) {
+	for r.events != nil {
+		interval := checkInterval
+		if r.leadership.ReadyTerm() == 0 {
+			interval = eventInterval
+		} else if err := r.recordMissingEvents(ctx); err != nil && ctx.Err() == nil {
+			r.log.Debug("events of the cluster could not be recorded yet", "error", err)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pause.For(ctx, interval) {
 			return
 		}
 	}
 }
 
-func (m *Member) recordMissingEvents(ctx context.Context) error {
-	recorded := m.config.Events.ClusterEvents()
-	observed := m.observe()
+func (r *eventRecorder) recordMissingEvents(ctx context.Context) error {
+	recorded := r.events.ClusterEvents()
+	observed := r.observe()
 	missing := observed.missingEvents(recorded)
 	if observed.term == 0 || len(missing) == 0 {
 		return nil
 	}
 	after := recorded.Recorded()
-	command, err := m.config.Events.EncodeEvents(&after, missing...)
+	command, err := r.events.EncodeEvents(&after, missing...)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
-	_, err = m.ProposeAsLeader(ctx, Command{Data: command, Version: 1})
+	_, err = r.proposer.ProposeAsLeader(ctx, Command{Data: command, Version: 1})
 	return err
 }
 
 // RecordStop records that this node is about to stop. It does nothing if there is no leader or no quorum.
-func (m *Member) RecordStop(ctx context.Context) {
-	leader, _ := m.Leader()
-	voters := m.voters()
-	alive := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !m.gossip.isAlive(string(s.ID)) })
-	if m.config.Events == nil || leader == "" || len(alive) <= len(voters)/2 {
+func (r *eventRecorder) RecordStop(ctx context.Context) {
+	leader, _ := r.leadership.Leader()
+	voters := r.raft.voters()
+	alive := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !r.gossip.isAlive(string(s.ID)) })
+	if r.events == nil || leader == "" || len(alive) <= len(voters)/2 {
 		return
 	}
-	run := m.config.Run
-	command, err := m.config.Events.EncodeEvents(nil, store.ClusterEvent{
-		Type: store.NodeStopped, Node: m.config.Name, RaftID: m.RaftID(), Version: shorten(run.Version), StartedAt: run.StartedAt.UTC(),
+	run := r.process
+	command, err := r.events.EncodeEvents(nil, store.ClusterEvent{
+		Type: store.NodeStopped, Node: r.directory.self.Name, RaftID: r.raft.id, Version: shorten(run.Version), StartedAt: run.StartedAt.UTC(),
 	})
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, stopEventTimeout)
 		defer cancel()
-		_, err = m.Propose(ctx, Command{Data: command, Version: 1})
+		_, err = r.proposer.Propose(ctx, Command{Data: command, Version: 1})
 	}
 	if err != nil {
-		m.config.Log.Debug("the stop of this node could not be recorded", "error", err)
+		r.log.Debug("the stop of this node could not be recorded", "error", err)
 	}
 }
 
 // hasStopped reports whether a node has recorded its stop, and has not started since.
-func (m *Member) hasStopped(id raft.ServerID) bool {
-	if m.config.Events == nil {
+func (r *eventRecorder) hasStopped(id raft.ServerID) bool {
+	if r.events == nil {
 		return false
 	}
-	last, _ := m.config.Events.ClusterEvents().Latest(string(id), store.NodeStarted, store.NodeStopped)
+	last, _ := r.events.ClusterEvents().Latest(string(id), store.NodeStarted, store.NodeStopped)
 	return last.Type == store.NodeStopped
 }
 
@@ -143,49 +156,24 @@ type observedServer struct {
 	lastAnswer time.Time // zero if the server has not answered this leader yet
 }
 
-// removals has the reasons why this node has removed servers.
-type removals struct {
-	mu   sync.Mutex
-	byID map[string]removal
-}
-
-type removal struct{ cause, reason string }
-
-// add must be called before the server is removed.
-func (r *removals) add(id raft.ServerID, cause, reason string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.byID == nil {
-		r.byID = map[string]removal{}
-	}
-	r.byID[string(id)] = removal{cause, shorten(reason)}
-}
-
-func (r *removals) get(id string) removal {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.byID[id]
-}
-
-func (m *Member) observe() observation {
-	o := observation{term: m.ReadyTerm(), leader: m.self(), removals: &m.removals}
-	if h := m.handover.Load(); h != nil && time.Since(h.at) < handoverValidity {
+func (r *eventRecorder) observe() observation {
+	o := observation{term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals}
+	if h := r.transferrer.handover.Load(); h != nil && time.Since(h.at) < handoverValidity {
 		o.handover = *h
 	}
-	timing := m.config.timing
-	health := m.health.Load()
-	for _, s := range m.servers() {
-		server := observedServer{id: s.ID, name: m.nameOf(string(s.ID)), voter: s.Suffrage == raft.Voter}
-		last, answered := m.contact.lastStatus(s.ID)
+	health := r.pilot.health.Load()
+	for _, s := range r.raft.servers() {
+		server := observedServer{id: s.ID, name: r.directory.nameOf(string(s.ID)), voter: s.Suffrage == raft.Voter}
+		last, answered := r.contacts.lastStatus(s.ID)
 		server.run, server.lastAnswer = last.Run, last.at
 		if !answered {
-			last.at = m.contact.begun()
+			last.at = r.contacts.begun()
 		}
-		if last.age() > missedChecks*timing.checkInterval {
+		if last.age() > missedChecks*checkInterval {
 			server.silentSince = last.at
 		} else if health != nil && health.Servers[s.ID] != nil {
 			h := health.Servers[s.ID].Health
-			if h.Healthy && time.Since(h.StableSince) > answeredChecks*timing.checkInterval {
+			if h.Healthy && time.Since(h.StableSince) > answeredChecks*checkInterval {
 				server.healthySince = h.StableSince
 			}
 		}
@@ -290,89 +278,6 @@ func (r Run) startEvent() store.ClusterEvent {
 	return e
 }
 
-// callHandover tells a voter that the leader is about to transfer the leadership to it. The request is a [handover].
-const callHandover = "handover"
-
-const (
-	// handoverTimeout limits how long the announcement may delay the transfer.
-	handoverTimeout = 100 * time.Millisecond
-
-	// handoverValidity is how long an announcement counts. The transfer may fail, and the leader may be lost later.
-	handoverValidity = 10 * time.Second
-)
-
-// handover is an announced transfer of the leadership.
-type handover struct {
-	Term   uint64 `json:"term"` // of the previous leader
-	Reason string `json:"reason,omitempty"`
-
-	at time.Time // when it was announced
-}
-
-// announceHandover tells a voter why it becomes the leader, so that it can record the reason. Without an answer, the transfer
-// goes on.
-func (m *Member) announceHandover(ctx context.Context, to raft.ServerID, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
-	defer cancel()
-	request, err := json.Marshal(handover{Term: m.raft.CurrentTerm(), Reason: reason})
-	if err == nil {
-		_, err = m.Call(ctx, string(to), callHandover, request)
-	}
-	if err != nil {
-		m.config.Log.Debug("the next leader does not know the reason of the transfer", "error", err)
-	}
-}
-
-func (m *Member) handleHandover(_ context.Context, request []byte) ([]byte, error) {
-	h := &handover{at: time.Now()}
-	err := json.Unmarshal(request, h)
-	if err == nil {
-		m.handover.Store(h)
-	}
-	return nil, err
-}
-
 func shorten(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxEventText)], "")
-}
-
-// Health is what the leader knows about the health of the cluster.
-type Health struct {
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that answer the leader
-	// and keep up with the log.
-	FailureTolerance int `json:"failure_tolerance"`
-
-	// Healthy has the Raft ids of the nodes that answer the leader and keep up with the log.
-	Healthy []string `json:"healthy"`
-}
-
-// callHealth asks the leader for the [Health] of the cluster.
-const callHealth = "health"
-
-// Health returns what the leader knows about the health of the cluster. The error is [fault.ErrNoLeader] if there is no
-// leader.
-func (m *Member) Health(ctx context.Context) (h Health, err error) {
-	if m.LeaderName() == "" {
-		return h, fault.ErrNoLeader
-	}
-	answer, err := m.CallLeaderIdempotent(ctx, callHealth, nil)
-	if err != nil {
-		return h, err
-	}
-	return h, json.Unmarshal(answer, &h)
-}
-
-func (m *Member) handleHealth(context.Context, []byte) ([]byte, error) {
-	state := m.health.Load()
-	if !m.IsLeader() || state == nil {
-		return nil, ErrNotLeader
-	}
-	h := Health{FailureTolerance: state.FailureTolerance, Healthy: []string{}}
-	for id, s := range state.Servers {
-		if s.Health.Healthy {
-			h.Healthy = append(h.Healthy, string(id))
-		}
-	}
-	slices.Sort(h.Healthy)
-	return json.Marshal(h)
 }

@@ -1,0 +1,58 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestContactsMeasureTheTimeSinceTheLastContact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c contacts
+		c.seen("early")
+		if silent, ever := c.silentInTerm("early", 1); silent != 0 || ever {
+			t.Errorf("before the first term: %s, %v", silent, ever)
+		}
+		c.begin(1)
+		time.Sleep(time.Minute)
+		if silent, ever := c.silentInTerm("never", 1); silent != time.Minute || ever {
+			t.Errorf("without a contact: %s, %v", silent, ever)
+		}
+		c.answered("a", status{Name: "n1"})
+		c.seen("b")
+		time.Sleep(time.Second)
+		for _, id := range []raft.ServerID{"a", "b"} {
+			if silent, ever := c.silentInTerm(id, 1); silent != time.Second || !ever {
+				t.Errorf("%s: %s, %v", id, silent, ever)
+			}
+		}
+		if last, ok := c.lastStatus("a"); !ok || last.Name != "n1" || last.age() != time.Second {
+			t.Errorf("the last status: %+v, %v", last, ok)
+		}
+		if _, ok := c.lastStatus("b"); ok {
+			t.Error("a contact by gossip counts as an answer")
+		}
+	})
+}
+
+func TestContactsStartAnewInEachTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c contacts
+		c.begin(1)
+		c.answered("a", status{})
+		time.Sleep(time.Hour)
+		if silent, _ := c.silentInTerm("a", 2); silent != 0 {
+			t.Errorf("before the next term has begun: %s", silent)
+		}
+		c.begin(2)
+		time.Sleep(time.Second)
+		if silent, ever := c.silentInTerm("a", 2); silent != time.Second || ever {
+			t.Errorf("%s, %v", silent, ever)
+		}
+		if _, ok := c.lastStatus("a"); ok {
+			t.Error("a status from an earlier term counts")
+		}
+	})
+}

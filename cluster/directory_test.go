@@ -1,0 +1,60 @@
+package cluster
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/musterhq/muster/cluster/peer"
+)
+
+// The configuration of Raft has the old addresses.
+func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		index := c.commit("before")
+		for _, n := range c.nodes {
+			n.stop()
+		}
+		for i, n := range c.nodes {
+			n.config.Join = nil
+			for _, o := range c.nodes[:i] {
+				n.config.Join = append(n.config.Join, o.GossipAddr())
+			}
+			n.move().start()
+		}
+		leader := c.leader()
+		if read, err := leader.ReadIndex(testContext(t)); err != nil || read < index {
+			t.Errorf("read index %d, %v", read, err)
+		}
+		for _, n := range c.nodes {
+			if err := n.machine.WaitForIndex(testContext(t), c.commit("after "+n.config.Name)); err != nil {
+				t.Errorf("%s: %v", n.config.Name, err)
+			}
+		}
+	})
+}
+
+func TestAddressFallsBackToTheRaftConfiguration(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(2)
+		n, other := c.nodes[0], c.nodes[1]
+		n.gossip.mu.Lock()
+		delete(n.gossip.known, other.RaftID())
+		n.gossip.mu.Unlock()
+		want := Server{Name: "n2", RaftID: other.RaftID(), PeerAddr: other.PeerAddr()}
+		if at, err := n.lookup(other.RaftID()); err != nil || at != want {
+			t.Errorf("%s, %v", at, err)
+		}
+		if name := n.nameOf(other.RaftID()); name != "n2" {
+			t.Errorf("the name is %s", name)
+		}
+		if name := n.nameOf("unknown"); name != "unknown" {
+			t.Errorf("the name of an unknown node is %s", name)
+		}
+		if _, err := n.Call(testContext(t), "unknown", callTerm, nil); !errors.Is(err, peer.ErrUnreachable) {
+			t.Errorf("a call to an unknown node: %v", err)
+		}
+	})
+}

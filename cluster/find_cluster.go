@@ -1,0 +1,154 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/pause"
+)
+
+const (
+	// reasonWarningDelay is how long a node must wait for the same reason before it logs the reason.
+	reasonWarningDelay = 3 * time.Second
+
+	joinInterval = 100 * time.Millisecond // between two tries to find a cluster
+	joinTimeout  = 5 * time.Second        // for the answer of another node
+)
+
+// finder decides whether a node without a cluster joins one, forms one, or waits.
+type finder struct {
+	identity     *identity
+	raft         *raftNode
+	gossip       *gossip
+	heard        *heardClusters
+	directory    *directory
+	joiner       *gossipJoiner
+	bootstrapper *bootstrapper
+	rejoin       Rejoin
+	log          *slog.Logger
+
+	notFound atomic.Pointer[error] // why this node has found no cluster; nil before the first try
+}
+
+// run joins a cluster, or forms a new one with other nodes. It returns when the node is a member.
+func (f *finder) run(ctx context.Context) {
+	f.joiner.awaitFirstJoin(ctx)
+	reasons := reasonFilter{start: time.Now()}
+	for f.identity.ClusterID() == "" {
+		if !f.bootstrapper.deciding.lock(ctx) {
+			return
+		}
+		err := f.tryFindCluster(ctx)
+		f.bootstrapper.deciding.unlock()
+		if err != nil {
+			f.notFound.Store(&err)
+		}
+		if err != nil && ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
+			f.log.Warn("this node has no cluster yet and keeps trying", "reason", err)
+		}
+		if !pause.For(ctx, joinInterval) {
+			return
+		}
+	}
+}
+
+func (f *finder) tryFindCluster(ctx context.Context) error {
+	identity := f.identity.get()
+	vote := identity.Vote
+	if identity.ClusterID != "" {
+		return nil // An operator has formed a cluster.
+	}
+	if vote != nil && len(f.raft.servers()) > 0 { // The cluster has formed.
+		return f.bootstrapper.setCluster(vote.ClusterID)
+	}
+	nodes := f.gossip.aliveNodes()
+	members := slices.DeleteFunc(slices.Clone(nodes), func(n gossipNode) bool {
+		return n.ClusterID == "" || f.rejoin.ClusterID != "" && n.ClusterID != f.rejoin.ClusterID
+	})
+	switch {
+	case vote != nil && vote.Servers[0].RaftID == f.raft.id:
+		return f.bootstrapper.bootstrap(ctx, *vote) // It was interrupted.
+	case vote != nil:
+		first := vote.Servers[0]
+		return waitingError{fmt.Errorf("this node has voted to form cluster %s, and waits for node %q at %s to form it: "+
+			"start that node again, or, if it is lost, empty the data directories of all nodes that have voted",
+			vote.ClusterID, first.Name, first.PeerAddr)}
+	case len(members) > 0:
+		return f.joinVia(ctx, members)
+	case len(identity.Heard) > 0 && f.rejoin.ClusterID == "":
+		return waitingError{f.heard.clusterNotFound(identity.Heard)}
+	case f.bootstrapper.expect > 0:
+		return f.bootstrapper.tryBootstrap(ctx, nodes)
+	case f.rejoin.ClusterID != "":
+		return waitingError{fmt.Errorf("no node of cluster %s has been found, and this node was its member and joins no other: "+
+			"start the other nodes, or, if that cluster is lost, empty the data directory of this node", f.rejoin.ClusterID)}
+	default:
+		return waitingError{errors.New("no node of a cluster has been found, and this node has no --bootstrap-expect: start the nodes " +
+			"that --join names, or form a new cluster of all waiting nodes with 'muster cluster init'")}
+	}
+}
+
+// waitsFor returns why this node has no servers yet, and what can be done about it.
+func (f *finder) waitsFor() string {
+	if id := f.identity.ClusterID(); id != "" {
+		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: if this persists, the leader can't "+
+			"connect to %s; check the firewall, and --peer-addr or --advertise-peer", id, f.directory.self.PeerAddr)
+	}
+	reason := "this node has no cluster yet: "
+	if err := f.notFound.Load(); err != nil {
+		reason += (*err).Error()
+	} else {
+		reason += "it has just started"
+	}
+	failures := f.joiner.failures.Load()
+	switch {
+	case failures == nil || len(f.joiner.join) == 0:
+	case len(*failures) > 0:
+		reason += "; --join: " + describeFailures(*failures)
+	case len(f.gossip.aliveNodes()) < 2:
+		reason += "; --join names only this node"
+	}
+	return reason
+}
+
+// waitingError is why a node has no cluster yet although nothing is wrong, for example because other nodes have not started.
+type waitingError struct{ error }
+
+// reasonFilter selects the reasons for having no cluster that are worth a warning.
+type reasonFilter struct {
+	start, changed  time.Time
+	current, logged string
+}
+
+// shouldLog returns true once for a reason. A [waitingError] must last, because a node has several while a cluster forms.
+func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
+	if reason.Error() != f.current {
+		f.current, f.changed = reason.Error(), now
+	}
+	_, waiting := errors.AsType[waitingError](reason)
+	lasts := now.Sub(f.start) >= joinWarningDelay && now.Sub(f.changed) >= reasonWarningDelay
+	if f.current == f.logged || waiting && !lasts {
+		return false
+	}
+	f.logged = f.current
+	return true
+}
+
+// warnLoopback warns if a member of a cluster on several machines was started again without its addresses.
+func (f *finder) warnLoopback() {
+	own, _ := netip.ParseAddrPort(f.directory.self.PeerAddr)
+	for _, s := range f.raft.servers() {
+		other, err := netip.ParseAddrPort(serverOf(s).PeerAddr)
+		if err == nil && own.Addr().IsLoopback() && !other.Addr().IsLoopback() && string(s.ID) != f.raft.id {
+			f.log.Warn("this node has a loopback address, which the nodes on other machines can't reach: "+
+				"set --peer-addr, --gossip-addr and --join", "peer", own, "other_node", f.directory.labelOf(string(s.ID)))
+			return
+		}
+	}
+}

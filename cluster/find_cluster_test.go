@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestWaitingForVotersIsLoggedOnceAfterADelay(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		m, logs := w.newGossipOnly()
+		const reason = "of the 3 expected voters have met"
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan struct{})
+		go func() {
+			m.finder.run(ctx)
+			close(done)
+		}()
+		time.Sleep(joinWarningDelay - joinInterval)
+		if early := logs.lines(reason); len(early) > 0 {
+			t.Errorf("too early: %v", early)
+		}
+		time.Sleep(time.Minute)
+		if messages := logs.lines(reason); len(messages) != 1 {
+			t.Errorf("%d messages in a minute", len(messages))
+		}
+		cancel()
+		<-done
+	})
+}
+
+// The first address may lead to another cluster than the second, slower one.
+func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
+	t.Parallel()
+	const reason = "of the 3 expected voters have met" // logged joinWarningDelay after the decision
+	for name, c := range map[string]struct {
+		join     []string
+		answered time.Duration // when all addresses have answered; 0 means never
+		decides  time.Duration
+	}{
+		"all have answered":    {[]string{"127.0.0.1:1"}, firstJoinWait / 2, firstJoinWait / 2},
+		"one does not answer":  {[]string{"127.0.0.1:1"}, 0, firstJoinWait},
+		"there is none to ask": {nil, 0, 0},
+	} {
+		simulate(t, func(t *testing.T, w *testNetwork) {
+			m, logs := w.newGossipOnly(c.join...)
+			ctx, cancel := context.WithCancel(t.Context())
+			done := make(chan struct{})
+			go func() {
+				m.finder.run(ctx)
+				close(done)
+			}()
+			if c.answered > 0 {
+				time.AfterFunc(c.answered, func() { m.joiner.tried.Store(true) })
+			}
+			time.Sleep(c.decides + joinWarningDelay - joinInterval)
+			if early := logs.lines(reason); len(early) > 0 {
+				t.Errorf("%s: the node decided too early: %v", name, early)
+			}
+			time.Sleep(2 * joinInterval)
+			if messages := logs.lines(reason); len(messages) != 1 {
+				t.Errorf("%s: the node decided too late", name)
+			}
+			cancel()
+			<-done
+		})
+	}
+}
+
+func TestOnlyLastingReasonsForWaitingAreLogged(t *testing.T) {
+	t.Parallel()
+	f := reasonFilter{start: time.Now()}
+	alone, voted := waitingError{errors.New("alone")}, waitingError{errors.New("voted")}
+	for _, step := range []struct {
+		second int
+		reason error
+		want   bool
+	}{
+		{0, alone, false}, {5, alone, true}, {6, alone, false},
+		{60, voted, false}, {61, voted, false}, {63, voted, true}, {64, errors.New("refused"), true},
+	} {
+		if got := f.shouldLog(step.reason, f.start.Add(time.Duration(step.second)*time.Second)); got != step.want {
+			t.Errorf("%+v: got %t", step, got)
+		}
+	}
+}
+
+func TestWrongPeerAddressIsExplained(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		n := c.add("n2", func(c *Config) { c.AdvertisePeer = "127.0.0.1:1" }).start().waitForCluster()
+		n.waitForReason("can't connect to 127.0.0.1:1; check the firewall, and --peer-addr or --advertise-peer")
+		err := c.nodes[0].callVoters(testContext(t), callCanVote, bootstrapVote{Servers: []Server{n.self}})
+		if err == nil || !strings.Contains(err.Error(), "--advertise-peer") {
+			t.Errorf("a voter that can't be reached: %v", err)
+		}
+	})
+}
+
+func TestMemberWarnsAboutItsLoopbackAddress(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		n := c.leader()
+		// The address is not a loopback address, but connections to it stay on this machine.
+		other := Server{RaftID: "R2", Name: "n2", PeerAddr: "0.0.0.0:1"}
+		if err := n.raft.AddNonvoter("R2", other.address(), 0, 0).Error(); err != nil {
+			t.Fatal(err)
+		}
+		n.stop()
+		n.start().logs.waitFor(t, "this node has a loopback address")
+	})
+}

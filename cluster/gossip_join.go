@@ -1,0 +1,157 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/pause"
+)
+
+const (
+	// The pause before the addresses in Config.Join are contacted again: short while this node is alone, long to find nodes
+	// again that gossip has lost in a long partition. Memberlist does not do this.
+	shortJoinPause = 250 * time.Millisecond
+	longJoinPause  = 10 * time.Second
+
+	// joinWarningDelay is how long a node may be alone or without a cluster before it logs a warning.
+	joinWarningDelay = 5 * time.Second
+
+	// firstJoinWait is how long a new node waits for the answers of all join addresses before it decides which cluster to join.
+	firstJoinWait = time.Second
+)
+
+// gossipJoiner introduces this node to the gossip of the nodes at the addresses in [Config.Join].
+type gossipJoiner struct {
+	gossip *gossip
+	join   []string
+	log    *slog.Logger
+
+	tried    atomic.Bool // all addresses were contacted once
+	failures atomic.Pointer[[]joinFailure]
+}
+
+// run contacts the join addresses until gossip knows the nodes there, until ctx ends.
+func (j *gossipJoiner) run(ctx context.Context) {
+	nextWarning := time.Now().Add(joinWarningDelay)
+	unresolved := map[string]bool{}
+	for {
+		failures := j.joinGossip(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		j.tried.Store(true)
+		j.failures.Store(&failures)
+		j.warnUnresolved(failures, unresolved)
+		interval := longJoinPause
+		if len(j.join) > 0 && len(j.gossip.aliveNodes()) < 2 {
+			interval = shortJoinPause
+			if time.Now().After(nextWarning) {
+				j.log.Warn("no node answers at the addresses to join: check that they are the gossip addresses of other nodes, "+
+					"that those nodes run, and that TCP and UDP are not blocked; still trying",
+					"join", j.join, "errors", describeFailures(failures))
+				nextWarning = time.Now().Add(6 * joinWarningDelay)
+			}
+		}
+		if !pause.For(ctx, interval) {
+			return
+		}
+	}
+}
+
+// joinFailure is why no node was found at an address in Config.Join.
+type joinFailure struct {
+	address string
+	err     error
+}
+
+func describeFailures(failures []joinFailure) string {
+	texts := make([]string, len(failures))
+	for i, f := range failures {
+		texts[i] = f.err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+// warnUnresolved logs names that can't be resolved, once until they can be resolved. Names that were logged are in the map.
+func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]bool) {
+	unresolved := map[string]bool{}
+	for _, f := range failures {
+		if _, ok := errors.AsType[*net.DNSError](f.err); !ok {
+			continue
+		}
+		unresolved[f.address] = true
+		if !logged[f.address] {
+			j.log.Warn("a name in --join can't be resolved: correct it, or the name service of this machine; still trying",
+				"address", f.address, "error", f.err)
+		}
+	}
+	clear(logged)
+	maps.Copy(logged, unresolved)
+}
+
+// joinGossip contacts all join addresses at which gossip knows no node, at the same time. It returns the failures in the order
+// of the addresses.
+func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
+	known := map[string]bool{}
+	for _, n := range j.gossip.aliveNodes() {
+		known[n.GossipAddr] = true
+	}
+	failures := make([][]joinFailure, len(j.join))
+	var calls sync.WaitGroup
+	for i, address := range j.join {
+		calls.Go(func() {
+			endpoints, err := resolveAll(ctx, address)
+			if err != nil {
+				failures[i] = append(failures[i], joinFailure{address, err})
+			}
+			for _, endpoint := range endpoints {
+				if known[endpoint] || ctx.Err() != nil {
+					continue
+				}
+				if err := j.gossip.join(endpoint); err != nil {
+					j.log.Debug("a node to join did not answer", "address", endpoint, "error", err)
+					failures[i] = append(failures[i], joinFailure{address, err})
+				}
+			}
+		})
+	}
+	calls.Wait()
+	return slices.Concat(failures...)
+}
+
+// resolveAll returns the addresses of all nodes behind a name.
+func resolveAll(ctx context.Context, address string) ([]string, error) {
+	host, port, err := splitAddress(address)
+	if err != nil {
+		return nil, err
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return nil, fmt.Errorf("resolve %q: %w", address, err)
+	}
+	endpoints := make([]string, len(ips))
+	for i, ip := range ips {
+		endpoints[i] = netip.AddrPortFrom(ip.Unmap(), uint16(port)).String()
+	}
+	return endpoints, nil
+}
+
+// awaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
+// cluster that it finds for the only one.
+func (j *gossipJoiner) awaitFirstJoin(ctx context.Context) {
+	for start := time.Now(); len(j.join) > 0 && !j.tried.Load() && time.Since(start) < firstJoinWait; {
+		if !pause.For(ctx, firstJoinWait/100) {
+			return
+		}
+	}
+}

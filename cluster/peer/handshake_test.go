@@ -1,0 +1,109 @@
+package peer
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRaftConnectionFromAnotherClusterIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, own, cluster, to string
+		accepted               bool
+	}{
+		{"same cluster", "A", "A", "v", true},
+		{"another cluster", "A", "B", "v", false},
+		{"sender without a cluster, such as a node that lost its disk", "A", "", "v", false},
+		{"receiver without a cluster", "", "A", "v", false},
+		{"both without a cluster", "", "", "v", false},
+		{"for the node that had this address before", "A", "A", "w", false},
+		{"for no node in particular", "A", "A", "", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p, network := openTestPort(t, c.own)
+				defer p.Close()
+				conn := dial(t, network, "here:1")
+				if _, err := conn.Write(preamble(c.cluster, c.to)); err != nil {
+					t.Fatal(err)
+				}
+				if !c.accepted {
+					requireClosed(t, conn)
+					return
+				}
+				taken, err := p.raft.Accept()
+				if err != nil {
+					t.Fatal(err)
+				}
+				go conn.Write([]byte("hello")) //nolint:errcheck // the test reads it
+				hello := make([]byte, 5)
+				if _, err := io.ReadFull(taken, hello); err != nil || string(hello) != "hello" {
+					t.Errorf("after the preamble: %q, %v", hello, err)
+				}
+			})
+		})
+	}
+}
+
+func TestRaftAndCallsShareThePeerPort(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := openTestPort(t, "A")
+		defer p.Close()
+		p.handlers["echo"] = func(_ context.Context, b []byte) ([]byte, error) { return b, nil }
+		go p.Serve() //nolint:errcheck // ends with the port
+		defer p.StopServing(t.Context())
+
+		conn, err := p.RaftLayer(toHere).Dial("here:1", time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		if _, err := p.raft.Accept(); err != nil {
+			t.Errorf("Raft's connection: %v", err)
+		}
+		answer, err := p.Call(t.Context(), here, "echo", []byte("hello"))
+		if err != nil || string(answer) != "hello" {
+			t.Errorf("the call: %q, %v", answer, err)
+		}
+		p.client.CloseIdleConnections()
+	})
+}
+
+func TestSilentConnectionIsClosed(t *testing.T) {
+	t.Parallel()
+	for name, sent := range map[string]string{"nothing": "", "half a preamble": string(raftPreamble) + "\x1aABC"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p, network := openTestPort(t, "A")
+				defer p.Close()
+				began := time.Now()
+				silent := dial(t, network, "here:1")
+				if _, err := io.WriteString(silent, sent); err != nil {
+					t.Fatal(err)
+				}
+
+				other := dial(t, network, "here:1")
+				if _, err := other.Write(preamble("A", "v")); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := p.raft.Accept(); err != nil {
+					t.Fatal(err)
+				}
+				if time.Since(began) > 0 {
+					t.Errorf("the other connection waited for %v", time.Since(began))
+				}
+
+				requireClosed(t, silent)
+				if took := time.Since(began); took != preambleTimeout {
+					t.Errorf("the silent connection was closed after %v", took)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,149 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// Config is the configuration of a [Port]. All fields are required. The functions are called concurrently.
+type Config struct {
+	Network   Network
+	Listen    string        // host:port; port 0 takes a free port
+	RaftID    string        // of this node
+	ClusterID func() string // of this node; "" while it has none
+
+	// Hear gets the cluster and the address of each sender while this node has no cluster. The parameter call is the name of
+	// the call, or "" for a Raft connection.
+	Hear func(clusterID, from, call string)
+
+	Log *slog.Logger
+}
+
+// Address is the receiver of a call or of a Raft connection.
+type Address struct {
+	RaftID   string // no other node accepts it; every node accepts a call without one
+	HostPort string
+}
+
+// Port is the peer port of a node. Its methods can be called concurrently, unless they say otherwise.
+type Port struct {
+	config      Config
+	connections *connections
+	listener    net.Listener
+	raft, calls *connQueue // accepted connections
+	accepting   sync.WaitGroup
+
+	client   *http.Client // has one connection to each node
+	server   *http.Server
+	handlers map[string]Handler
+	streams  map[string]StreamHandler
+
+	mu      sync.Mutex
+	closed  bool
+	running sync.WaitGroup // handlers; none starts after closed is set
+}
+
+// Open opens a port. Calls of other nodes wait for [Port.Serve]. The context is only for Open itself.
+func Open(ctx context.Context, c Config) (*Port, error) {
+	listener, err := c.Network.Listen(ctx, c.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("open the peer port: %w", err)
+	}
+	p := &Port{
+		config: c, connections: newConnections(c.Network), listener: listener,
+		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
+		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
+	}
+	protocols := new(http.Protocols)
+	protocols.SetUnencryptedHTTP2(true)
+	p.server = &http.Server{
+		Handler:           http.HandlerFunc(p.answer),
+		Protocols:         protocols,
+		ReadHeaderTimeout: 5 * time.Second,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
+		ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
+	}
+	p.client = &http.Client{Transport: &http.Transport{
+		Protocols: protocols,
+		// Pings detect a node that no longer answers. Otherwise calls would queue on a dead connection.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return p.connections.dial(ctx, address)
+		},
+	}}
+	p.accepting.Go(p.accept)
+	return p, nil
+}
+
+// Addr returns the address that the port listens on, as host:port.
+func (p *Port) Addr() string { return p.listener.Addr().String() }
+
+func (p *Port) accept() {
+	for {
+		conn, err := p.listener.Accept()
+		if err == nil {
+			conn, err = p.connections.track(conn)
+		}
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil {
+			p.config.Log.Warn("the peer port could not accept a connection", "error", err)
+			time.Sleep(50 * time.Millisecond) // There are probably no free file descriptors.
+			continue
+		}
+		p.accepting.Go(func() { p.handshake(conn) })
+	}
+}
+
+// Close closes the port and all connections. Call [Port.StopServing] first.
+func (p *Port) Close() {
+	_ = p.listener.Close()
+	p.connections.close()
+	_ = p.raft.Close()
+	_ = p.calls.Close()
+	p.accepting.Wait()
+}
+
+// connQueue is a [net.Listener] for connections that the peer port has accepted.
+type connQueue struct {
+	address net.Addr
+	conns   chan net.Conn
+	closed  chan struct{}
+	once    sync.Once
+}
+
+func newConnQueue(address net.Addr) *connQueue {
+	return &connQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+// put waits until conn is accepted. It closes conn if the queue is closed.
+func (q *connQueue) put(conn net.Conn) {
+	select {
+	case q.conns <- conn:
+	case <-q.closed:
+		_ = conn.Close()
+	}
+}
+
+func (q *connQueue) Accept() (net.Conn, error) {
+	select {
+	case conn := <-q.conns:
+		return conn, nil
+	case <-q.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (q *connQueue) Close() error {
+	q.once.Do(func() { close(q.closed) })
+	return nil
+}
+
+func (q *connQueue) Addr() net.Addr { return q.address }

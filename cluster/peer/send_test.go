@@ -1,0 +1,195 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		k := newPeerPair(t, "A", "A", map[string]Handler{
+			"double": func(_ context.Context, b []byte) ([]byte, error) { return append(b, b...), nil },
+			"lead": func(context.Context, []byte) ([]byte, error) {
+				return nil, fmt.Errorf("wrapped: %w", fault.ErrNotLeader)
+			},
+			"fail":   func(context.Context, []byte) ([]byte, error) { return nil, errors.New("the disk is full") },
+			"large":  func(context.Context, []byte) ([]byte, error) { return make([]byte, 2*maxRequest), nil },
+			"larger": func(context.Context, []byte) ([]byte, error) { return make([]byte, maxAnswer+1), nil },
+		})
+		defer k.end(t)
+		if answer, err := k.call(t, "double", []byte("ab")); err != nil || string(answer) != "abab" {
+			t.Errorf("%q, %v", answer, err)
+		}
+		if answer, err := k.call(t, "double", nil); err != nil || len(answer) != 0 {
+			t.Errorf("an empty request: %q, %v", answer, err)
+		}
+		if answer, err := k.call(t, "large", nil); err != nil || len(answer) != 2*maxRequest {
+			t.Errorf("a large answer: %d bytes, %v", len(answer), err)
+		}
+		if _, err := k.call(t, "lead", nil); !errors.Is(err, fault.ErrNotLeader) {
+			t.Errorf("a node that is not the leader: %v", err)
+		}
+		for name, message := range map[string]string{
+			"fail": "the disk is full", "larger": "more than", "no such": "no such call between nodes",
+		} {
+			_, err := k.call(t, name, nil)
+			nothingDone := errors.Is(err, fault.ErrNotLeader) || errors.Is(err, ErrUnreachable)
+			if err == nil || !strings.Contains(err.Error(), message) || nothingDone {
+				t.Errorf("%s: %v", name, err)
+			}
+			if errors.Is(err, ErrNoAnswer) != (name == "larger") { // After ErrNoAnswer the outcome is unknown.
+				t.Errorf("%s: errors.Is(%v, ErrNoAnswer) is wrong", name, err)
+			}
+		}
+	})
+}
+
+func TestTooLargeRequestIsNotSent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		k := newPeerPair(t, "A", "A", map[string]Handler{"count": func(context.Context, []byte) ([]byte, error) {
+			calls++
+			return nil, nil
+		}})
+		defer k.end(t)
+		if _, err := k.call(t, "count", make([]byte, maxRequest)); err != nil {
+			t.Errorf("the largest request: %v", err)
+		}
+		if _, err := k.call(t, "count", make([]byte, maxRequest+1)); err == nil || calls != 1 {
+			t.Errorf("a larger request: %v, %d calls", err, calls)
+		}
+	})
+}
+
+func TestCallWithoutAConnectionIsUnreachable(t *testing.T) {
+	t.Parallel()
+	for name, network := range map[string]Network{
+		"refused":        newPipeNetwork(),
+		"no answer":      unresponsiveNetwork{newPipeNetwork()},
+		"no certificate": failingNetwork{newPipeNetwork(), errors.New("no certificate")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := openPortOn(t, network, "there:1", "A")
+				defer p.Close()
+				began := time.Now()
+				if _, err := p.Call(t.Context(), here, "nop", nil); !errors.Is(err, ErrUnreachable) {
+					t.Errorf("%v", err)
+				}
+				if took := time.Since(began); took > dialTimeout {
+					t.Errorf("it took %v", took)
+				}
+			})
+		})
+	}
+}
+
+type failingNetwork struct {
+	*pipeNetwork
+	err error
+}
+
+func (f failingNetwork) Dial(context.Context, string) (net.Conn, error) { return nil, f.err }
+
+func TestInterruptedCallMayHaveBeenHandled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var k *peerPair
+		k = newPeerPair(t, "A", "A", map[string]Handler{"cut": func(context.Context, []byte) ([]byte, error) {
+			k.callee.Close()
+			return nil, nil
+		}})
+		_, err := k.call(t, "cut", nil)
+		if err == nil || errors.Is(err, ErrUnreachable) || errors.Is(err, fault.ErrNotLeader) {
+			t.Errorf("%v", err)
+		}
+		k.end(t)
+	})
+}
+
+func TestCallEndsWithItsContext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		seen := make(chan struct{})
+		k := newPeerPair(t, "A", "A", map[string]Handler{"wait": func(ctx context.Context, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			close(seen)
+			return nil, ctx.Err()
+		}})
+		defer k.end(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := k.caller.Call(ctx, here, "wait", nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Error(err)
+		}
+		<-seen // The context of the handler ends too.
+	})
+}
+
+func TestStream(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		whole := bytes.Repeat([]byte("0123456789abcdef"), maxRequest/8)
+		failure := errors.New("failure")
+		n, _ := openTestPort(t, "A")
+		defer n.Close()
+		defer n.StopServing(t.Context())
+		n.HandleStream("whole", func(_ context.Context, request []byte, to io.Writer) error {
+			_, err := io.Copy(to, io.MultiReader(bytes.NewReader(request), bytes.NewReader(whole)))
+			return err
+		})
+		n.HandleStream("half", func(_ context.Context, _ []byte, to io.Writer) error {
+			_, err := to.Write(whole[:len(whole)/2])
+			return errors.Join(err, failure)
+		})
+		n.HandleStream("none", func(context.Context, []byte, io.Writer) error { return failure })
+		go n.Serve() //nolint:errcheck // ends with the port
+
+		read := func(name string) ([]byte, error) {
+			from, err := n.Stream(t.Context(), here, name, []byte("request: "))
+			if err != nil {
+				return nil, err
+			}
+			got, err := io.ReadAll(from)
+			return got, errors.Join(err, from.Close())
+		}
+		if got, err := read("whole"); err != nil || !bytes.Equal(got, append([]byte("request: "), whole...)) {
+			t.Errorf("%d of %d bytes, %v", len(got), len(whole), err)
+		}
+		if got, err := read("half"); err == nil {
+			t.Errorf("an interrupted stream ended without an error after %d bytes", len(got))
+		}
+		if _, err := read("none"); err == nil || !bytes.Contains([]byte(err.Error()), []byte(failure.Error())) {
+			t.Errorf("a stream without data: %v", err)
+		}
+		if _, err := read("unknown"); err == nil {
+			t.Error("an unknown stream has no error")
+		}
+	})
+}
+
+func TestCallLocalNeedsNoConnection(t *testing.T) {
+	t.Parallel()
+	p := openPortOn(t, unresponsiveNetwork{newPipeNetwork()}, "here:1", "A")
+	defer p.Close()
+	p.Handle("echo", JSONHandler(func(_ context.Context, text string) ([]byte, error) { return []byte(text), nil }))
+	if answer, err := p.CallLocal(t.Context(), "echo", []byte(`"hello"`)); err != nil || string(answer) != "hello" {
+		t.Errorf("the answer is %q (%v), want hello", answer, err)
+	}
+	if _, err := p.CallLocal(t.Context(), "unknown", nil); err == nil {
+		t.Error("a call without a handler succeeded, want an error")
+	}
+}

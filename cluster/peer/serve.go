@@ -1,0 +1,174 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+const (
+	pathPrefix = "/peer/v1/"
+
+	headerCluster = "Muster-Cluster" // the caller's cluster
+	headerTo      = "Muster-To"      // the Raft id of the receiver, if the caller knows it
+
+	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
+	maxRequest = 4 << 20
+
+	// maxAnswer limits the size of an answer. The answer to a batch has all instances that the batch has changed: up to
+	// 512, each with up to 64 KiB and the output of its checks.
+	maxAnswer = 64 << 20
+
+	// maxStreams limits how many calls of one node are in progress.
+	maxStreams = 4096
+
+	// streamStallTimeout is how long the receiver of a stream may take for the next part.
+	streamStallTimeout = 10 * time.Second
+
+	// stopTimeout is how long running handlers may delay a stop.
+	stopTimeout = time.Second
+)
+
+// A Handler answers the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
+// up. The caller gets an equivalent error: with the same text, and the same result of [errors.Is] for [fault.ErrNotLeader] and the
+// errors of packages fault and registry, and of [fault.IsUnknown].
+type Handler = func(ctx context.Context, request []byte) ([]byte, error)
+
+// A StreamHandler answers the calls of other nodes with any number of bytes. It may run on many goroutines at once. The
+// context ends when the caller gives up. If the handler returns an error, the caller can't read the stream to its end.
+type StreamHandler = func(ctx context.Context, request []byte, to io.Writer) error
+
+// Handle sets the handler for the calls with a name. Set all handlers on one goroutine, before [Port.Serve].
+func (p *Port) Handle(name string, h Handler) { p.handlers[name] = h }
+
+// HandleStream is like [Port.Handle], for the calls of [Port.Stream].
+func (p *Port) HandleStream(name string, h StreamHandler) { p.streams[name] = h }
+
+// JSONHandler returns a handler that decodes the request from JSON and passes it to h.
+func JSONHandler[T any](h func(context.Context, T) ([]byte, error)) Handler {
+	return func(ctx context.Context, b []byte) ([]byte, error) {
+		var request T
+		if err := json.Unmarshal(b, &request); err != nil {
+			return nil, err
+		}
+		return h(ctx, request)
+	}
+}
+
+// Serve answers calls until [Port.StopServing], and returns nil then.
+func (p *Port) Serve() error {
+	if err := p.server.Serve(p.calls); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it closes their connections,
+// which ends their contexts, and waits for them. [http.Server.Shutdown] would wait a second for each idle connection.
+func (p *Port) StopServing(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
+	done := make(chan struct{})
+	go func() { p.running.Wait(); close(done) }()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+	p.client.CloseIdleConnections()
+	err := p.server.Close()
+	<-done
+	return err
+}
+
+// startHandler reports whether a handler may run. The caller must call running.Done after it.
+func (p *Port) startHandler() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed {
+		p.running.Add(1)
+	}
+	return !p.closed
+}
+
+// answer answers one call: a POST with the name of the call in the path and the request in the body. The status 421
+// (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
+func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
+	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
+	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
+	if theirs != "" && own != "" && theirs != own {
+		writeError(w, http.StatusForbidden, fmt.Errorf("this node belongs to cluster %s, not to %s", own, theirs))
+		return
+	}
+	if own == "" {
+		p.config.Hear(theirs, r.RemoteAddr, name)
+	}
+	if to := r.Header.Get(headerTo); to != "" && to != p.config.RaftID {
+		writeError(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
+		return
+	}
+	handler, stream := p.handlers[name], p.streams[name]
+	if handler == nil && stream == nil || r.Method != http.MethodPost {
+		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
+		return
+	}
+	if !p.startHandler() {
+		writeError(w, http.StatusMisdirectedRequest, errors.New("this node is stopping"))
+		return
+	}
+	defer p.running.Done()
+	request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
+	if err != nil {
+		writeError(w, http.StatusBadRequest, err)
+		return
+	}
+	if stream != nil {
+		serveStream(w, r, stream, request)
+		return
+	}
+	answer, err := handler(r.Context(), request)
+	switch {
+	case errors.Is(err, fault.ErrNotLeader):
+		writeError(w, http.StatusMisdirectedRequest, err)
+	case err != nil:
+		writeError(w, http.StatusInternalServerError, err)
+	default:
+		_, _ = w.Write(answer) // fails if the caller is gone
+	}
+}
+
+func serveStream(w http.ResponseWriter, r *http.Request, h StreamHandler, request []byte) {
+	to := &streamWriter{to: w, control: http.NewResponseController(w)}
+	err := h(r.Context(), request, to)
+	switch {
+	case err == nil:
+	case to.started:
+		panic(http.ErrAbortHandler) // so that the caller does not take the stream for complete
+	default:
+		writeError(w, http.StatusInternalServerError, err)
+	}
+}
+
+// streamWriter fails if the receiver stops reading.
+type streamWriter struct {
+	to      io.Writer
+	control *http.ResponseController
+	started bool
+}
+
+func (w *streamWriter) Write(b []byte) (int, error) {
+	w.started = true
+	if err := w.control.SetWriteDeadline(time.Now().Add(streamStallTimeout)); err != nil {
+		return 0, err
+	}
+	return w.to.Write(b)
+}

@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/store/raftlog"
+)
+
+// Storage keeps the log, the term, the vote and the snapshots of Raft. Only Log is called concurrently.
+type Storage interface {
+	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
+	// snapshot. See [raftlog.Store.Recover].
+	Recover(applied uint64) (fromCheckpoint bool, err error)
+
+	// StartRaft starts Raft with the stored state.
+	StartRaft(config *raft.Config, machine raft.BatchingFSM, transport raft.Transport) (*raft.Raft, error)
+
+	// Log returns the log for reading, also while Raft runs.
+	Log() raft.LogStore
+
+	// Close is called after Raft has stopped.
+	Close() error
+}
+
+// openStorage opens the files of Raft in the data directory, unless the configuration has another storage.
+func (m *Member) openStorage() (Storage, error) {
+	c := m.config
+	if c.Storage != nil {
+		return c.Storage, nil
+	}
+	disk, err := raftlog.Open(raftlog.Config{
+		DataDir: c.DataDir, RaftID: m.RaftID(), New: m.identity.isNew, OnFailure: m.fail,
+		Logger: c.Log, RaftLogger: raftLogger(c.Log.With("part", "raft")),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return disk, nil
+}
+
+// raftNode is Raft on this node, with its storage and transport.
+type raftNode struct {
+	*raft.Raft // nil before start
+
+	id         string
+	multiplier int // [Config.RaftMultiplier]
+	storage    Storage
+	transport  *raft.NetworkTransport
+	stopped    chan struct{}
+}
+
+// start starts Raft. It sends to leading whether this node became or ceased to be the leader.
+func (r *raftNode) start(c Config, port *peer.Port, addresses raft.ServerAddressProvider, machine StateMachine, leading chan<- bool) error {
+	r.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream:                port.RaftLayer(func(a raft.ServerAddress) peer.Address { return parseServer(string(a)).receiver() }),
+		ServerAddressProvider: addresses,
+		MaxPool:               3,
+
+		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
+		// entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining gains little.
+		MaxRPCsInFlight: 1,
+
+		Timeout: 10 * time.Second,
+		Logger:  raftLogger(c.Log.With("part", "raft")),
+	})
+	skipSnapshot, err := r.storage.Recover(machine.Applied())
+	if err != nil {
+		return err
+	}
+	r.Raft, err = r.storage.StartRaft(c.raftConfig(r.id, skipSnapshot, leading), machine, r.transport)
+	return err
+}
+
+func (r *raftNode) isLeader() bool { return r.State() == raft.Leader }
+
+// servers returns the servers of the latest configuration, committed or not.
+func (r *raftNode) servers() []raft.Server {
+	return r.GetConfiguration().Configuration().Servers // neither blocks nor fails
+}
+
+func (r *raftNode) voters() []raft.Server {
+	return slices.DeleteFunc(slices.Clone(r.servers()), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+}
+
+// others returns all servers except this node.
+func (r *raftNode) others() []raft.Server {
+	return slices.DeleteFunc(slices.Clone(r.servers()), func(s raft.Server) bool { return string(s.ID) == r.id })
+}
+
+// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures without a
+// result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
+func (r *raftNode) await(ctx context.Context, future raft.Future) error {
+	result := make(chan error, 1)
+	go func() { result <- future.Error() }() // may stay until the process ends
+	var gaveUp error
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		gaveUp = ctx.Err()
+	case <-r.stopped:
+		gaveUp = raft.ErrRaftShutdown
+	}
+	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome would be unknown.
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(5 * time.Millisecond):
+		return gaveUp
+	}
+}
+
+// stop stops Raft. It closes the peer port before it waits for Raft, because Raft waits for the answers of other nodes.
+func (r *raftNode) stop(port *peer.Port) error {
+	var stopped raft.Future
+	var errs []error
+	if r.Raft != nil {
+		stopped = r.Shutdown()
+	}
+	if r.transport != nil {
+		errs = append(errs, r.transport.Close())
+	}
+	port.Close()
+	if stopped != nil {
+		errs = append(errs, stopped.Error())
+	}
+	close(r.stopped)
+	return errors.Join(errs...)
+}
