@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -17,19 +16,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-const (
-	// removalWindow is the time in which timeouts may take out at most a fifth of a group.
-	removalWindow = time.Minute
-
-	// An instance that its checks have taken out flapThreshold times within flapWindow is damped: it returns only after it has
-	// passed its checks for minHold. The time doubles with each further failure, up to maxHold.
-	flapThreshold = 3
-	flapWindow    = 5 * time.Minute
-	minHold       = 30 * time.Second
-	maxHold       = 5 * time.Minute
-
-	proposeTimeout = 5 * time.Second
-)
+const proposeTimeout = 5 * time.Second
 
 // EvaluatorConfig connects an [Evaluator] to the state machine.
 type EvaluatorConfig struct {
@@ -167,115 +154,12 @@ func (e *Evaluator) update(
 	return update
 }
 
-// holdTime returns how long an instance must pass its checks before it returns, given its latest status changes.
-func holdTime(history []*codec.Transition) time.Duration {
-	failures := 0
-	var last int64
-	for _, t := range history {
-		if t.To == operation.ConditionAbsent || t.Cause.Rule == operation.RuleRegistered && t.From != t.To {
-			break // Another process has registered since.
-		}
-		byCheck := t.Cause.Rule == operation.RuleCheckFailed || t.Cause.Rule == operation.RuleCheckTimeout
-		switch {
-		case t.To != operation.ConditionUnhealthy:
-			continue
-		case !byCheck && failures == 0:
-			return 0 // The latest removal was by a user or an expired lease.
-		case !byCheck:
-			continue
-		case failures == 0:
-			last = t.Time // Damping ends only when the instance recovers, even if that takes longer than the window.
-		}
-		if last-t.Time > int64(flapWindow) {
-			break
-		}
-		failures++
-	}
-	if failures < flapThreshold {
-		return 0
-	}
-	return min(minHold<<min(failures-flapThreshold, 10), maxHold)
-}
-
 // minutes formats a duration without trailing zeros: "5m" instead of "5m0s".
 func minutes(d time.Duration) string {
 	if s := d.String(); strings.HasSuffix(s, "m0s") {
 		return strings.TrimSuffix(s, "0s")
 	}
 	return d.String()
-}
-
-// removals limits how many instances timeouts take out of a service and zone.
-type removals struct {
-	history func(service, id string, upTo uint64) []*codec.Transition
-	loaded  map[string]bool // services whose history was read
-	groups  map[removalGroup]*groupRemovals
-}
-
-type removalGroup struct{ service, zone string }
-
-type groupRemovals struct {
-	removed map[string]time.Time // by instance ID
-	size    int                  // instances in discovery, and those in removed
-	index   uint64               // of the state in which they were counted
-}
-
-func newRemovals(history func(service, id string, upTo uint64) []*codec.Transition) *removals {
-	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
-}
-
-// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0.
-func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time) (limit int) {
-	r.load(state, i.Service, now)
-	g := r.group(i)
-	before := len(g.removed)
-	maps.DeleteFunc(g.removed, func(_ string, at time.Time) bool { return now.Sub(at) >= removalWindow })
-	removed := len(g.removed)
-	if g.index != state.Index() || removed != before {
-		g.size, g.index = 0, state.Index()
-		for other := range state.Service(i.Service).Instances() {
-			if _, wasRemoved := g.removed[other.ID]; other.Zone == i.Zone && (wasRemoved || other.Discoverable()) {
-				g.size++
-			}
-		}
-	}
-	limit = max(g.size/5, 1)
-	if _, again := g.removed[i.ID]; !again {
-		removed++
-	}
-	if removed > limit {
-		return limit
-	}
-	g.removed[i.ID] = now
-	return 0
-}
-
-// load reads what earlier leaders have taken out of a service.
-func (r *removals) load(state *catalog.State, service string, now time.Time) {
-	if r.loaded[service] {
-		return
-	}
-	r.loaded[service] = true
-	for i := range state.Service(service).Instances() {
-		for _, t := range r.history(service, i.ID, state.Index()) {
-			if t.Cause.Rule == operation.RuleCheckTimeout && t.To == operation.ConditionUnhealthy {
-				at := time.Unix(0, t.Time)
-				if at.After(now) {
-					at = now // The clock of the earlier leader was ahead.
-				}
-				r.group(i).removed[i.ID] = at
-				break
-			}
-		}
-	}
-}
-
-func (r *removals) group(i *registry.Instance) *groupRemovals {
-	k := removalGroup{i.Service, i.Zone}
-	if r.groups[k] == nil {
-		r.groups[k] = &groupRemovals{removed: map[string]time.Time{}}
-	}
-	return r.groups[k]
 }
 
 // Changes returns how many checks changed while this node was the leader. Preserved returns how many of them stayed in

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/operation"
 )
 
 const (
@@ -18,6 +20,62 @@ const (
 	// agesPerLock is the number of ages that are passed to the lessor at once. Heartbeats wait for it.
 	agesPerLock = 1024
 )
+
+// Age tells the next leader for how long a lease has run since its last renewal.
+type Age struct {
+	Lease operation.LeaseName
+	Age   time.Duration
+	Via   string // the node that forwarded the last heartbeat; empty if unknown or if its grace period was used
+}
+
+// HandOver returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
+// the term directly before (rule 5). Only the leader of the new term may request a hand-over.
+//
+// HandOver also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
+// returned their ages.
+func (l *Lessor) HandOver(term uint64) []Age {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.term == 0 || term != l.term+1 { // rule 5
+		return nil
+	}
+	l.demote()
+	l.handedOver = true
+	ages := make([]Age, 0, len(l.leases))
+	for _, lease := range l.leases {
+		if lease.instance.Expired {
+			continue
+		}
+		age := Age{Lease: lease.name(), Age: l.clock.elapsed - l.periodStart(lease)}
+		if lease.term == l.term {
+			age.Via = lease.via
+		}
+		ages = append(ages, age)
+	}
+	return ages
+}
+
+// TakeOver continues leases at the ages that the previous leader returned from [Lessor.HandOver], so that a stopped instance
+// does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other than its own.
+//
+// The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may have
+// measured them later than that.
+func (l *Lessor) TakeOver(term uint64, ages []Age) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.leading || term != l.term {
+		return
+	}
+	now := l.now()
+	for _, age := range ages {
+		lease := l.leases[key{age.Lease.Service, age.Lease.ID}]
+		if lease == nil || lease.term == l.term || lease.instance.Expired || lease.name() != age.Lease {
+			continue
+		}
+		lease.restart(l.term, min(now-age.Age, l.termStart), age.Via)
+		l.wheel.schedule(lease, l.deadline(lease))
+	}
+}
 
 // takeOver asks all voters for the ages of their leases. Only the leader of the previous term has any; see
 // [Lessor.HandOver].

@@ -2,15 +2,11 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
@@ -39,14 +35,6 @@ const (
 
 	// proposalTimeout limits how long a proposal waits for its commit. Then its leases become due again.
 	proposalTimeout = 5 * time.Second
-
-	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not answer for pingTimeout is
-	// unreachable. Together they are shorter than the shortest TTL. Raft takes 10 s to notice, and gossip can be wrong.
-	pingInterval = 250 * time.Millisecond
-	pingTimeout  = 500 * time.Millisecond
-
-	// pingRetryInterval is the pause before a failed ping is repeated within pingTimeout.
-	pingRetryInterval = 50 * time.Millisecond
 )
 
 // Propose commits operations, which take effect only in the given term, and returns the result of each. If
@@ -178,157 +166,3 @@ func (m *Manager) commitWithin(ctx context.Context, term uint64, ops []operation
 	defer cancel()
 	return m.propose(ctx, term, ops)
 }
-
-// renewRequest is the request of [CallRenew]. The answer is one byte for each heartbeat, its [result].
-type renewRequest struct {
-	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
-	Node       string          `json:"node"` // its name
-	Heartbeats []api.Heartbeat `json:"heartbeats"`
-}
-
-// result is the leader's answer to one heartbeat.
-type result byte
-
-const (
-	undecided result = iota // An operation on the instance is not committed yet. Send the heartbeat again.
-	renewed                 // The instance is registered. Its lease, if any, has its full TTL.
-	differs                 // Like renewed, but the instance does not match the digest in the heartbeat.
-	missing                 // The instance is not registered.
-	conflict                // Another process has registered the instance.
-)
-
-// HandleRenew answers [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
-// unless this node was the leader all the time.
-func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, error) {
-	var r renewRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
-	heartbeats := make([]Heartbeat, len(r.Heartbeats))
-	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID}
-	}
-	term := m.lessor.Renew(r.Via, heartbeats)
-	if term == 0 {
-		return nil, fault.ErrNotLeader
-	}
-	m.addForwarder(r.Via) // After the renewal: the node may have been removed as unreachable just before.
-	m.revive(term, r.Node, heartbeats)
-
-	state := m.state() // The state must be newer than the renewal and older than the confirmation.
-	if _, err := m.cluster.ReadIndex(ctx); err != nil || m.cluster.Term() != term || m.cluster.ReadyTerm() != term {
-		return nil, fault.ErrNotLeader // Another leader may have expired the leases before they were renewed here.
-	}
-	results := make([]byte, len(heartbeats))
-	for n, h := range heartbeats {
-		results[n] = byte(resultOf(state, r.Heartbeats[n], h.Outcome))
-	}
-	return results, nil
-}
-
-// revive proposes to revive the expired leases for which heartbeats arrived. It does not wait for the result.
-func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
-	var ops []operation.Operation
-	for _, h := range heartbeats {
-		if h.Outcome == Expired {
-			ops = append(ops, h.Revival(node))
-		}
-	}
-	for some := range slices.Chunk(ops, maxOperations) {
-		select {
-		case m.revivals <- revivals{term, some}:
-		default: // Too many wait already. The next heartbeats try again.
-			m.lessor.ProposalDone(term, some, true)
-		}
-	}
-}
-
-func resultOf(state *catalog.State, h api.Heartbeat, outcome Outcome) result {
-	if outcome == Expired || outcome == Pending {
-		return undecided
-	}
-	if outcome == Renewed && h.Digest == "" {
-		return renewed
-	}
-	i, err := state.Instance(h.Service, h.ID)
-	switch {
-	case err != nil && outcome == Renewed:
-		return undecided // The instance is being deregistered.
-	case err != nil:
-		return missing
-	case i.Supersedes(h.RegistrationID):
-		return conflict
-	case outcome == NotFound && i.Lease != nil, outcome == Superseded:
-		return undecided // The instance is being registered.
-	case h.Digest != "" && h.Digest != codec.Digest(i):
-		return differs
-	default:
-		return renewed
-	}
-}
-
-func (m *Manager) addForwarder(node string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if node != m.cluster.RaftID() && !m.forwarders[node] {
-		m.forwarders[node] = false
-	}
-}
-
-// newForwarders returns the nodes that must be pinged from now on.
-func (m *Manager) newForwarders() (nodes []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for node, pinged := range m.forwarders {
-		if !pinged {
-			m.forwarders[node] = true
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
-}
-
-// watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable node need time to find
-// another one, so the lessor must know.
-func (m *Manager) watchForwarder(ctx context.Context, node string) {
-	answered := false
-	for m.ping(ctx, node) {
-		answered = true
-		if !pause.For(ctx, pingInterval) {
-			return
-		}
-	}
-	if ctx.Err() != nil {
-		return
-	}
-	m.mu.Lock()
-	delete(m.forwarders, node)
-	m.mu.Unlock()
-	m.lessor.NodeUnreachable(node)
-	if answered { // Otherwise another node passes on its heartbeats, and each of them leads here.
-		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
-	}
-}
-
-// ping reports whether a node answers within pingTimeout.
-func (m *Manager) ping(ctx context.Context, node string) bool {
-	for {
-		start := time.Now()
-		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
-		_, err := m.cluster.Call(tryCtx, node, CallPing, nil)
-		for err != nil && pause.For(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
-			_, err = m.cluster.Call(tryCtx, node, CallPing, nil)
-		}
-		cancel()
-		if err == nil {
-			return true
-		}
-		if ctx.Err() != nil || time.Since(start) < 2*pingTimeout {
-			return false
-		}
-		// This process was paused, so the timeout does not count.
-	}
-}
-
-// HandlePing answers [CallPing].
-func (m *Manager) HandlePing(context.Context, []byte) ([]byte, error) { return nil, nil }

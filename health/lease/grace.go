@@ -1,0 +1,110 @@
+package lease
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/internal/pause"
+)
+
+const (
+	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not answer for pingTimeout is
+	// unreachable. Together they are shorter than the shortest TTL. Raft takes 10 s to notice, and gossip can be wrong.
+	pingInterval = 250 * time.Millisecond
+	pingTimeout  = 500 * time.Millisecond
+
+	// pingRetryInterval is the pause before a failed ping is repeated within pingTimeout.
+	pingRetryInterval = 50 * time.Millisecond
+)
+
+// NodeUnreachable reports that a node no longer answers the leader. Leases whose last heartbeat it forwarded get a full TTL
+// from now before they expire (rule 4), even if the node answers again.
+func (l *Lessor) NodeUnreachable(node string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.leading {
+		l.unreachable[node] = l.now()
+	}
+}
+
+// useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat became unreachable. It returns
+// false if that has not happened since the heartbeat. Each heartbeat earns one grace period at most, so a node with an
+// unstable connection does not keep a dead instance alive.
+func (l *Lessor) useGracePeriod(lease *record) bool {
+	if lease.term != l.term || lease.instance.Expired || lease.uncertain { // An uncertain expiry may be committed already.
+		return false
+	}
+	since, unreachable := l.unreachable[lease.via]
+	if !unreachable || since <= lease.start {
+		return false
+	}
+	lease.restart(l.term, since, "")
+	lease.graceUsed = true
+	return true
+}
+
+func (m *Manager) addForwarder(node string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if node != m.cluster.RaftID() && !m.forwarders[node] {
+		m.forwarders[node] = false
+	}
+}
+
+// newForwarders returns the nodes that must be pinged from now on.
+func (m *Manager) newForwarders() (nodes []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for node, pinged := range m.forwarders {
+		if !pinged {
+			m.forwarders[node] = true
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable node need time to find
+// another one, so the lessor must know.
+func (m *Manager) watchForwarder(ctx context.Context, node string) {
+	answered := false
+	for m.ping(ctx, node) {
+		answered = true
+		if !pause.For(ctx, pingInterval) {
+			return
+		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	m.mu.Lock()
+	delete(m.forwarders, node)
+	m.mu.Unlock()
+	m.lessor.NodeUnreachable(node)
+	if answered { // Otherwise another node passes on its heartbeats, and each of them leads here.
+		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
+	}
+}
+
+// ping reports whether a node answers within pingTimeout.
+func (m *Manager) ping(ctx context.Context, node string) bool {
+	for {
+		start := time.Now()
+		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
+		_, err := m.cluster.Call(tryCtx, node, CallPing, nil)
+		for err != nil && pause.For(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
+			_, err = m.cluster.Call(tryCtx, node, CallPing, nil)
+		}
+		cancel()
+		if err == nil {
+			return true
+		}
+		if ctx.Err() != nil || time.Since(start) < 2*pingTimeout {
+			return false
+		}
+		// This process was paused, so the timeout does not count.
+	}
+}
+
+// HandlePing answers [CallPing].
+func (m *Manager) HandlePing(context.Context, []byte) ([]byte, error) { return nil, nil }

@@ -1,0 +1,119 @@
+package probe
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"syscall"
+)
+
+// Outcome classifies the result of a probe.
+type Outcome uint8
+
+const (
+	// Error means that the probe could not run, for a reason on this node: no free file descriptors, or a canceled context. It
+	// says nothing about the instance.
+	Error Outcome = iota
+
+	// Passed means that the instance answered as the check expects.
+	Passed
+
+	// Warning means that the instance works, but is overloaded (HTTP status 429).
+	Warning
+
+	// Failed means that the instance gave a wrong answer or closed the connection.
+	Failed
+
+	// Refused means that nothing listens at the instance's address.
+	Refused
+
+	// Timeout means that there was no answer in time, or no route to the instance. The network may be the cause.
+	Timeout
+
+	// Forbidden means that the [Guard] does not allow the address. It says nothing about the instance either.
+	Forbidden
+)
+
+// Outcomes lists all outcomes.
+var Outcomes = []Outcome{Error, Passed, Warning, Failed, Refused, Timeout, Forbidden}
+
+// Ran reports whether the outcome says something about the instance.
+func (o Outcome) Ran() bool { return o != Error && o != Forbidden }
+
+// Good reports whether the instance works.
+func (o Outcome) Good() bool { return o == Passed || o == Warning }
+
+// String returns the outcome in lower case, as in metrics.
+func (o Outcome) String() string {
+	if int(o) >= len(Outcomes) {
+		return "unknown"
+	}
+	return [...]string{"error", "passed", "warning", "failed", "refused", "timeout", "forbidden"}[o]
+}
+
+// Result is the result of a probe.
+type Result struct {
+	Outcome Outcome
+	Output  string // a short explanation such as "200 OK"; never contains text from the instance
+}
+
+// explain classifies the error of a probe.
+func explain(err error, t *Target) Result {
+	if forbidden, ok := errors.AsType[*ForbiddenError](err); ok {
+		return Result{Forbidden, forbidden.Error()}
+	}
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		if dns.IsNotFound {
+			return Result{Timeout, fmt.Sprintf("the name %s does not resolve", t.Address)}
+		}
+		return Result{Timeout, fmt.Sprintf("no name server answered for %s", t.Address)}
+	}
+	if network, ok := errors.AsType[net.Error](err); ok && network.Timeout() || errors.Is(err, os.ErrDeadlineExceeded) {
+		return Result{Timeout, fmt.Sprintf("no answer within %v", t.timeout())}
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		switch errno {
+		case syscall.ECONNREFUSED:
+			return Result{Refused, "connection refused"}
+		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED:
+			return Result{Failed, "connection reset before an answer"}
+		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN:
+			return Result{Timeout, "no route to host"}
+		default:
+			return Result{Error, "this node cannot run the check: " + errno.Error()}
+		}
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) {
+		return Result{Failed, "connection closed before the end of the answer"}
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return Result{Error, err.Error()}
+	}
+	if _, ok := errors.AsType[x509.SystemRootsError](err); ok {
+		return Result{Error, "this node has no root certificates"}
+	}
+	if certificate, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return Result{Failed, "TLS: " + explainCertificate(certificate)}
+	}
+	if t.Check.TLS {
+		return Result{Failed, "the TLS handshake failed or the answer is invalid"}
+	}
+	return Result{Failed, "invalid answer"}
+}
+
+func explainCertificate(err error) string {
+	if name, ok := errors.AsType[x509.HostnameError](err); ok {
+		return "the certificate is not valid for " + name.Host
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return "the certificate is signed by an unknown authority"
+	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return "the certificate has expired or is not yet valid"
+	}
+	return "invalid certificate"
+}
