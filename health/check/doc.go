@@ -16,4 +16,6 @@
 //
 // A node reports a result again at every run until the registry shows the new status. Reports may therefore get lost,
 // and a new leader needs no state of the old one.
+//
+// This package is part of the Muster server. It is not a stable API.
 package check

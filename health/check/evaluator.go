@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -114,6 +113,9 @@ func (e *Evaluator) evaluate(
 			continue // The status has changed since the check ran, and no other node may have confirmed this result.
 		}
 		update := e.update(state, now, i, c, &r)
+		if update.Validate() != nil {
+			continue // The log would refuse the other results with it.
+		}
 		if c.Preserved && update.Preserved && !r.Refresh {
 			continue // At most the output has changed, which is not worth a log entry for each run.
 		}
@@ -129,17 +131,18 @@ func (e *Evaluator) evaluate(
 func (e *Evaluator) update(
 	state *catalog.State, now time.Time, i *registry.Instance, c *registry.Check, r *Result,
 ) operation.UpdateCheck {
+	report := registry.Report{Status: r.Status, Output: r.Output}.Normalize()
 	update := operation.UpdateCheck{
 		Service: r.Service, ID: r.ID, Incarnation: r.Incarnation, Check: r.Check,
-		Report: registry.Report{Status: r.Status, Output: r.Output}, TimedOut: r.TimedOut,
-		Cause: operation.Cause{Evidence: r.Output, SeenBy: r.SeenBy},
+		Report: report, TimedOut: r.TimedOut,
+		Cause: operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
 	}
 	switch {
 	case r.TimedOut && operation.ConditionOf(i) == operation.ConditionHealthy:
 		if limit := e.removals.add(state, i, now); limit > 0 {
 			update.Report = registry.Report{Status: registry.Warning, Output: fmt.Sprintf(
 				"%s; the instance stays in discovery, because timeouts may take out only %d instances of its service and zone within %s",
-				r.Output, limit, minutes(removalWindow))}
+				r.Output, limit, registry.Duration(removalWindow))}
 			update.TimedOut, update.Preserved = false, true
 		}
 	case c.Status == registry.Unhealthy && (r.Status == registry.Healthy || r.Status == registry.Warning):
@@ -147,19 +150,11 @@ func (e *Evaluator) update(
 			e.damped.Add(1)
 			update.Report = registry.Report{Status: registry.Unhealthy, Output: fmt.Sprintf(
 				"damped: the instance failed %d times or more within %s, and returns after it has passed its checks for %s",
-				flapThreshold, minutes(flapWindow), minutes(hold))}
+				flapThreshold, registry.Duration(flapWindow), registry.Duration(hold))}
 		}
 	}
 	update.Report = update.Report.Normalize()
 	return update
-}
-
-// minutes formats a duration without trailing zeros: "5m" instead of "5m0s".
-func minutes(d time.Duration) string {
-	if s := d.String(); strings.HasSuffix(s, "m0s") {
-		return strings.TrimSuffix(s, "0s")
-	}
-	return d.String()
 }
 
 // Changes returns how many checks changed while this node was the leader. Preserved returns how many of them stayed in

@@ -5,4 +5,6 @@
 // follow no redirect, and show nothing that the instance sent except for its status code.
 //
 // Package health/check decides when to probe, and what the results mean.
+//
+// This package is part of the Muster server. It is not a stable API.
 package probe

@@ -54,8 +54,13 @@ type UpdateCheck struct {
 // Target returns the checked instance.
 func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
 
-// Validate returns nil: only the registry itself proposes this operation.
-func (u UpdateCheck) Validate() error { return nil }
+// Validate checks the names, the report and the cause.
+func (u UpdateCheck) Validate() error {
+	if u.Check == "" || !validText(u.Check, registry.MaxNameBytes) {
+		return invalid("check", "must be the name of a check, not %.200q", u.Check)
+	}
+	return cmp.Or(validateWithCause(u, u.Cause), u.Report.Validate(u.Check))
+}
 
 // Next implements [Operation].
 func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {

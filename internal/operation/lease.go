@@ -14,9 +14,6 @@ type LeaseName struct {
 // Target returns the instance that has the lease.
 func (l LeaseName) Target() (service, id string) { return l.Service, l.ID }
 
-// Validate returns nil: only the registry itself proposes operations on leases.
-func (l LeaseName) Validate() error { return nil }
-
 // isLeaseOf reports whether an instance still has this lease.
 func (l LeaseName) isLeaseOf(i *registry.Instance) bool {
 	return i != nil && i.Lease != nil && i.LeaseIndex == l.Index
@@ -27,6 +24,9 @@ type ExpireLease struct {
 	LeaseName
 	Cause Cause
 }
+
+// Validate checks the names and the cause.
+func (e ExpireLease) Validate() error { return validateWithCause(e, e.Cause) }
 
 // Next implements [Operation].
 func (e ExpireLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
@@ -42,6 +42,9 @@ type ReviveLease struct {
 	Cause Cause
 }
 
+// Validate checks the names and the cause.
+func (r ReviveLease) Validate() error { return validateWithCause(r, r.Cause) }
+
 // Next implements [Operation].
 func (r ReviveLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
 	if !r.isLeaseOf(old) || !old.Expired {
@@ -55,6 +58,9 @@ type DeregisterExpired struct {
 	LeaseName
 	Cause Cause
 }
+
+// Validate checks the names and the cause.
+func (d DeregisterExpired) Validate() error { return validateWithCause(d, d.Cause) }
 
 // Next implements [Operation].
 func (d DeregisterExpired) Next(old *registry.Instance, _ registry.Revision) (*registry.Instance, error) {

@@ -5,6 +5,8 @@ package operation
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"unicode/utf8"
 
 	"github.com/musterhq/muster/registry"
 )
@@ -69,4 +71,27 @@ func (e *Error) Unwrap() error { return e.Err }
 
 func instanceNotFound(service, id string) error {
 	return fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, id, service)
+}
+
+// maxSeenBy limits [Cause.SeenBy]. At most three nodes check an instance.
+const maxSeenBy = 8
+
+// validateWithCause checks the target and the cause of an operation that the leader proposes.
+func validateWithCause(op Operation, c Cause) error {
+	if !validText(c.Evidence, registry.MaxOutputBytes) {
+		return invalid("cause.evidence", "must be UTF-8 of at most %d bytes", registry.MaxOutputBytes)
+	}
+	invalidNode := func(node string) bool { return !validText(node, registry.MaxNameBytes) }
+	if len(c.SeenBy) > maxSeenBy || slices.ContainsFunc(c.SeenBy, invalidNode) {
+		return invalid("cause.seen_by", "must have at most %d names of nodes", maxSeenBy)
+	}
+	return registry.ValidateNames(op.Target())
+}
+
+func validText(text string, maxBytes int) bool {
+	return len(text) <= maxBytes && utf8.ValidString(text)
+}
+
+func invalid(field, format string, args ...any) error {
+	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }

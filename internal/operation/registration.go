@@ -75,7 +75,7 @@ type Precondition struct {
 
 func (p Precondition) validate() error {
 	if p.Match != 0 && p.Absent {
-		return &registry.InvalidError{Field: "if", Reason: "can't require both a modify_index and that the instance does not exist"}
+		return invalid("if", "can't require both a modify_index and that the instance does not exist")
 	}
 	return nil
 }

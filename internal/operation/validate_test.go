@@ -2,6 +2,7 @@ package operation_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,4 +86,37 @@ func TestValidateText(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestValidateOperationsOfTheLeader(t *testing.T) {
+	longest := operation.Cause{Evidence: strings.Repeat("\n", 4_096), SeenBy: slices.Repeat([]string{strings.Repeat("n", 128)}, 8)}
+	for _, c := range []struct {
+		service, id string
+		cause       operation.Cause
+		field       string
+	}{
+		{"payments", "p1", operation.Cause{}, ""},
+		{"payments", "p1", longest, ""},
+		{"", "p1", longest, "service"},
+		{"payments", "two words", longest, "id"},
+		{"payments", "p1", operation.Cause{Evidence: longest.Evidence + "x"}, "cause.evidence"},
+		{"payments", "p1", operation.Cause{Evidence: "\xff"}, "cause.evidence"},
+		{"payments", "p1", operation.Cause{SeenBy: []string{"n1", "\xff"}}, "cause.seen_by"},
+		{"payments", "p1", operation.Cause{SeenBy: []string{longest.SeenBy[0] + "n"}}, "cause.seen_by"},
+		{"payments", "p1", operation.Cause{SeenBy: slices.Repeat([]string{"n"}, 9)}, "cause.seen_by"},
+	} {
+		lease := operation.LeaseName{Service: c.service, ID: c.id, Index: 1}
+		check := update("http", registry.Warning)
+		check.Service, check.ID, check.Cause = c.service, c.id, c.cause
+		wantInvalid(t, check.Validate(), c.field)
+		wantInvalid(t, operation.ExpireLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+		wantInvalid(t, operation.ReviveLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+		wantInvalid(t, operation.DeregisterExpired{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+	}
+	wantInvalid(t, update("", registry.Healthy).Validate(), "check")
+	wantInvalid(t, update("\xff", registry.Healthy).Validate(), "check")
+	wantInvalid(t, update("http", "passing").Validate(), "status")
+	check := update("http", registry.Healthy)
+	check.Report.Output = "\xff"
+	wantInvalid(t, check.Validate(), "output")
 }
