@@ -2,7 +2,7 @@ package http
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,18 +12,22 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 // typeForm is the content type that curl sends by default. [handler.checkRequest] refuses forms of other sites.
 const typeForm = "application/x-www-form-urlencoded"
 
-// decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields.
+// decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields. The type of v
+// limits how deep the body is nested.
 func decodeBody(r *nethttp.Request, v any) error {
 	isJSON := func(mediaType string) bool {
 		return mediaType == api.TypeJSON || strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")
@@ -35,10 +39,17 @@ func decodeBody(r *nethttp.Request, v any) error {
 	if err != nil {
 		return err
 	}
-	if err := checkJSON(body); err != nil {
-		return err
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), strictJSON)
+	if decoder.PeekKind() != '{' {
+		return invalid("body", "must be a JSON object")
 	}
-	return unmarshal(body, v)
+	if err := json.UnmarshalDecode(decoder, v); err != nil {
+		return explainJSON(err)
+	}
+	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
+		return invalid("body", "has more data after the JSON object")
+	}
+	return nil
 }
 
 // checkContentType returns an error if the body is compressed or has another content type than expected. It accepts requests
@@ -78,135 +89,49 @@ func readBody(r *nethttp.Request) ([]byte, error) {
 	return body, nil
 }
 
-// checkJSON refuses documents that encoding/json accepts, but that are mistakes: duplicate keys, names of fields in another
-// case, zeros that would become defaults, and values other than a single object. It also limits the depth. An error in a batch
-// has the position of the operation.
-func checkJSON(document []byte) error {
-	decoder := json.NewDecoder(bytes.NewReader(document))
-	decoder.UseNumber()
-	var open []container
-	for first := true; first || len(open) > 0; first = false {
-		token, err := decoder.Token()
-		if err != nil {
-			return syntaxError(err)
-		}
-		if first && token != json.Delim('{') {
-			return invalid("body", "must be a JSON object")
-		}
-		var parent container
-		if n := len(open); n > 0 {
-			if err := open[n-1].add(token); err != nil {
-				if n > 1 && open[1].path == "operations" {
-					return &operation.Error{Position: open[1].elements - 1, Err: err}
-				}
-				return err
-			}
-			parent = open[n-1]
-		}
-		switch token {
-		case json.Delim('{'):
-			isMap := parent.lastKey == "metadata" || parent.lastKey == "headers"
-			open = append(open, container{path: parent.pathOfLast(), keys: make(map[string]bool), expectKey: true, isMap: isMap})
-		case json.Delim('['):
-			open = append(open, container{path: parent.pathOfLast()})
-		case json.Delim('}'), json.Delim(']'):
-			open = open[:len(open)-1]
-		}
-		if len(open) > maxDepth {
-			return invalid("body", "is nested deeper than %d levels", maxDepth)
-		}
+// strictJSON adds to the defaults of the library, which matches names exactly and refuses duplicates.
+var strictJSON = json.JoinOptions(
+	json.RejectUnknownMembers(true),
+	allowLoneSurrogates,
+	json.WithUnmarshalers(json.JoinUnmarshalers(
+		json.UnmarshalFromFunc(refuseZero[string]),
+		json.UnmarshalFromFunc(refuseZero[int]),
+		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
+	)),
+)
+
+// allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
+// [readBody] refuses invalid bytes.
+var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
+
+// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map of strings. A field
+// that is null is the same as a missing one.
+func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
+	value, err := decoder.ReadValue()
+	if err != nil {
+		return err
 	}
-	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return invalid("body", "has more data after the JSON object")
+	var zero T
+	if err := json.Unmarshal(value, v, allowLoneSurrogates); err != nil || *v != zero {
+		return err
 	}
-	return nil
-}
-
-// container is an open object or array in [checkJSON].
-type container struct {
-	path string // such as "checks[0]"; empty for the document and for an operation of a batch
-
-	// For objects.
-	keys      map[string]bool // nil in an array
-	expectKey bool            // the next token is a key or the end
-	lastKey   string
-	isMap     bool // clients choose the keys; otherwise they are names of fields
-
-	elements int // of an array, so far
-}
-
-// pathOfLast returns the path of the last value.
-func (c *container) pathOfLast() string {
+	at := decoder.StackPointer()
+	hint := zeroHints[at.LastToken()]
+	null, inMap := value.Kind() == 'n', isMap(at.Parent().LastToken())
 	switch {
-	case c.keys == nil && c.path == "operations":
-		return ""
-	case c.keys == nil && c.elements > 0:
-		return fmt.Sprintf("%s[%d]", c.path, c.elements-1)
-	case c.path == "":
-		return c.lastKey
+	case null && inMap:
+		return errors.New("must be a string, not null")
+	case null, inMap, hint == "", jsontext.Pointer("/calls").Contains(at): // Call reports have no defaults.
+		return nil
+	case value.Kind() == '0':
+		return fmt.Errorf("must not be 0; %s", hint)
 	default:
-		return c.path + "." + c.lastKey
+		return fmt.Errorf("must not be %s; %s", cmp.Or(strings.Trim(string(value), `"`), "empty"), hint)
 	}
 }
 
-// add handles the next token. It returns an error for an invalid key or value.
-func (c *container) add(token json.Token) error {
-	if c.keys == nil {
-		if token != json.Delim(']') {
-			c.elements++
-		}
-		return nil
-	}
-	if !c.expectKey {
-		c.expectKey = true
-		return c.checkValue(token)
-	}
-	key, ok := token.(string)
-	if !ok {
-		return nil // the end of the object
-	}
-	if c.keys[key] {
-		return invalid("body", "has the key %q twice in one object", key)
-	}
-	c.keys[key], c.lastKey, c.expectKey = true, key, false
-	if !c.isMap && strings.Trim(key, fieldCharacters) != "" {
-		return invalid(c.pathOfLast(), "is not a known field")
-	}
-	return nil
-}
-
-// fieldCharacters are the characters in names of fields. encoding/json would accept Port for port.
-const fieldCharacters = "abcdefghijklmnopqrstuvwxyz0123456789_"
-
-// checkValue refuses values that decoding would replace: a zero where it stands for a missing field, and null in a map of
-// strings. A field that is null is the same as a missing one.
-func (c *container) checkValue(value json.Token) error {
-	if c.isMap {
-		if value == nil {
-			return invalid(c.pathOfLast(), "must be a string, not null")
-		}
-		return nil
-	}
-	hint, ok := zeroHints[c.lastKey]
-	if !ok || strings.HasPrefix(c.path, "calls[") { // Call reports have no defaults.
-		return nil
-	}
-	switch value := value.(type) {
-	case json.Number:
-		if n, err := value.Float64(); err == nil && n == 0 {
-			return invalid(c.pathOfLast(), "must not be 0; %s", hint)
-		}
-	case string:
-		isDuration := c.lastKey == "interval" || c.lastKey == "timeout" || c.lastKey == "deregister_after"
-		if d, err := time.ParseDuration(value); isDuration && err == nil && d == 0 {
-			return invalid(c.pathOfLast(), "must not be %s; %s", value, hint)
-		}
-		if value == "" {
-			return invalid(c.pathOfLast(), "must not be empty; %s", hint)
-		}
-	}
-	return nil
-}
+// isMap reports whether clients choose the keys within a field.
+func isMap(field string) bool { return field == "metadata" || field == "headers" }
 
 const omitForDefault = "omit it to get the default"
 
@@ -231,40 +156,49 @@ var zeroHints = map[string]string{
 	"to":    "omit it to let the leader choose a node",
 }
 
-func syntaxError(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+// explainJSON turns an error of the library into one that names the field and what is expected.
+func explainJSON(err error) error {
+	if e, ok := errors.AsType[*json.SemanticError](err); ok {
+		switch {
+		case errors.Is(e.Err, json.ErrUnknownName):
+			return invalidAt(e.JSONPointer, "is not a known field")
+		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):
+			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), cmp.Or(string(e.JSONValue), kindNames[e.JSONKind]))
+		default:
+			return invalidAt(e.JSONPointer, "%v", e.Err)
+		}
+	}
+	e, ok := errors.AsType[*jsontext.SyntacticError](err)
+	switch {
+	case !ok, errors.Is(err, io.ErrUnexpectedEOF):
 		return invalid("body", "is incomplete JSON")
+	case errors.Is(err, jsontext.ErrDuplicateName):
+		return invalidAt(e.JSONPointer.Parent(), "has the key %q twice", e.JSONPointer.LastToken())
+	default:
+		return invalid("body", "is not valid JSON: %v at byte %d", e.Err, e.ByteOffset)
 	}
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return invalid("body", "is not valid JSON: %v at byte %d", syntax, syntax.Offset)
-	}
-	return invalid("body", "is not valid JSON: %v", err)
 }
 
-// unmarshal decodes a JSON document. Errors name the field and what is expected.
-func unmarshal(document []byte, v any) error {
-	decoder := json.NewDecoder(bytes.NewReader(document))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(v)
-	if err == nil {
-		return nil
-	}
-	if wrongType, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		field := wrongType.Field
-		if field == "" {
-			field = "body"
+// invalidAt returns an error for a field such as "checks[0].port". An error in a batch has the position of the operation.
+func invalidAt(at jsontext.Pointer, format string, args ...any) error {
+	field, previous, position := "", "", -1
+	for token := range at.Tokens() {
+		switch n, err := strconv.Atoi(token); {
+		case field == "":
+			field = token
+		case err != nil || isMap(previous):
+			field += "." + token
+		case field == "operations":
+			field, position = "", n
+		default:
+			field += "[" + token + "]"
 		}
-		return invalid(field, "must be %s, not %s", describeType(wrongType.Type), withArticle(wrongType.Value))
+		previous = token
 	}
-	// The standard library has no type for this error.
-	if quoted, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-		field, err := strconv.Unquote(quoted)
-		if err != nil {
-			field = quoted
-		}
-		return invalid(field, "is not a known field")
+	if position >= 0 {
+		return &operation.Error{Position: position, Err: invalid(cmp.Or(field, "operations"), format, args...)}
 	}
-	return invalid("body", "%v", err)
+	return invalid(cmp.Or(field, "body"), format, args...)
 }
 
 func describeType(t reflect.Type) string {
@@ -282,13 +216,6 @@ func describeType(t reflect.Type) string {
 	}
 }
 
-func withArticle(value string) string {
-	switch {
-	case value == "bool":
-		return "true or false"
-	case value == "object", value == "array":
-		return "an " + value
-	default:
-		return "a " + value
-	}
+var kindNames = map[jsontext.Kind]string{
+	'"': "a string", '0': "a number", 't': "true or false", 'f': "true or false", '[': "an array", '{': "an object",
 }

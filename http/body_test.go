@@ -50,9 +50,11 @@ func TestInvalidBody(t *testing.T) {
 		"invalid UTF-8":          {"{\"zone\": \"\xff\"}", "UTF-8"},
 		"field in two spellings": {`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "15s", "Ttl": "1h"}}`, "lease.Ttl: is not"},
 		"null in a map":          {`{"metadata": {"a": null}}`, "metadata.a: must be a string, not null"},
-		"32 levels":              {strings.Repeat(`{"a":`, 32) + "1" + strings.Repeat("}", 32), "a: is not a known field"},
-		"33 levels":              {strings.Repeat(`{"a":`, 33) + "1" + strings.Repeat("}", 33), "32 levels"},
-		"60,000 levels":          {`{"a":` + strings.Repeat("[", 60_000), "32 levels"},
+		"33 levels":              {strings.Repeat(`{"a":`, 33) + "1" + strings.Repeat("}", 33), "a: is not a known field"},
+		"60,000 levels":          {`{"a":` + strings.Repeat("[", 60_000), "a: is not a known field"},
+		"deep list":              {`{"tags":` + strings.Repeat("[", 60_000), "max depth"},
+		"number as key of a map": {`{"metadata": {"0": 1}}`, "metadata.0: must be a string, not a number"},
+		"bad duration":           {`{"checks": [{"interval": "soon"}]}`, "checks[0].interval: a duration must"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fixture{t, f.node, f.server}
@@ -90,6 +92,22 @@ func TestExplicitZeroIsRefused(t *testing.T) {
 	f.call("PUT", instance1+"/health", `{"status": "unhealthy", "check": ""}`).wantProblem(api.CodeInvalidRequest, "check: must not")
 }
 
+func TestInvalidBodyOfBatchNamesPositionAndField(t *testing.T) {
+	f := newFixture(t)
+	defer f.wantNoWrite()()
+	for second, detail := range map[string]string{
+		`7`:                                  "operations: must be an object, not a number",
+		`null`:                               "operations: must each be an object",
+		`{"Register": {}}`:                   "Register: is not a known field",
+		`{"health": {"id": "a", "id": "b"}}`: `health: has the key "id" twice`,
+		`{"register": {"tags": ["a", 1]}}`:   "register.tags[1]: must be a string",
+		`{"register": {"checks": [{"fall": 0}]}}`: "register.checks[0].fall: must not be 0",
+	} {
+		batch := `{"operations": [{"deregister": {"service": "a", "id": "b"}}, ` + second + `]}`
+		f.call("POST", "/v1/batch", batch).wantProblem(api.CodeInvalidRequest, "operation 1: "+detail)
+	}
+}
+
 // Clients in other languages send null for what they have not set.
 func TestNullIsAMissingField(t *testing.T) {
 	f := newFixture(t)
@@ -103,12 +121,12 @@ func TestNullIsAMissingField(t *testing.T) {
 func TestValidBody(t *testing.T) {
 	f := newFixture(t)
 	// The same key may occur in several objects, and clients choose the keys of maps.
-	f.put("payments", "p1", `{"address": "10.0.0.7", "port": 80, "metadata": {"port": "a", "name": "a", "Name": "b"},
+	f.put("payments", "p1", `{"address": "10.0.0.7", "port": 80, "metadata": {"port": "a", "name": "a", "Name": "b", "id": ""},
 		"checks": [{"name": "a", "type": "http", "port": 1, "path": "/", "headers": {"X-Probe": "1"}},
 			{"name": "b", "type": "tcp", "port": 1}]}`)
-	i := f.put("payments", "p2", `{"address": "10.0.0.7", "port": 80, "tags": ["größe", "\u6771\u4eac", "🦆"]}`)
-	if got := strings.Join(i.Tags, " "); got != "größe 東京 🦆" {
-		t.Errorf("got tags %q", got)
+	i := f.put("payments", "p2", `{"address": "10.0.0.7", "port": 80, "tags": ["größe", "\u6771\u4eac", "🦆", "\ud83d"]}`)
+	if got := strings.Join(i.Tags, " "); got != "größe 東京 🦆 \ufffd" {
+		t.Errorf("got tags %q, want those that were sent", got)
 	}
 }
 

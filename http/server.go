@@ -20,7 +20,6 @@ const (
 	maxBody      = 64 << 10 // bytes of a body
 	maxBatchBody = 1 << 20  // bytes of a body with many operations
 	maxHeader    = 16 << 10 // bytes of all headers; net/http adds 4 KiB
-	maxDepth     = 32       // nested objects and arrays in a body
 
 	headerTimeout  = 5 * time.Second  // to receive the headers
 	requestTimeout = 15 * time.Second // to receive headers and body

@@ -1,10 +1,8 @@
 package http
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -262,9 +260,7 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 }
 
 func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) {
-	var body struct {
-		Operations []json.RawMessage `json:"operations"` // decoded one by one, so that errors have a position
-	}
+	var body api.BatchRequest
 	if err := decodeBody(r, &body); err != nil {
 		return nil, err
 	}
@@ -274,8 +270,8 @@ func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) 
 	type instance struct{ service, id string }
 	seen := make(map[instance]int, len(body.Operations))
 	ops := make([]operation.Operation, len(body.Operations))
-	for n, raw := range body.Operations {
-		op, err := decodeOperation(raw, again)
+	for n, requested := range body.Operations {
+		op, err := decodeOperation(requested, again)
 		if err != nil {
 			return nil, &operation.Error{Position: n, Err: err}
 		}
@@ -290,14 +286,7 @@ func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) 
 	return ops, nil
 }
 
-func decodeOperation(raw []byte, again bool) (operation.Operation, error) {
-	if !bytes.HasPrefix(raw, []byte("{")) {
-		return nil, invalid("operations", "must contain objects")
-	}
-	var body api.BatchOperation
-	if err := unmarshal(raw, &body); err != nil {
-		return nil, err
-	}
+func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, error) {
 	var ops []operation.Operation
 	if i := body.Register; i != nil {
 		ops = append(ops, operation.Register{Instance: i.Normalize(), Again: again})
@@ -309,7 +298,7 @@ func decodeOperation(raw []byte, again bool) (operation.Operation, error) {
 		ops = append(ops, reportOperation(report.Service, report.ID, report.HealthReport))
 	}
 	if len(ops) != 1 {
-		return nil, invalid("operations", "must each have exactly one of register, deregister and health, not %d", len(ops))
+		return nil, invalid("operations", "must each be an object with exactly one of register, deregister and health, not %d", len(ops))
 	}
 	return ops[0], ops[0].Validate()
 }
