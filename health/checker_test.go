@@ -66,7 +66,7 @@ func TestInstanceWithoutChecks(t *testing.T) {
 	code.Store(http.StatusOK)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/health" {
-			t.Errorf("request for %s", r.URL)
+			t.Errorf("request for %s; want /health", r.URL)
 		}
 		w.WriteHeader(int(code.Load()))
 	}))
@@ -94,7 +94,7 @@ func TestInstanceWithChecks(t *testing.T) {
 	reg := registry.New()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/ready" {
-			t.Errorf("request for %s", r.URL)
+			t.Errorf("request for %s; want /ready", r.URL)
 		}
 		w.WriteHeader(http.StatusTooManyRequests)
 	}))
@@ -129,7 +129,7 @@ func TestForbiddenAddressChangesNoStatus(t *testing.T) {
 	})
 	for id, want := range map[string]registry.Status{"without": registry.Healthy, "with": registry.Unknown} {
 		if i, err := reg.Instance("web", id); err != nil || i.Status != want {
-			t.Errorf("%+v, %v", i, err)
+			t.Errorf("%+v, %v; want the status %s", i, err, want)
 		}
 	}
 }

@@ -114,7 +114,7 @@ func TestNullIsAMissingField(t *testing.T) {
 	i := f.put("payments", "0", `{"service": null, "id": null, "address": "10.0.0.7", "port": 80, "zone": null, "weight": null,
 		"tags": null, "metadata": null, "lease": null, "checks": [{"type": "http", "name": "0", "port": null, "rise": null}]}`)
 	if i.ID != "0" || i.Weight != registry.DefaultWeight || i.Checks[0].Rise != registry.DefaultCheckRise {
-		t.Errorf("got %+v", i)
+		t.Errorf("got %+v; want the ID 0 and the defaults", i)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestBodySizeIsLimited(t *testing.T) {
 	body := new(endlessBody) // without a Content-Length
 	f.serve(httptest.NewRequest("PUT", instance1, body)).wantProblem(api.CodeTooLarge)
 	if body.read > 256<<10 {
-		t.Errorf("the server read %d bytes", body.read)
+		t.Errorf("the server read %d bytes; want at most 256 KiB", body.read)
 	}
 	noWrite()
 	f.call("PUT", instance1, pad(64<<10)).wantStatus(201)

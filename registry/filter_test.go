@@ -90,10 +90,10 @@ func TestFilter(t *testing.T) {
 	} {
 		f := compile(t, expression)
 		if got := f.Match(full); got != want.full || f.String() != expression {
-			t.Errorf("%s: got %t for the full instance", f, got)
+			t.Errorf("%s: got %t for the full instance; want the opposite", f, got)
 		}
 		if got := f.Match(bare); got != want.bare {
-			t.Errorf("%s: got %t for the bare instance", f, got)
+			t.Errorf("%s: got %t for the bare instance; want the opposite", f, got)
 		}
 	}
 }

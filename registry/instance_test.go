@@ -107,7 +107,8 @@ func TestNormalizeReport(t *testing.T) {
 	} {
 		r := registry.Report{Status: registry.Unhealthy, Output: sent}.Normalize()
 		if r.Status != registry.Unhealthy || r.Output != want || !utf8.ValidString(r.Output) {
-			t.Errorf("%.10q… of %d bytes: got %.10q… of %d bytes", sent, len(sent), r.Output, len(r.Output))
+			t.Errorf("%.10q… of %d bytes: got %.10q… of %d bytes; want %d bytes of UTF-8",
+				sent, len(sent), r.Output, len(r.Output), len(want))
 		}
 		wantInvalid(t, r.Validate(""), "")
 	}
@@ -129,11 +130,11 @@ func TestDurationInJSON(t *testing.T) {
 	} {
 		b, err := json.Marshal(registry.Duration(d))
 		if err != nil || string(b) != want {
-			t.Errorf("%v is written as %s, %v", d, b, err)
+			t.Errorf("%v is written as %s, %v; want %s", d, b, err, want)
 		}
 		var back registry.Duration
 		if err := json.Unmarshal(b, &back); err != nil || time.Duration(back) != d {
-			t.Errorf("%s is read as %v, %v", b, back, err)
+			t.Errorf("%s is read as %v, %v; want %v", b, back, err, d)
 		}
 	}
 	for text, message := range map[string]string{
@@ -149,7 +150,7 @@ func TestDurationInJSON(t *testing.T) {
 	}
 	lease := registry.Lease{TTL: 1}
 	if err := json.Unmarshal([]byte(`{"ttl": null}`), &lease); err != nil || lease.TTL != 1 {
-		t.Errorf("null: got %v, %v", lease, err)
+		t.Errorf("null: got %v, %v; want the TTL unchanged", lease, err)
 	}
 }
 
@@ -167,7 +168,7 @@ func FuzzDuration(f *testing.F) {
 			t.Fatal(err)
 		}
 		if err := json.Unmarshal(written, &back); err != nil || back != d {
-			t.Errorf("%s is %d, written as %s, read as %d, %v", b, d, written, back, err)
+			t.Errorf("%s is %d, written as %s, read as %d, %v; want the same duration", b, d, written, back, err)
 		}
 	})
 }
@@ -178,7 +179,7 @@ func TestTimeInJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := json.Marshal(at); err != nil || string(got) != `"2026-12-21T02:50:00.412Z"` {
-		t.Errorf("got %s, %v", got, err)
+		t.Errorf("got %s, %v; want 2026-12-21T02:50:00.412Z", got, err)
 	}
 	for _, bad := range []string{`5`, `"yesterday"`} {
 		if err := json.Unmarshal([]byte(bad), &at); err == nil {

@@ -53,10 +53,10 @@ func TestRegisterReplacesByID(t *testing.T) {
 	i := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
 	i.Metadata = map[string]string{"k": "v"}
 	if index, err := reg.Register(i); err != nil || index != 1 {
-		t.Fatalf("got %d, %v", index, err)
+		t.Fatalf("got %d, %v; want index 1", index, err)
 	}
 	if index, err := reg.Register(i); err != nil || index != 1 || reg.Index() != 1 {
-		t.Errorf("the same again: got %d, %v", index, err)
+		t.Errorf("the same again: got %d, %v; want index 1", index, err)
 	}
 	i.Metadata["k"] = "changed by the caller"
 	if found, err := reg.Discover("payments"); err != nil || found[0].Metadata["k"] != "v" {
@@ -64,11 +64,11 @@ func TestRegisterReplacesByID(t *testing.T) {
 	}
 	i.Port = 9090
 	if index, err := reg.Register(i); err != nil || index != 2 {
-		t.Errorf("another port: got %d, %v", index, err)
+		t.Errorf("another port: got %d, %v; want index 2", index, err)
 	}
 	found, err := reg.Discover("payments")
 	if err != nil || len(found) != 1 || found[0].Port != 9090 || found[0].Weight != 100 {
-		t.Errorf("discovered %+v, %v", found, err)
+		t.Errorf("discovered %+v, %v; want one instance with port 9090 and weight 100", found, err)
 	}
 	found[0].Port = 1
 	if again, _ := reg.Discover("payments"); again[0].Port != 9090 {
@@ -174,7 +174,7 @@ func TestLongOutputIsShortened(t *testing.T) {
 	}
 	i, err := reg.Instance("payments", "p1")
 	if err != nil || i.Status != registry.Unhealthy || len(i.Reported.Output) != 4_096 {
-		t.Errorf("got %s, %d bytes, %v", i.Status, len(i.Reported.Output), err)
+		t.Errorf("got %s, %d bytes, %v; want unhealthy and 4096 bytes", i.Status, len(i.Reported.Output), err)
 	}
 }
 

@@ -28,7 +28,7 @@ func TestWatch(t *testing.T) {
 			defer close(ended)
 			for snapshot, err := range reg.Watch(ctx, "payments") {
 				if err != nil {
-					t.Errorf("got error %v", err)
+					t.Errorf("got error %v; want none", err)
 				}
 				var text strings.Builder
 				text.WriteString(fmt.Sprintf("%s at %d:", snapshot.Service, snapshot.Index))
@@ -92,7 +92,7 @@ func TestWatch(t *testing.T) {
 		cancel()
 		<-ended
 		if len(seen) > 0 {
-			t.Errorf("after the end of the context: %q", seen)
+			t.Errorf("after the end of the context: %q; want no snapshot", seen)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestWatchEndsWithContext(t *testing.T) {
 		for range reg.Watch(ctx, "payments") {
 		}
 		if lasted := time.Since(began); lasted != time.Minute {
-			t.Errorf("the watch ended after %v", lasted)
+			t.Errorf("the watch ended after %v; want 1m", lasted)
 		}
 		watch := reg.Watch(t.Context(), "payments")
 		for range 2 { // The sequence can be used again.
@@ -180,7 +180,7 @@ func TestWatchersSeeFinalState(t *testing.T) {
 			latest := registry.Snapshot{}
 			for snapshot, err := range reg.Watch(ctx, name(n)) {
 				if err != nil || snapshot.Service != name(n) || snapshot.Index < latest.Index {
-					t.Errorf("got %d after %d, %v", snapshot.Index, latest.Index, err)
+					t.Errorf("got %d after %d, %v; want no lower index and no error", snapshot.Index, latest.Index, err)
 				}
 				latest = snapshot
 				if len(snapshot.Instances) == 1 && snapshot.Instances[0].ID == "final" {

@@ -338,7 +338,7 @@ func TestIsolatedNodeTakesOutNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i := range c.current().Service("payments").Instances() {
 			if i.Checks[0].Status != registry.Healthy {
-				t.Errorf("%s is %s long after the failure: %s", i.ID, i.Checks[0].Status, i.Checks[0].Output)
+				t.Errorf("%s is %s long after the failure: %s; want healthy", i.ID, i.Checks[0].Status, i.Checks[0].Output)
 			}
 		}
 		if c.nodes["n2"].checker.Isolated() {
@@ -375,10 +375,10 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 		for i := range c.current().Service("payments").Instances() {
 			check := i.Checks[0]
 			if own := c.nodes["n3"].checker.assignment.isOwn(i.Service, i.ID); own != (check.Status == registry.Healthy) {
-				t.Errorf("%s is %s: %s", i.ID, check.Status, check.Output)
+				t.Errorf("%s is %s: %s; want healthy only if n3 checks it", i.ID, check.Status, check.Output)
 			}
 			if check.Status == registry.Warning && !strings.HasPrefix(check.Output, "partly reachable: n3 can reach the instance, ") {
-				t.Errorf("output %q", check.Output)
+				t.Errorf("output %q; want that only n3 can reach the instance", check.Output)
 			}
 		}
 	})
@@ -398,7 +398,7 @@ func TestConfirmationKeepsNoConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	if probed.Address != "10.0.0.1" || !probed.Close {
-		t.Errorf("the probe was %+v", probed)
+		t.Errorf("the probe was %+v; want one of 10.0.0.1 that closes its connection", probed)
 	}
 }
 
@@ -421,13 +421,13 @@ func TestNodeThatIsCutOffFromItsPeersTakesOutNothing(t *testing.T) {
 				})
 				time.Sleep(40 * time.Second)
 				if others := c.nodes["n1"].checker.assignment.others("payments", "i1"); len(others) != 1 {
-					t.Errorf("n1 shares the checks with %s", others)
+					t.Errorf("n1 shares the checks with %s; want one node", others)
 				}
 				setCutOff(false)
 				c.setFirst(0, passed)
 				time.Sleep(20 * time.Second)
 				if others := c.nodes["n1"].checker.assignment.others("payments", "i1"); len(others) != 2 {
-					t.Errorf("n1 shares the checks with %s after the failure", others)
+					t.Errorf("n1 shares the checks with %s after the failure; want two nodes", others)
 				}
 			}
 			c.expectNoTransitions()
@@ -483,11 +483,11 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
 			if cause.Rule != operation.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
-				t.Fatalf("%+v", cause)
+				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}
 		}
 		if n := c.logEntries(); n > 150 {
-			t.Errorf("%d log entries", n)
+			t.Errorf("%d log entries; want at most 150", n)
 		}
 		c.setFirst(0, passed)
 		time.Sleep(checkInterval + 3*time.Second)
@@ -516,7 +516,7 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			time.Sleep(3*checkInterval + 15*time.Second)
 			c.expect(registry.Unhealthy, 10)
 			if preserved := c.current().Service("payments").Preserved(); preserved != 20 {
-				t.Errorf("%d nodes: %d instances are preserved", nodes, preserved)
+				t.Errorf("%d nodes: %d instances are preserved; want 20", nodes, preserved)
 			}
 			for _, leader := range []string{"n1", fmt.Sprintf("n%d", nodes), "n1"} { // New leaders must know what earlier ones did.
 				c.elect(leader)
@@ -531,7 +531,7 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			}
 			for n := 10; n < len(removed); n++ {
 				if d := time.Duration(removed[n] - removed[n-10]); d < time.Minute {
-					t.Fatalf("%d nodes: 11 instances were taken out within %s", nodes, d)
+					t.Fatalf("%d nodes: 11 instances were taken out within %s; want at most 10 per minute", nodes, d)
 				}
 			}
 			c.setFirst(0, passed)
@@ -562,13 +562,13 @@ func TestFlappingInstanceIsDamped(t *testing.T) {
 			c.expect(registry.Unhealthy, 1)
 		}
 		if n := len(c.transitions()); n > 5 {
-			t.Errorf("%d transitions", n)
+			t.Errorf("%d transitions; want at most 5", n)
 		}
 		if entries = c.logEntries() - entries; entries > 10 {
-			t.Errorf("%d log entries", entries)
+			t.Errorf("%d log entries; want at most 10", entries)
 		}
 		if output := c.instance("i000").Checks[0].Output; !strings.HasPrefix(output, "damped: ") {
-			t.Errorf("output %q", output)
+			t.Errorf("output %q; want one that explains the damping", output)
 		}
 		c.setFirst(0, passed)
 		time.Sleep(minHold - time.Second)
@@ -598,7 +598,7 @@ func TestImpossibleCheckExplainsItsUnknownStatus(t *testing.T) {
 		c.add("i0", tcpCheck())
 		time.Sleep(time.Minute)
 		if check := c.instance("i0").Checks[0]; check.Status != registry.Unknown || check.Output != "forbidden" || c.logEntries() != 2 {
-			t.Errorf("%s, %q, after %d log entries", check.Status, check.Output, c.logEntries())
+			t.Errorf("%s, %q, after %d log entries; want unknown, forbidden and 2", check.Status, check.Output, c.logEntries())
 		}
 	})
 }
@@ -616,7 +616,7 @@ func TestForbiddenCheckIsNoLongerUnhealthy(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		if check := c.instance("i0").Checks[0]; check.Status != registry.Unknown || check.Output != "forbidden" {
-			t.Errorf("%s, %q", check.Status, check.Output)
+			t.Errorf("%s, %q; want unknown and forbidden", check.Status, check.Output)
 		}
 	})
 }
@@ -650,7 +650,7 @@ func TestInstancesAreAssignedEvenly(t *testing.T) {
 	}
 	for id, n := range count {
 		if n < 2700 || n > 3300 {
-			t.Errorf("%s has %d of 9000 instances", id, n)
+			t.Errorf("%s has %d of 9000 instances; want 2700 to 3300", id, n)
 		}
 	}
 }

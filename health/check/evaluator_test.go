@@ -117,12 +117,12 @@ func TestTimeoutsTakeOutAFifthOfEachZone(t *testing.T) {
 	e.report(e.allTimeOut()...)
 	s := e.state.Service("payments")
 	if s.Healthy() != 13-2-1 || s.Preserved() != 10 {
-		t.Fatalf("%d healthy, %d preserved", s.Healthy(), s.Preserved())
+		t.Fatalf("%d healthy, %d preserved; want 10 and 10", s.Healthy(), s.Preserved())
 	}
 	const want = "output; the instance stays in discovery, " +
 		"because timeouts may take out only 2 instances of its service and zone within 1m"
 	if c := e.instance("i009").Checks[0]; c.Status != registry.Warning || c.Output != want {
-		t.Errorf("%s: %s", c.Status, c.Output)
+		t.Errorf("%s: %s; want warning: %s", c.Status, c.Output, want)
 	}
 	if e.report(e.allTimeOut()...) != 0 {
 		t.Error("the same results cause another log entry")
@@ -139,7 +139,7 @@ func TestTimeoutsTakeOutAFifthOfEachZone(t *testing.T) {
 	} {
 		e.report(e.result(id, want, false))
 		if i := e.instance(id); i.Preserved() || i.Checks[0].Status != want {
-			t.Errorf("%s is %s, preserved: %t", id, i.Checks[0].Status, i.Preserved())
+			t.Errorf("%s is %s, preserved: %t; want %s and not preserved", id, i.Checks[0].Status, i.Preserved(), want)
 		}
 	}
 }
@@ -217,11 +217,11 @@ func TestResultsOfOneInstanceUseSeveralEntries(t *testing.T) {
 	first, second := e.result("i0", registry.Unhealthy, false), e.result("i0", registry.Unhealthy, true)
 	second.Check = "other"
 	if entries := e.report(first, second); entries != 2 {
-		t.Errorf("%d log entries", entries)
+		t.Errorf("%d log entries; want 2", entries)
 	}
 	for _, c := range e.instance("i0").Checks {
 		if c.Status != registry.Unhealthy {
-			t.Errorf("%s is %s", c.Name, c.Status)
+			t.Errorf("%s is %s; want unhealthy", c.Name, c.Status)
 		}
 	}
 }
@@ -239,7 +239,7 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 	}
 	e.config.Propose = func(_ context.Context, in uint64, ops []operation.Operation) ([]operation.Result, error) {
 		if in != term || len(ops) != 1 {
-			t.Errorf("%d operations in term %d", len(ops), in)
+			t.Errorf("%d operations in term %d; want 1 in term %d", len(ops), in, term)
 		}
 		e.apply(ops...)
 		return []operation.Result{{Changed: true}}, nil
@@ -249,12 +249,12 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := e.HandleReport(t.Context(), request); !errors.Is(err, notLeader) {
-		t.Errorf("a follower answers with the error %v", err)
+		t.Errorf("a follower answers with the error %v; want %v", err, notLeader)
 	}
 	term = 7
 	_, err = e.HandleReport(t.Context(), request)
 	if status := e.instance("i0").Status; err != nil || status != registry.Unhealthy || e.Changes() != 1 {
-		t.Errorf("%s, %d changes, %v", status, e.Changes(), err)
+		t.Errorf("%s, %d changes, %v; want unhealthy and 1 change", status, e.Changes(), err)
 	}
 	if _, err := e.HandleReport(t.Context(), []byte("{")); err == nil {
 		t.Error("an invalid report is accepted")
@@ -319,7 +319,7 @@ func TestDampedInstanceReturnsAfterTheHoldTime(t *testing.T) {
 	}
 	const want = "damped: the instance failed 3 times or more within 5m, and returns after it has passed its checks for 30s"
 	if c := e.instance("i0").Checks[0]; c.Status != registry.Unhealthy || c.Output != want {
-		t.Errorf("%s: %s", c.Status, c.Output)
+		t.Errorf("%s: %s; want unhealthy: %s", c.Status, c.Output, want)
 	}
 	passing.PassingFor = minHold
 	if e.report(passing) != 1 || e.instance("i0").Status != registry.Healthy {
@@ -345,7 +345,7 @@ func TestFlappingMakesFewTransitions(t *testing.T) {
 			}
 		}
 		if n := len(e.history["i0"]); n > 6 {
-			rt.Fatalf("%d transitions", n)
+			rt.Fatalf("%d transitions; want at most 6", n)
 		}
 	})
 }
@@ -415,7 +415,8 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			}
 			for zone := range changed { // Otherwise the zone may have shrunk since.
 				if limit := max(1, size[zone]/5); removed[zone] > limit {
-					rt.Fatalf("timeouts took out %d of %d instances in zone %s within a minute", removed[zone], size[zone], zone)
+					rt.Fatalf("timeouts took out %d of %d instances in zone %s within a minute; want at most %d",
+						removed[zone], size[zone], zone, limit)
 				}
 			}
 		}
@@ -425,7 +426,8 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			e.report(r)
 		}
 		if s := e.state.Service("payments"); s.Preserved() != 0 || s.Healthy() != len(instances()) {
-			rt.Fatalf("after a success of all: %d of %d healthy, %d preserved", s.Healthy(), len(instances()), s.Preserved())
+			rt.Fatalf("after a success of all: %d of %d healthy, %d preserved; want all healthy and none preserved",
+				s.Healthy(), len(instances()), s.Preserved())
 		}
 	})
 }

@@ -156,22 +156,22 @@ func TestNewCheckRunsAtOnceAndThenAtItsInterval(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		s.apply(register("web-1"))
 		if probes, runs := s.after(0); len(probes) != 1 || runs[0].Status != registry.Healthy {
-			t.Fatalf("%v, %+v", probes, runs)
+			t.Fatalf("%v, %+v; want one healthy run at once", probes, runs)
 		}
 		s.setStatus("web-1", registry.Healthy)
 		probes, _ := s.after(5 * time.Minute)
 		if n := len(probes); n < 29 || n > 30 {
-			t.Fatalf("%d runs in five minutes", n)
+			t.Fatalf("%d runs in five minutes; want 29 or 30", n)
 		}
 		if !slices.ContainsFunc(probes, func(p probed) bool { return p.last }) {
 			t.Error("the check never uses a new connection")
 		}
 		if first := probes[0].at - 3*time.Second; first < 5*time.Second || first > 15*time.Second {
-			t.Errorf("second run after %s", first)
+			t.Errorf("second run after %s; want 5s to 15s", first)
 		}
 		for n := range len(probes) - 1 {
 			if gap := probes[n+1].at - probes[n].at; gap != 10*time.Second {
-				t.Errorf("next run after %s", gap)
+				t.Errorf("next run after %s; want 10s", gap)
 			}
 		}
 	})
@@ -183,7 +183,7 @@ func TestManyRegistrationsAreCheckedAtASteadyRate(t *testing.T) {
 		s.apply(registerMany(10_000)...)
 		for second := range 12 {
 			if probes, _ := s.after(time.Second); len(probes) < 700 || len(probes) > 1150 {
-				t.Errorf("%d checks in second %d", len(probes), second)
+				t.Errorf("%d checks in second %d; want 700 to 1150", len(probes), second)
 			}
 		}
 	})
@@ -226,11 +226,11 @@ func TestReassignedChecksRunWithinTheirInterval(t *testing.T) {
 		assigned = true
 		s.scheduler.Reassign()
 		if probes, _ := s.after(20 * time.Millisecond); len(probes) > 5 {
-			t.Errorf("%d checks run at once", len(probes))
+			t.Errorf("%d checks run at once; want at most 5", len(probes))
 		}
 		probes, _ := s.after(10*time.Second - 20*time.Millisecond)
 		if n := len(probes); n < 90 || n > 99 || slices.ContainsFunc(probes, func(p probed) bool { return p.address == "web-7" }) {
-			t.Errorf("%d checks ran", n)
+			t.Errorf("%d checks ran; want 90 to 99, without web-7", n)
 		}
 		assigned = false
 		s.scheduler.Reassign()
@@ -251,27 +251,27 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 		probes, _ := s.after(0)
 		_, runs := s.after(10 * time.Second)
 		if len(probes) != 0 || len(runs) != 1 || runs[0].Status != registry.Unhealthy || runs[0].Instance.Tags == nil {
-			t.Errorf("after a new tag: %v, then %+v", probes, runs)
+			t.Errorf("after a new tag: %v, then %+v; want no run at once, then an unhealthy one with the tag", probes, runs)
 		}
 
 		s.answer("web-1", probe.Passed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81 }))
 		if probes, runs = s.after(0); len(probes) != 1 || runs[0].Status != registry.Healthy {
-			t.Errorf("after a new port: %v: %+v", probes, runs)
+			t.Errorf("after a new port: %v: %+v; want one healthy run at once", probes, runs)
 		}
 
 		s.answer("web-1", probe.Failed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81; i.Checks[0].Path = "/other" }))
 		probes, runs = s.after(newCheckInterval)
 		if len(probes) != 1 || runs[0].Check.Path != "/other" || runs[0].Status != registry.Unhealthy {
-			t.Errorf("after a new path: %v: %+v", probes, runs)
+			t.Errorf("after a new path: %v: %+v; want one unhealthy run of /other at once", probes, runs)
 		}
 
 		s.answer("web-1", probe.Failed, 2*time.Second)
 		s.after(11 * time.Second) // The check is running.
 		s.apply(operation.Deregister{Service: "web", ID: "web-1"})
 		if probes, runs = s.after(time.Minute); len(probes)+len(runs) > 0 || s.scheduler.Stats() != (Stats{}) {
-			t.Errorf("after the deregistration: %v: %+v, %+v", probes, runs, s.scheduler.Stats())
+			t.Errorf("after the deregistration: %v: %+v, %+v; want no checks", probes, runs, s.scheduler.Stats())
 		}
 	})
 }
@@ -288,7 +288,7 @@ func TestChecksBeginAnewAfterTheLeaseExpired(t *testing.T) {
 		s.answer("web-1", probe.Failed, 0)
 		s.apply(process)
 		if probes, runs := s.after(0); len(probes) != 1 || runs[0].Status != registry.Unhealthy {
-			t.Errorf("the next process: %v: %+v", probes, runs)
+			t.Errorf("the next process: %v: %+v; want one unhealthy run at once", probes, runs)
 		}
 	})
 }
@@ -303,10 +303,10 @@ func TestReplacedStateKeepsRunningChecks(t *testing.T) {
 		}
 		s.scheduler.Replaced(txn.Commit())
 		if probes, _ := s.after(0); len(probes) != 0 || s.scheduler.Stats().Assigned != 2 {
-			t.Errorf("%v at once, %+v", probes, s.scheduler.Stats())
+			t.Errorf("%v at once, %+v; want none at once and 2 assigned", probes, s.scheduler.Stats())
 		}
 		if probes, _ := s.after(10 * time.Second); len(probes) != 2 {
-			t.Errorf("%v", probes)
+			t.Errorf("%v; want 2 runs", probes)
 		}
 	})
 }
@@ -330,7 +330,7 @@ func TestSlowChecksDoNotDelayOthers(t *testing.T) {
 			}
 		}
 		if others < 580 || slow < 200 { // The limit allows 240 runs of 2 s.
-			t.Errorf("%d runs of slow checks, %d of the others", slow, others)
+			t.Errorf("%d runs of slow checks, %d of the others; want at least 200 and 580", slow, others)
 		}
 	})
 }
@@ -341,7 +341,7 @@ func TestCheckThatTakesItsWholeIntervalRunsAgainAtOnce(t *testing.T) {
 		s.answer("web-1", probe.Timeout, 10*time.Second+time.Millisecond)
 		s.after(30 * time.Second)
 		if probes, _ := s.after(time.Minute); len(probes) < 5 {
-			t.Errorf("%d runs in a minute", len(probes))
+			t.Errorf("%d runs in a minute; want at least 5", len(probes))
 		}
 	})
 }
@@ -407,7 +407,7 @@ func TestStatusFollowsTheLastResultsInARow(t *testing.T) {
 				want = good >= check.Rise
 			}
 			if healthy != want {
-				t.Fatalf("%s after %d passes and %d failures in a row: %+v", check.Status, good, bad, check)
+				t.Fatalf("%s after %d passes and %d failures in a row: %+v; want healthy = %t", check.Status, good, bad, check, want)
 			}
 		}
 	})

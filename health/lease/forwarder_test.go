@@ -30,7 +30,7 @@ func TestHeartbeatsShareRequests(t *testing.T) {
 		start := time.Now()
 		sending.Wait()
 		if took := time.Since(start); took > 2*batchDelay {
-			t.Errorf("the last heartbeat was acknowledged after %s", took)
+			t.Errorf("the last heartbeat was acknowledged after %s; want at most %s", took, 2*batchDelay)
 		}
 		if n := c.nodes["n2"].forwarder.Requests(); n != 1 {
 			t.Errorf("%d requests, want 1", n)
@@ -47,7 +47,7 @@ func TestFullBatchIsSentAtOnce(t *testing.T) {
 		start := time.Now()
 		r, err := c.nodes["n2"].forwarder.Send(t.Context(), heartbeats)
 		if err != nil || len(r.Missing) != len(heartbeats) {
-			t.Fatalf("%d instances are missing: %v", len(r.Missing), err)
+			t.Fatalf("%d instances are missing: %v; want %d", len(r.Missing), err, len(heartbeats))
 		}
 		if n, took := c.nodes["n2"].forwarder.Requests(), time.Since(start); n != 2 || took != 0 {
 			t.Errorf("%d requests in %s, want 2 at once", n, took)
@@ -73,7 +73,7 @@ func TestEachClientGetsItsResults(t *testing.T) {
 					Differs: []api.InstanceName{{Service: "web", ID: "without-lease"}},
 				}
 				if diff := cmp.Diff(want, r); diff != "" || err != nil {
-					t.Errorf("%s: %v %s", node, err, diff)
+					t.Errorf("%s: %v %s; want no error and no difference", node, err, diff)
 				}
 			})
 		}
@@ -96,7 +96,7 @@ func TestHeartbeatFailsWithoutLeader(t *testing.T) {
 		start := time.Now()
 		_, err := c.nodes["n2"].forwarder.Send(t.Context(), heartbeatsFor("a"))
 		if took := time.Since(start); !errors.Is(err, fault.ErrNoLeader) || took < requestTimeout || took > forwardTimeout {
-			t.Errorf("after %s: %v", took, err)
+			t.Errorf("after %s: %v; want ErrNoLeader after %s to %s", took, err, requestTimeout, forwardTimeout)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestSendReturnsWhenTheClientGivesUp(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.nodes["n2"].forwarder.Send(ctx, heartbeatsFor("a")); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v; want DeadlineExceeded", err)
 		}
 	})
 }
@@ -121,11 +121,11 @@ func TestTooManyWaitingHeartbeatsAreRejected(t *testing.T) {
 		waiting.Go(func() { _, _ = f.Send(t.Context(), heartbeats) })
 		synctest.Wait()
 		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrOverloaded) {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v; want ErrOverloaded", err)
 		}
 		waiting.Wait()
 		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the error after the others have failed is %v", err)
+			t.Errorf("the error after the others have failed is %v; want ErrNoLeader", err)
 		}
 	})
 }
@@ -138,11 +138,11 @@ func TestStoppedForwarderRejectsHeartbeats(t *testing.T) {
 		running.Go(func() { f.Run(ctx) })
 		time.AfterFunc(time.Second, cancel)
 		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the error of a waiting heartbeat is %v", err)
+			t.Errorf("the error of a waiting heartbeat is %v; want ErrNoLeader", err)
 		}
 		running.Wait()
 		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the error of a later heartbeat is %v", err)
+			t.Errorf("the error of a later heartbeat is %v; want ErrNoLeader", err)
 		}
 	})
 }

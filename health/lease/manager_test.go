@@ -323,7 +323,7 @@ func TestHeartbeatRevivesExpiredLease(t *testing.T) {
 			t.Errorf("the heartbeat was acknowledged, but the instance is %s", i.Status)
 		}
 		if took := time.Since(start); took > 200*time.Millisecond {
-			t.Errorf("it took %s", took)
+			t.Errorf("it took %s; want at most 200ms", took)
 		}
 		if n := c.nodes["n1"].manager.Stats().Revived; n != 1 {
 			t.Errorf("%d leases were revived, want 1", n)
@@ -346,7 +346,7 @@ func TestNoAcknowledgementWhileExpiryIsPending(t *testing.T) {
 		start := time.Now()
 		c.renew("n2", "b")
 		if took := time.Since(start); took > 2*batchDelay {
-			t.Errorf("the heartbeat of another instance took %s", took)
+			t.Errorf("the heartbeat of another instance took %s; want at most %s", took, 2*batchDelay)
 		}
 		time.Sleep(time.Second)
 		if acknowledged {
@@ -403,7 +403,7 @@ func TestNoAcknowledgementWithoutConfirmedLeader(t *testing.T) {
 		c.register("a", time.Minute, 0)
 		c.nodes["n1"].confirmErr = fault.ErrNoLeader
 		if _, err := c.nodes["n2"].forwarder.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v; want ErrNoLeader", err)
 		}
 	})
 }
@@ -450,7 +450,7 @@ func TestExpiredInstanceIsDeregistered(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		r, err := c.nodes["n3"].forwarder.Send(t.Context(), heartbeatsFor("a"))
 		if n := c.nodes["n1"].manager.Stats().Deregistered; err != nil || len(r.Missing) != 1 || n != 1 {
-			t.Errorf("%+v, %d deregistered: %v", r, n, err)
+			t.Errorf("%+v, %d deregistered: %v; want 1 missing and 1 deregistered", r, n, err)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestGRPCServerWithoutHealthServiceFails(t *testing.T) {
 		"HTTP/1.1 only":      startHTTP(t, func(http.ResponseWriter, *http.Request) {}),
 	} {
 		if got := p.Probe(t.Context(), target(t, address, c)); got.Outcome != probe.Failed {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: %+v; want a failure", name, got)
 		}
 	}
 }

@@ -22,9 +22,9 @@ func TestGuardForbidsByDefault(t *testing.T) {
 		"224.0.0.1", "239.255.255.255", "255.255.255.255", "ff02::1", "::ffff:224.0.0.1", "2002:e000:1::",
 	} {
 		if err := guard.Check(netip.AddrPortFrom(netip.MustParseAddr(address), 80)); err == nil {
-			t.Errorf("%s is allowed", address)
+			t.Errorf("%s is allowed; want it forbidden", address)
 		} else if _, ok := errors.AsType[*probe.ForbiddenError](err); !ok {
-			t.Errorf("%s: %T", address, err)
+			t.Errorf("%s: %T; want a ForbiddenError", address, err)
 		}
 	}
 	for _, address := range []string{
@@ -32,7 +32,7 @@ func TestGuardForbidsByDefault(t *testing.T) {
 		"64:ff9b::a00:7", "2002:a00:7::1", "2001:db8::5efe:a00:7",
 	} {
 		if err := guard.Check(netip.AddrPortFrom(netip.MustParseAddr(address), 80)); err != nil {
-			t.Errorf("%s: %v", address, err)
+			t.Errorf("%s: %v; want it allowed", address, err)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestGuardExceptions(t *testing.T) {
 		"own port on another machine":       {probe.Guard{Own: own("0.0.0.0:7300")}, "192.0.2.7:7300", true},
 	} {
 		if err := c.guard.Check(netip.MustParseAddrPort(c.to)); (err == nil) != c.want {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v; want allowed = %t", name, err, c.want)
 		}
 	}
 }
@@ -94,10 +94,10 @@ func TestGuardExceptions(t *testing.T) {
 func TestParsePrefix(t *testing.T) {
 	for _, s := range []string{"", "ten", "10.0.0.0/33", "10.0.0", "fe80::1%eth0", "fe80::%eth0/64"} {
 		if p, err := probe.ParsePrefix(s); err == nil {
-			t.Errorf("%q is %s", s, p)
+			t.Errorf("%q is %s; want an error", s, p)
 		}
 	}
 	if p, err := probe.ParsePrefix("10.1.2.3/8"); err != nil || p.String() != "10.0.0.0/8" {
-		t.Errorf("%s, %v", p, err)
+		t.Errorf("%s, %v; want 10.0.0.0/8", p, err)
 	}
 }

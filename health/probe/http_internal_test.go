@@ -11,7 +11,7 @@ func TestIdleConnectionsAreLimited(t *testing.T) {
 	defer p.Close()
 	for kind, transport := range p.transports {
 		if n := transport.MaxIdleConns; n <= 0 || n > 4096 { // 0 means no limit.
-			t.Errorf("the limit for %+v is %d", kind, n)
+			t.Errorf("the limit for %+v is %d; want 1 to 4096", kind, n)
 		}
 	}
 }

@@ -66,10 +66,10 @@ func TestHTTPRequest(t *testing.T) {
 	r := send(registry.Check{Path: "/deep%2Fdown?a=b", Method: "put", Headers: map[string]string{"x-one": "1"}})
 	if r.RequestURI != "/deep%2Fdown?a=b" || r.Method != "PUT" || r.Header.Get("X-One") != "1" || r.Host != address ||
 		r.Close || r.UserAgent() != "muster/1" || r.ContentLength != 0 || r.Header.Values("Idempotency-Key") != nil {
-		t.Errorf("%+v", r)
+		t.Errorf("%+v; want the request that the check defines, from muster/1", r)
 	}
 	if r = send(registry.Check{Method: "HEAD", Headers: map[string]string{"user-agent": "mine"}}); r.UserAgent() != "mine" {
-		t.Errorf("%+v", r)
+		t.Errorf("%+v; want the user agent mine", r)
 	}
 	if r = send(registry.Check{Interval: registry.Duration(time.Minute)}); !r.Close {
 		t.Error("the connection is kept for a minute")

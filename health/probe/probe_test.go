@@ -120,7 +120,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 			for _, kind := range []registry.CheckType{registry.CheckHTTP, registry.CheckTCP, registry.CheckGRPC} {
 				got := p.Probe(t.Context(), target(t, host+":"+port, registry.Check{Type: kind}))
 				if got.Outcome != probe.Forbidden && !(host == "localhost" && got.Outcome == probe.Refused) { // by ::1
-					t.Errorf("%s check of %s: %+v", kind, host, got)
+					t.Errorf("%s check of %s: %+v; want it forbidden", kind, host, got)
 				}
 			}
 		}
@@ -128,7 +128,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 			"checks of 169.254.169.254:80 are forbidden: the address is link-local; use --check-allow to allow it")
 	}
 	if n := dialed.Load(); n > 0 {
-		t.Errorf("%d connections", n)
+		t.Errorf("%d connections; want none", n)
 	}
 }
 
@@ -185,6 +185,6 @@ func TestCanceledProbeSaysNothing(t *testing.T) {
 	got := newProber(t, probe.Config{}).Probe(ctx, target(t, address, slow))
 	want := probe.Result{Outcome: probe.Error, Output: "the check was canceled"}
 	if took := time.Since(start); took > 20*time.Second || got != want {
-		t.Errorf("%+v after %s", got, took)
+		t.Errorf("%+v after %s; want %+v before the timeout", got, took, want)
 	}
 }

@@ -21,7 +21,7 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 	expired, result := apply(t, stateAfter(t, register(leased())), operation.ExpireLease{LeaseName: leaseAt(1)})
 	i := result.Instance
 	if !result.Changed || !i.Expired || i.Status != registry.Unhealthy || i.ModifyIndex != 2 || i.LeaseIndex != 1 {
-		t.Errorf("expired: %+v", result)
+		t.Errorf("expired: %+v; want an unhealthy instance at index 2 with lease 1", result)
 	}
 	for _, c := range []struct {
 		op          operation.Operation
@@ -34,22 +34,22 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 		i = result.Instance
 		if !result.Changed || i.Expired || i.Status != registry.Healthy ||
 			i.ModifyIndex != 3 || i.LeaseIndex != 3 || i.Incarnation != c.incarnation {
-			t.Errorf("revived by %T: %+v", c.op, result)
+			t.Errorf("revived by %T: %+v; want a healthy instance at index 3 with incarnation %d", c.op, result, c.incarnation)
 		}
 	}
 	s, result := apply(t, expired, operation.DeregisterExpired{LeaseName: leaseAt(1)})
 	if !result.Changed || s.Len() != 0 {
-		t.Errorf("deregistered: %+v", result)
+		t.Errorf("deregistered: %+v; want the instance removed", result)
 	}
 }
 
 func TestRepeatedRegistrationRenewsLeaseWithoutNotification(t *testing.T) {
 	_, result := apply(t, stateAfter(t, register(leased())), register(leased()))
 	if i := result.Instance; result.Changed || i.LeaseIndex != 2 || i.ModifyIndex != 1 {
-		t.Errorf("got %+v", result)
+		t.Errorf("got %+v; want lease 2 and no visible change", result)
 	}
 	if _, result := apply(t, stateAfter(t, register(instance())), register(instance())); result.Instance.LeaseIndex != 0 {
-		t.Errorf("without a lease: got %+v", result)
+		t.Errorf("without a lease: got %+v; want lease index 0", result)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestOutdatedLeaseOperationsHaveNoEffect(t *testing.T) {
 		after, result := apply(t, c.state, c.op)
 		before, _ := c.state.Instance("payments", "p1")
 		if now, _ := after.Instance("payments", "p1"); now != before || result.Changed || result.Created {
-			t.Errorf("%s: %+v became %+v", name, before, now)
+			t.Errorf("%s: %+v became %+v; want no change", name, before, now)
 		}
 	}
 }

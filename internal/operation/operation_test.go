@@ -30,7 +30,7 @@ func TestRegisterCreatesInstance(t *testing.T) {
 		t.Errorf("result (-want +got):\n%s", diff)
 	}
 	if stored, err := s.Instance("payments", "p1"); err != nil || stored != result.Instance {
-		t.Errorf("the state has %v, %v", stored, err)
+		t.Errorf("the state has %v, %v; want the instance of the result", stored, err)
 	}
 	apply(t, s, report("http", registry.Healthy, "200 OK"))
 	if diff := cmp.Diff(sent, op.Instance); diff != "" {
@@ -42,7 +42,7 @@ func TestRegisterSameDocumentChangesNothing(t *testing.T) {
 	before := stateAfter(t, register(checked()), report("http", registry.Unhealthy, "refused"))
 	after, result := apply(t, before, register(checked()))
 	if result.Created || result.Changed || before.Service("payments") != after.Service("payments") || after.Index() != 3 {
-		t.Errorf("got %+v at index %d", result, after.Index())
+		t.Errorf("got %+v at index %d; want no change at index 3", result, after.Index())
 	}
 }
 
@@ -98,11 +98,11 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 		}
 		_, result := apply(t, stateAfter(t, register(*full.Clone())), register(*changed))
 		if result.Changed == setByRegistry[name] {
-			t.Errorf("%s: changed = %t", name, result.Changed)
+			t.Errorf("%s: changed = %t; want the opposite", name, result.Changed)
 		}
 	})
 	if fields < 35 {
-		t.Errorf("the test found only %d fields", fields)
+		t.Errorf("the test found only %d fields; want at least 35", fields)
 	}
 }
 
@@ -257,10 +257,10 @@ func TestDeregisterReturnsLastVersion(t *testing.T) {
 	old, _ := before.Instance("payments", "p1")
 	after, result := apply(t, before, operation.Deregister{Service: "payments", ID: "p1"})
 	if result.Instance != old || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
-		t.Errorf("got %+v, %d instances", result, after.Len())
+		t.Errorf("got %+v, %d instances; want the last version and no instances", result, after.Len())
 	}
 	if _, result = apply(t, after, register(instance())); !result.Created || result.Instance.CreateIndex != 3 {
-		t.Errorf("registered again: %+v", result)
+		t.Errorf("registered again: %+v; want a creation at index 3", result)
 	}
 }
 
@@ -269,14 +269,14 @@ func TestReportHealth(t *testing.T) {
 		s, result := apply(t, stateAfter(t, register(checked())), report(check, registry.Unhealthy, "refused"))
 		if i := result.Instance; !result.Changed || i.ModifyIndex != 2 || i.CreateIndex != 1 || i.Incarnation != 1 ||
 			i.Status != registry.Unhealthy || s.Service("payments").Index() != 2 {
-			t.Errorf("check %q: got %+v", check, result)
+			t.Errorf("check %q: got %+v; want an unhealthy instance, modified at index 2", check, result)
 		}
 
 		// Watchers do not see a change of the output alone.
 		txn := s.Txn()
 		results, err := txn.Apply(3, report(check, registry.Unhealthy, "timed out"))
 		if err != nil || results[0].Changed {
-			t.Fatalf("check %q: got %+v, %v", check, results, err)
+			t.Fatalf("check %q: got %+v, %v; want no visible change", check, results, err)
 		}
 		next := txn.Commit()
 		i, _ := next.Instance("payments", "p1")
@@ -285,21 +285,21 @@ func TestReportHealth(t *testing.T) {
 			got = registry.Report{Status: i.Checks[0].Status, Output: i.Checks[0].Output}
 		}
 		if want := (registry.Report{Status: registry.Unhealthy, Output: "timed out"}); got != want {
-			t.Errorf("check %q: stored %+v", check, got)
+			t.Errorf("check %q: stored %+v; want %+v", check, got, want)
 		}
 		if i.ModifyIndex != 2 || next.Service("payments").Index() != 2 || next.Index() != 3 {
-			t.Errorf("check %q: the instance is at %d, the service at %d, the state at %d", check, i.ModifyIndex,
+			t.Errorf("check %q: the instance is at %d, the service at %d, the state at %d; want 2, 2 and 3", check, i.ModifyIndex,
 				next.Service("payments").Index(), next.Index())
 		}
 		changes := slices.Collect(txn.ChangesFrom(0))
 		if len(changes) != 1 || changes[0].Visible() || changes[0].New != i || len(txn.Changed()) != 0 {
-			t.Errorf("check %q: changes %+v of services %q", check, changes, txn.Changed())
+			t.Errorf("check %q: changes %+v of services %q; want one invisible change", check, changes, txn.Changed())
 		}
 
 		// The same report again changes nothing.
 		after, result := apply(t, next, report(check, registry.Unhealthy, "timed out"))
 		if result.Changed || next.Service("payments") != after.Service("payments") {
-			t.Errorf("check %q: got %+v", check, result)
+			t.Errorf("check %q: got %+v; want no change", check, result)
 		}
 	}
 }
@@ -315,11 +315,11 @@ func TestReportHealthErrors(t *testing.T) {
 
 	_, err := stateAfter(t, register(checked())).Txn().Apply(2, report("tcp", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrCheckNotFound) {
-		t.Errorf("unknown check: got %v", err)
+		t.Errorf("unknown check: got %v; want ErrCheckNotFound", err)
 	}
 	_, err = catalog.NewState().Txn().Apply(2, report("", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrInstanceNotFound) {
-		t.Errorf("unknown instance: got %v", err)
+		t.Errorf("unknown instance: got %v; want ErrInstanceNotFound", err)
 	}
 }
 
@@ -346,17 +346,18 @@ func TestSetMaintenance(t *testing.T) {
 		s, result = apply(t, s, step.op)
 		i, service := result.Instance, s.Service("payments")
 		if i.Maintenance != step.want || result.Changed != step.changed || i.Status != registry.Healthy {
-			t.Errorf("%+v: got %+v", step.op, result)
+			t.Errorf("%+v: got %+v; want %+v, changed %t", step.op, result, step.want, step.changed)
 		}
 		if i.Discoverable() == step.want.Enabled || (service.Healthy() == 1) == step.want.Enabled {
-			t.Errorf("%+v: discoverable %t, %d healthy", step.op, i.Discoverable(), service.Healthy())
+			t.Errorf("%+v: discoverable %t, %d healthy; want it discoverable only without a maintenance",
+				step.op, i.Discoverable(), service.Healthy())
 		}
 		if step.changed && i.ModifyIndex != s.Index() || !step.changed && service != before {
-			t.Errorf("%+v: at index %d of %d", step.op, i.ModifyIndex, s.Index())
+			t.Errorf("%+v: at index %d of %d; want a new index only for a change", step.op, i.ModifyIndex, s.Index())
 		}
 	}
 	if _, err := catalog.NewState().Txn().Apply(1, set(true, "")); !errors.Is(err, registry.ErrInstanceNotFound) {
-		t.Errorf("unknown instance: got %v", err)
+		t.Errorf("unknown instance: got %v; want ErrInstanceNotFound", err)
 	}
 	wantInvalid(t, set(true, strings.Repeat("x", 1_024)).Validate(), "")
 	wantInvalid(t, set(true, strings.Repeat("x", 1_025)).Validate(), "reason")
@@ -394,17 +395,18 @@ func TestUpdateCheck(t *testing.T) {
 		var result operation.Result
 		s, result = apply(t, s, step.op)
 		if repeated := n == 6; result.Changed == repeated {
-			t.Errorf("step %d: changed = %t", n, result.Changed)
+			t.Errorf("step %d: changed = %t; want the opposite", n, result.Changed)
 		}
 		service := s.Service("payments")
 		if i := service.Get("p1"); i.Status != step.status || service.Preserved() != step.preserved ||
 			(service.Healthy() == 1) != (step.status == registry.Healthy) {
-			t.Errorf("step %d: got %s, %d preserved, %d healthy", n, i.Status, service.Preserved(), service.Healthy())
+			t.Errorf("step %d: got %s, %d preserved, %d healthy; want %+v",
+				n, i.Status, service.Preserved(), service.Healthy(), step)
 		}
 	}
 	s, _ = apply(t, s, operation.Deregister{Service: "payments", ID: "p1"})
 	if got := s.Tombstone("payments").Preserved(); got != 0 {
-		t.Errorf("deregistered: %d preserved", got)
+		t.Errorf("deregistered: %d preserved; want 0", got)
 	}
 }
 
@@ -421,7 +423,7 @@ func TestOutdatedUpdateCheckHasNoEffect(t *testing.T) {
 	} {
 		after, result := apply(t, c.state, update(c.check, registry.Unhealthy))
 		if result.Changed || after.Service("payments") != c.state.Service("payments") {
-			t.Errorf("%s: got %+v", name, result)
+			t.Errorf("%s: got %+v; want no change", name, result)
 		}
 	}
 }
@@ -464,6 +466,6 @@ func TestStatusIsTheWorst(t *testing.T) {
 	i := checked()
 	txn.Restore(&i)
 	if results, err := txn.Apply(1, report("", h, "")); err != nil || results[0].Instance.Status != k {
-		t.Errorf("restored: got %+v, %v", results, err)
+		t.Errorf("restored: got %+v, %v; want the status unknown", results, err)
 	}
 }

@@ -26,7 +26,7 @@ func TestValidName(t *testing.T) {
 	} {
 		for _, name := range names {
 			if registry.ValidName(name) != valid {
-				t.Errorf("ValidName(%.40q) = %t", name, !valid)
+				t.Errorf("ValidName(%.40q) = %t; want %t", name, !valid, valid)
 			}
 			for field, other := range map[string]string{"service": "id", "id": "service"} {
 				names := map[string]string{field: name, other: "fine"}

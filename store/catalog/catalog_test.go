@@ -38,7 +38,7 @@ func TestWaitForIndex(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := c.WaitForIndex(ctx, 6); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 5*time.Second {
-			t.Errorf("got %v after %v", err, time.Since(began))
+			t.Errorf("got %v after %v; want DeadlineExceeded after 5s", err, time.Since(began))
 		}
 
 		var mu sync.Mutex
@@ -134,7 +134,7 @@ func TestNotificationIsNotMissed(t *testing.T) {
 			for index := range uint64(rounds) {
 				start <- index + 1
 				if err := wait(c, sub, index+1); err != nil || c.State().Index() != index+1 {
-					t.Errorf("round %d: got %v at index %d", index, err, c.State().Index())
+					t.Errorf("round %d: got %v at index %d; want no error at the next index", index, err, c.State().Index())
 					break
 				}
 			}
@@ -199,14 +199,14 @@ func TestSubscriptionsAndWaitersAreRemoved(t *testing.T) {
 		all, ac := c.SubscribeAll(), c.Subscribe("a", "c", "c")
 		synctest.Wait()
 		if subscriptions, waiters := c.Len(); subscriptions != 20+3 || waiters != 10 {
-			t.Fatalf("got %d subscriptions and %d waiters", subscriptions, waiters)
+			t.Fatalf("got %d subscriptions and %d waiters; want 23 and 10", subscriptions, waiters)
 		}
 		all.Close()
 		ac.Close()
 		<-ctx.Done()
 		synctest.Wait()
 		if subscriptions, waiters := c.Len(); subscriptions != 0 || waiters != 0 {
-			t.Errorf("%d subscriptions and %d waiters are left", subscriptions, waiters)
+			t.Errorf("%d subscriptions and %d waiters are left; want none", subscriptions, waiters)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func wantDiff(t *testing.T, s *catalog.Service, index uint64, want string) {
 		t.Errorf("since %d: got %q, %t, want %q", index, describe(got), known, want)
 	}
 	if _, ok := s.IndexAt(index); ok != known {
-		t.Errorf("DiffSince(%d) returned %t, IndexAt %t", index, known, ok)
+		t.Errorf("DiffSince(%d) returned %t, IndexAt %t; want the same", index, known, ok)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestOldChangesAreForgotten(t *testing.T) {
 	for index := uint64(1); index < changes; index++ {
 		diffs, known := s.Service("a").DiffSince(index)
 		if known && len(diffs[0].Previous) != int(changes-index) || !known && index >= changes-32 {
-			t.Errorf("since %d: got %s, %t", index, describe(diffs), known)
+			t.Errorf("since %d: got %s, %t; want all versions for the last 32 changes at least", index, describe(diffs), known)
 		}
 	}
 	if _, known := s.Service("a").DiffSince(1); known {
@@ -114,7 +114,7 @@ func TestTombstone(t *testing.T) {
 	)
 	a := s.Tombstone("a")
 	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 || s.HistoryFloor() != 0 {
-		t.Fatalf("got %+v", a)
+		t.Fatalf("got %+v; want an empty tombstone at index 4", a)
 	}
 	wantDiff(t, a, 1, "1 <1, 2 <2")
 
@@ -136,7 +136,7 @@ func TestChangeLogBeginsAtRestore(t *testing.T) {
 	txn.FinishRestore(30)
 	s := txn.Commit()
 	if s.Index() != 30 || s.HistoryFloor() != 30 {
-		t.Errorf("got index %d, floor %d", s.Index(), s.HistoryFloor())
+		t.Errorf("got index %d, floor %d; want 30 for both", s.Index(), s.HistoryFloor())
 	}
 	wantDiff(t, s.Service("a"), 11, "unknown")
 	wantDiff(t, s.Service("a"), 12, "")
@@ -163,14 +163,15 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 	for n := range uint64(services) {
 		exists := s.Tombstone(fmt.Sprint("s", n)) != nil
 		if removed := 2*n + 2; exists != (removed > floor) {
-			t.Fatalf("service %d was removed at %d, the floor is %d: tombstone %t", n, removed, floor, exists)
+			t.Fatalf("service %d was removed at %d, the floor is %d: tombstone %t; want the opposite", n, removed, floor, exists)
 		}
 		if exists {
 			tombstones++
 		}
 	}
 	if tombstones > catalog.MaxTombstones || tombstones < 2_000 || len(s.ChangedSince(floor)) != tombstones {
-		t.Errorf("got %d tombstones, %d changed services", tombstones, len(s.ChangedSince(floor)))
+		t.Errorf("got %d tombstones, %d changed services; want the same, from 2000 to the limit",
+			tombstones, len(s.ChangedSince(floor)))
 	}
 	s, _ = apply(t, s, register(named("s0", "1")))
 	wantDiff(t, s.Service("s0"), floor-1, "unknown")
@@ -196,10 +197,10 @@ func TestChangeLogIsLimited(t *testing.T) {
 	}
 	counted, changes, changedServices := s.ChangeLogLen()
 	if counted != changes || changes > catalog.MaxSmallChanges+2*services {
-		t.Errorf("%d changes counted, %d in the change log", counted, changes)
+		t.Errorf("%d changes counted, %d in the change log; want the same, within the limit", counted, changes)
 	}
 	if changedServices > 2*max(services/2, catalog.MinChangedServices) {
-		t.Errorf("%d changed services in the change log", changedServices)
+		t.Errorf("%d changed services in the change log; want at most two generations", changedServices)
 	}
 
 	applyToAll(func(service string) operation.Operation { return operation.Deregister{Service: service, ID: "1"} })
@@ -209,7 +210,7 @@ func TestChangeLogIsLimited(t *testing.T) {
 		s, _ = apply(t, s, operation.Deregister{Service: service, ID: "1"})
 	}
 	if counted, changes, _ := s.ChangeLogLen(); counted != changes {
-		t.Errorf("after deregistrations, %d changes counted, %d in the change log", counted, changes)
+		t.Errorf("after deregistrations, %d changes counted, %d in the change log; want the same", counted, changes)
 	}
 }
 
@@ -226,7 +227,7 @@ func TestLargeInstancesHaveShortChangeLog(t *testing.T) {
 		s, _ = apply(t, s, register(i))
 	}
 	if n := s.Service("a").ChangeLogLen(); n < 1 || n > 2 {
-		t.Errorf("got %d changes in the change log", n)
+		t.Errorf("got %d changes in the change log; want 1 or 2", n)
 	}
 }
 
@@ -312,7 +313,7 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 		from, known := service.IndexAt(position)
 		switch {
 		case known != complete:
-			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t", name, position, complete, known)
+			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t; want the same", name, position, complete, known)
 		case !complete && position >= s.HistoryFloor() && after[name] <= 32:
 			t.Fatalf("service %q since %d: %d changes are not in the change log", name, position, after[name])
 		case !complete:
@@ -328,7 +329,8 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 			t.Fatalf("service %q since %d: got %q, want %q", name, position, describe(got), describe(want))
 		}
 		if from > position || from < last[name] {
-			t.Fatalf("service %q changed at %d, IndexAt returned %d for %d", name, last[name], from, position)
+			t.Fatalf("service %q changed at %d, IndexAt returned %d for %d; want an index between the two",
+				name, last[name], from, position)
 		}
 	}
 	var got []string

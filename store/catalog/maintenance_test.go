@@ -66,6 +66,7 @@ func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
 		}
 	}
 	if got := txn.Commit().Retained(); len(got) != len(full) || got[0].ID != "p1" || got[1] != full[1] {
-		t.Errorf("%d are retained, beginning with %+v and %+v", len(got), got[0], got[1])
+		t.Errorf("%d are retained, beginning with %+v and %+v; want %d, beginning with p1 and 00001",
+			len(got), got[0], got[1], len(full))
 	}
 }

@@ -79,7 +79,7 @@ func TestQuery(t *testing.T) {
 			}
 		}
 		if c.query.IsZero() != (name == "plain discovery") {
-			t.Errorf("%s: IsZero = %t", name, c.query.IsZero())
+			t.Errorf("%s: IsZero = %t; want the opposite", name, c.query.IsZero())
 		}
 	}
 	wantInvalid(t, Q{Status: "warning"}.Validate(), "status")

@@ -13,10 +13,11 @@ import (
 func TestService(t *testing.T) {
 	s := payments(t)
 	if s.Name() != "payments" || s.Len() != 7 || s.Healthy() != 3 || s.Index() != 12 {
-		t.Errorf("got %q, %d instances, %d healthy, index %d", s.Name(), s.Len(), s.Healthy(), s.Index())
+		t.Errorf("got %q, %d instances, %d healthy, index %d; want payments, 7, 3 and 12",
+			s.Name(), s.Len(), s.Healthy(), s.Index())
 	}
 	if got := s.Tags(); !slices.Equal(got, []string{"canary", "v1", "v2"}) {
-		t.Errorf("got tags %q", got)
+		t.Errorf("got tags %q; want canary, v1 and v2", got)
 	}
 	if s.Get("h2").ID != "h2" || s.Get("h") != nil || s.Get("h22") != nil || s.Get("") != nil {
 		t.Error("Get returns the wrong instance")
@@ -68,14 +69,14 @@ func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 	}
 	wg.Wait()
 	if calls.Load() != 3 {
-		t.Errorf("got %d calls for 3 keys", calls.Load())
+		t.Errorf("got %d calls for 3 keys; want 3", calls.Load())
 	}
 	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
 	check(s, catalog.EncodingKey{Kind: "delta", From: 1})
 	next, _ := apply(t, s, register(named("a", "2")))
 	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: "q"})
 	if calls.Load() != 6 {
-		t.Errorf("got %d calls for 6 keys", calls.Load())
+		t.Errorf("got %d calls for 6 keys; want 6", calls.Load())
 	}
 }
 

@@ -27,14 +27,14 @@ func TestApplyBatch(t *testing.T) {
 		register(named("b", "2")),
 	)
 	if err != nil || len(results) != 4 {
-		t.Fatalf("got %v, %v", results, err)
+		t.Fatalf("got %v, %v; want 4 results", results, err)
 	}
 	next := txn.Commit()
 	if next.Index() != 7 || next.Len() != 3 || next.Service("a").Index() != 7 || next.Service("b").Index() != 7 {
-		t.Errorf("got index %d, %d instances", next.Index(), next.Len())
+		t.Errorf("got index %d, %d instances; want 7 and 3", next.Index(), next.Len())
 	}
 	if got := txn.Changed(); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("changed services %q", got)
+		t.Errorf("changed services %q; want a and b", got)
 	}
 	var changes []string
 	for c := range txn.ChangesFrom(0) {
@@ -43,7 +43,7 @@ func TestApplyBatch(t *testing.T) {
 	}
 	want := []string{"a/1 true>false", "a/2 false>true", "b/1 false>true", "b/2 false>true"}
 	if !slices.Equal(changes, want) {
-		t.Errorf("changes %q", changes)
+		t.Errorf("changes %q; want %q", changes, want)
 	}
 }
 
@@ -57,25 +57,25 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 	)
 	failed, ok := errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 2 || !errors.Is(err, registry.ErrInstanceNotFound) || results != nil {
-		t.Errorf("got %v, %v", results, err)
+		t.Errorf("got %v, %v; want ErrInstanceNotFound at position 2", results, err)
 	}
 	next := txn.Commit()
 	if next.Index() != 1 || next.Len() != 1 || next.Service("a") != s.Service("a") || next.Service("b") != nil ||
 		len(slices.Collect(txn.ChangesFrom(0))) != 0 {
-		t.Errorf("got index %d, %d instances", next.Index(), next.Len())
+		t.Errorf("got index %d, %d instances; want no change", next.Index(), next.Len())
 	}
 
 	_, err = catalog.NewState().Txn().Apply(1, register(named("a", "1")), register(named("a", "2")),
 		report("", registry.Healthy, ""), register(named("a", "1")))
 	failed, ok = errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 3 {
-		t.Fatalf("two operations on one instance: got %v", err)
+		t.Fatalf("two operations on one instance: got %v; want an error at position 3", err)
 	}
 	wantInvalid(t, failed.Err, "operations")
 
 	_, err = catalog.NewState().Txn().Apply(1, operation.Deregister{Service: "a", ID: "1"})
 	if _, ok := errors.AsType[*operation.Error](err); ok || !errors.Is(err, registry.ErrInstanceNotFound) {
-		t.Errorf("a single operation: got %v", err)
+		t.Errorf("a single operation: got %v; want ErrInstanceNotFound without a position", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestOperationsSeeEarlierOnesOfTransaction(t *testing.T) {
 	txn.SetIndex(8) // ignored, because it is lower
 	s := txn.Commit()
 	if s.Service("a") != nil || s.Service("b").Len() != 1 || s.Len() != 1 || s.Index() != 9 {
-		t.Errorf("got %d instances at index %d", s.Len(), s.Index())
+		t.Errorf("got %d instances at index %d; want one of service b at index 9", s.Len(), s.Index())
 	}
 }
 
@@ -108,7 +108,7 @@ func TestCommitSharesUnchangedData(t *testing.T) {
 	}
 	next := txn.Commit()
 	if next.Service("a") != s.Service("a") || next.Index() != 5 || len(txn.Changed()) != 0 {
-		t.Errorf("the same registration: index %d, changed %q", next.Index(), txn.Changed())
+		t.Errorf("the same registration: index %d, changed %q; want 5 and none", next.Index(), txn.Changed())
 	}
 	next, _ = apply(t, s, register(named("b", "2")))
 	if next.Service("a") != s.Service("a") || next.Service("b").Get("1") != s.Service("b").Get("1") {
