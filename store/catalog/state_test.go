@@ -1,12 +1,11 @@
 package catalog_test
 
 import (
-	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -29,94 +28,79 @@ func TestService(t *testing.T) {
 	}
 }
 
-func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")), register(named("b", "1")))
-	calls := 0
-	want := func(calledBefore int) {
-		t.Helper()
-		for range 3 {
-			got := string(s.Service("a").Encoded(func(s *catalog.Service) []byte {
-				calls++
-				return []byte(s.Name())
-			}))
-			if got != "a" || calls != calledBefore {
-				t.Errorf("got %q after %d calls, want %d", got, calls, calledBefore)
-			}
-		}
-	}
-	want(1)
-	s, _ = apply(t, s, register(named("b", "2")))
-	want(1)
-	s, _ = apply(t, s, register(named("a", "2")))
-	want(2)
-}
-
-func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")))
-	var calls atomic.Int32
-	check := func(s *catalog.State, key catalog.EncodingKey) {
-		got := string(s.Service("a").EncodedAs(key, func(s *catalog.Service) []byte {
-			calls.Add(1)
-			return fmt.Append(nil, s.Name(), key)
+// payments returns a service with instances that differ in all fields of a query.
+func payments(t *testing.T) *catalog.Service {
+	t.Helper()
+	of := func(id, zone string, tags []string, metadata map[string]string) operation.Operation {
+		return register(instance(func(i *registry.Instance) {
+			i.ID, i.Zone, i.Tags, i.Metadata = id, zone, tags, metadata
 		}))
-		if want := fmt.Sprint("a", key); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
 	}
-	var wg sync.WaitGroup
-	for n := range 100 {
-		wg.Go(func() { check(s, catalog.EncodingKey{Kind: "delta", From: uint64(n % 3), Query: "q"}) })
+	down := func(id string, status registry.Status) operation.ReportHealth {
+		return operation.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: status}}
 	}
-	wg.Wait()
-	if calls.Load() != 3 {
-		t.Errorf("got %d calls for 3 keys; want 3", calls.Load())
-	}
-	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
-	check(s, catalog.EncodingKey{Kind: "delta", From: 1})
-	next, _ := apply(t, s, register(named("a", "2")))
-	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: "q"})
-	if calls.Load() != 6 {
-		t.Errorf("got %d calls for 6 keys; want 6", calls.Load())
-	}
+	return stateAfter(t,
+		of("h1", "eu", []string{"v1"}, map[string]string{"version": "1.0"}),
+		of("h2", "eu", []string{"v2", "canary"}, map[string]string{"version": "2.0", "empty": ""}),
+		of("h3", "us", []string{"v2"}, nil),
+		of("m1", "eu", []string{"v2"}, nil),
+		of("m2", "us", nil, nil),
+		of("u1", "eu", []string{"v2"}, nil),
+		of("x1", "us", nil, nil),
+		operation.SetMaintenance{Service: "payments", ID: "m1", Maintenance: registry.Maintenance{Enabled: true}},
+		operation.SetMaintenance{Service: "payments", ID: "m2", Maintenance: registry.Maintenance{Enabled: true}},
+		down("m2", registry.Unhealthy),
+		down("u1", registry.Unhealthy),
+		down("x1", registry.Unknown),
+	).Service("payments")
 }
 
-func TestEncodingsAreLimited(t *testing.T) {
-	service := stateAfter(t, register(named("a", "1"))).Service("a")
-	for _, c := range []struct {
-		kind          string
-		size, keys    int
-		callsForTwice int
+func TestQuery(t *testing.T) {
+	type Q = registry.Query
+	service := payments(t)
+	filter := func(expression string) *registry.Filter {
+		f, err := registry.CompileFilter(expression)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	for name, c := range map[string]struct {
+		query Q
+		want  string
 	}{
-		{"large", 4_096, 3, 4},             // Two of them are kept.
-		{"small", 10, 100, 100 + 100 - 62}, // 64 are kept in all.
-		{"huge", 1 << 20, 1, 2},
+		"plain discovery":       {Q{}, "h1 h2 h3"},
+		"healthy":               {Q{Status: registry.Healthy}, "h1 h2 h3"},
+		"unhealthy":             {Q{Status: registry.Unhealthy}, "u1"},
+		"unknown":               {Q{Status: registry.Unknown}, "x1"},
+		"any":                   {Q{Status: registry.StatusAny}, "h1 h2 h3 m1 m2 u1 x1"},
+		"a tag":                 {Q{Tags: []string{"v2"}}, "h2 h3"},
+		"two tags":              {Q{Tags: []string{"v2", "canary"}}, "h2"},
+		"an unknown tag":        {Q{Tags: []string{"v2", "v3"}}, ""},
+		"a zone":                {Q{Zone: "eu"}, "h1 h2"},
+		"a zone, any status":    {Q{Zone: "eu", Status: registry.StatusAny}, "h1 h2 m1 u1"},
+		"metadata":              {Q{Metadata: map[string]string{"version": "2.0"}}, "h2"},
+		"an empty value":        {Q{Metadata: map[string]string{"empty": ""}}, "h2"},
+		"two pairs of metadata": {Q{Metadata: map[string]string{"version": "1.0", "empty": ""}}, ""},
+		"a filter":              {Q{Filter: filter(`zone == "us"`)}, "h3"},
+		"a filter, any status":  {Q{Filter: filter(`zone == us`), Status: registry.StatusAny}, "h3 m2 x1"},
+		"everything": {Q{Status: registry.Healthy, Tags: []string{"v2"}, Zone: "eu",
+			Metadata: map[string]string{"version": "2.0"}, Filter: filter(`port == 8080`)}, "h2"},
 	} {
-		calls := 0
-		for range 2 {
-			for n := range c.keys {
-				key := catalog.EncodingKey{Kind: c.kind, From: uint64(n)}
-				b := service.EncodedAs(key, func(*catalog.Service) []byte {
-					calls++
-					return make([]byte, c.size)
-				})
-				if len(b) != c.size {
-					t.Fatalf("got %d bytes, want %d", len(b), c.size)
-				}
+		wantInvalid(t, c.query.Validate(), "")
+		selected := service.Select(c.query)
+		if got := ids(selected); got != c.want || selected == nil {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+		for i := range service.Instances() {
+			if c.query.Match(i) != slices.Contains(selected, i) {
+				t.Errorf("%s: Match and Select differ for %s", name, i.ID)
 			}
 		}
-		if calls != c.callsForTwice {
-			t.Errorf("%s: got %d calls, want %d", c.kind, calls, c.callsForTwice)
+		if c.query.IsZero() != (name == "plain discovery") {
+			t.Errorf("%s: IsZero = %t; want the opposite", name, c.query.IsZero())
 		}
 	}
-
-	service, calls := stateAfter(t, register(named("a", "1"))).Service("a"), 0
-	for range 2 {
-		service.EncodedAs(catalog.EncodingKey{}, func(*catalog.Service) []byte {
-			calls++
-			return make([]byte, 1<<20)
-		})
-	}
-	if calls != 1 {
-		t.Error("the first encoding was not kept")
-	}
+	wantInvalid(t, Q{Status: "warning"}.Validate(), "status")
+	wantInvalid(t, Q{Status: "passing"}.Validate(), "status")
 }

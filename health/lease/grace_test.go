@@ -1,0 +1,49 @@
+package lease
+
+import (
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/operation"
+)
+
+func TestOneGracePeriodPerHeartbeat(t *testing.T) {
+	f := newFixture(t)
+	f.renew(Renewed)
+	f.sleep(time.Second)
+	f.lessor.NodeUnreachable("n3") // has not forwarded the heartbeat
+	f.lessor.NodeUnreachable("n2")
+	f.sleep(2500 * time.Millisecond)
+	f.lessor.NodeUnreachable("n2")
+	f.wantEvidence(f.wantDue(500*time.Millisecond),
+		"no heartbeat for 3s since the node that forwarded the last one became unreachable")
+}
+
+func TestNewTermForgetsUnreachableNodes(t *testing.T) {
+	f := newFixture(t)
+	f.sleep(2 * time.Second)
+	f.lessor.NodeUnreachable("n2")
+	f.lessor.Demote()
+	f.lessor.Promote(3)
+	lease := operation.LeaseName{Service: "web", ID: "web-1", Index: f.index}
+	f.lessor.TakeOver(3, []Age{{Lease: lease, Age: 2500 * time.Millisecond, Via: "n2"}})
+	f.wantDue(500 * time.Millisecond)
+}
+
+func TestGracePeriodIfForwardingNodeIsUnreachable(t *testing.T) {
+	testWithCluster(t, func(t *testing.T, c *testCluster) {
+		const ttl = 2 * time.Second
+		c.register("a", ttl, 0)
+		c.register("b", ttl, 0)
+		c.renew("n2", "a")
+		c.renew("n3", "b")
+		time.Sleep(time.Second)
+		c.nodes["n2"].disconnect()
+		time.Sleep(1200 * time.Millisecond)
+		c.wantExpired("a", false)
+		c.wantExpired("b", true)
+		time.Sleep(ttl)
+		c.wantExpired("a", true)
+		c.nodes["n2"].reconnect()
+	})
+}

@@ -1,0 +1,106 @@
+package lease
+
+import (
+	"testing"
+	"time"
+)
+
+func TestHandOver(t *testing.T) {
+	f := newFixture(t)
+	f.renew(Renewed)
+	f.sleep(2 * time.Second)
+	next := f.newLessor()
+	next.Promote(2)
+	ages := f.lessor.HandOver(2)
+	if len(ages) != 1 {
+		t.Fatalf("the ages are %v, want one", ages)
+	}
+	f.lessor.Promote(1) // This term has ended.
+	if term := f.lessor.Renew("n2", []Heartbeat{{Service: "web", ID: "web-1"}}); term != 0 {
+		t.Error("the previous leader still renews leases")
+	}
+	if f.lessor.HandOver(3) != nil {
+		t.Error("a leader hands over to another term than the next")
+	}
+	next.TakeOver(2, ages)
+	f.lessor = next
+	f.wantDue(time.Second)
+}
+
+func TestLateHandOverDoesNotShortenLeases(t *testing.T) {
+	f := newFixture(t)
+	f.renew(Renewed)
+	next := f.newLessor()
+	f.sleep(time.Second)
+	next.Promote(2)
+	for range 30 {
+		f.sleep(Tick)
+		next.Due(8)
+	}
+	next.TakeOver(2, f.lessor.HandOver(2))
+	f.lessor = next
+	f.wantDue(time.Second / 2)
+}
+
+func TestTakeOverDoesNotExtendLeases(t *testing.T) {
+	f := newFixture(t)
+	f.renew(Renewed)
+	ages := f.lessor.HandOver(2)
+	f.lessor = f.newLessor()
+	f.lessor.Promote(2)
+	f.sleep(time.Second)
+	f.lessor.TakeOver(2, ages)
+	f.wantDue(2 * time.Second)
+}
+
+func TestHandOverIncludesForwardingNode(t *testing.T) {
+	f := newFixture(t)
+	f.renew(Renewed)
+	f.sleep(2 * time.Second)
+	ages := f.lessor.HandOver(2)
+	f.lessor = f.newLessor()
+	f.lessor.Promote(2)
+	f.lessor.TakeOver(2, ages)
+	f.sleep(time.Second / 2)
+	f.lessor.NodeUnreachable("n2")
+	f.wantDue(3 * time.Second)
+}
+
+func TestTakeOverIgnoresReplacedLease(t *testing.T) {
+	f := newFixture(t)
+	f.sleep(2 * time.Second)
+	ages := f.lessor.HandOver(2)
+	f.lessor = f.newLessor()
+	f.register(3 * time.Second) // The previous leader has not applied this.
+	f.lessor.Promote(2)
+	f.lessor.TakeOver(2, ages)
+	f.wantDue(3 * time.Second)
+}
+
+func TestNewLeaderTakesOverAges(t *testing.T) {
+	testWithCluster(t, func(t *testing.T, c *testCluster) {
+		const ttl = 4 * time.Second
+		c.register("old", ttl, 0)
+		time.Sleep(3 * time.Second)
+		c.register("new", ttl, 0)
+		c.elect("n2")
+		time.Sleep(1200 * time.Millisecond)
+		c.wantExpired("old", true)
+		c.wantExpired("new", false)
+	})
+}
+
+func TestFullTTLIfPreviousLeaderIsUnreachable(t *testing.T) {
+	testWithCluster(t, func(t *testing.T, c *testCluster) {
+		const ttl = 4 * time.Second
+		c.register("a", ttl, 0)
+		time.Sleep(3 * time.Second)
+		c.nodes["n1"].disconnect()
+		c.elect("n2")
+		time.Sleep(ttl - 4*Tick)
+		c.wantExpired("a", false)
+		time.Sleep(6 * Tick)
+		c.wantExpired("a", true)
+		c.nodes["n1"].reconnect()
+	})
+}

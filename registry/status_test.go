@@ -1,0 +1,27 @@
+package registry_test
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/registry"
+)
+
+func TestNormalizeReport(t *testing.T) {
+	for sent, want := range map[string]string{
+		"200 OK":                          "200 OK",
+		strings.Repeat("x", 4_096):        strings.Repeat("x", 4_096),
+		strings.Repeat("x", 4_097):        strings.Repeat("x", 4_096),
+		strings.Repeat("x", 4_095) + "ü…": strings.Repeat("x", 4_095),
+		"a\xff\xfeb":                      "a�b",
+		strings.Repeat("\xffx", 2_048):    strings.Repeat("�x", 1_024),
+	} {
+		r := registry.Report{Status: registry.Unhealthy, Output: sent}.Normalize()
+		if r.Status != registry.Unhealthy || r.Output != want || !utf8.ValidString(r.Output) {
+			t.Errorf("%.10q… of %d bytes: got %.10q… of %d bytes; want %d bytes of UTF-8",
+				sent, len(sent), r.Output, len(r.Output), len(want))
+		}
+		wantInvalid(t, r.Validate(""), "")
+	}
+}
