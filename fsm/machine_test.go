@@ -447,7 +447,7 @@ func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
 	document := func(zone string) operation.Register {
 		i := registry.Instance{
 			Service: "s", ID: "i", Address: "127.0.0.1", Port: 80, Zone: zone, StatusSince: 1,
-			Lease:  &registry.Lease{TTL: registry.Duration(registry.MinLeaseTTL), ExpiredAt: 1},
+			Lease:  &registry.Lease{TTL: registry.Duration(time.Second), ExpiredAt: 1},
 			Checks: []registry.Check{{Type: registry.CheckTCP, ChangedAt: 1}},
 		}
 		return operation.Register{Instance: i.Normalize()}

@@ -36,17 +36,13 @@ type Checker struct {
 //
 // An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s. The timeout is at most the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
-	if interval <= 0 {
-		interval = registry.DefaultCheckInterval
-	}
-	if timeout <= 0 {
-		timeout = registry.DefaultCheckTimeout
-	}
-	return &Checker{registry: reg, check: registry.Check{
-		Type: registry.CheckHTTP, Method: registry.DefaultCheckMethod, Path: registry.DefaultCheckPath,
-		Interval: registry.Duration(interval), Timeout: registry.Duration(min(timeout, interval)),
-		Rise: registry.DefaultCheckRise, Fall: registry.DefaultCheckFall,
-	}}
+	template := registry.Instance{Checks: []registry.Check{{
+		Type: registry.CheckHTTP, Interval: registry.Duration(max(interval, 0)), Timeout: registry.Duration(max(timeout, 0)),
+	}}}
+	c := template.Normalize().Checks[0]
+	c.Name = "" // Its results are reports about the instance itself.
+	c.Timeout = min(c.Timeout, c.Interval)
+	return &Checker{registry: reg, check: c}
 }
 
 // Start runs the checks until ctx ends, and then returns nil. It returns an error if the checker is already running.

@@ -25,15 +25,18 @@ const (
 
 // The defaults of a check.
 const (
-	DefaultCheckInterval = 10 * time.Second
-	DefaultCheckTimeout  = 2 * time.Second // but not longer than the interval
-	DefaultCheckRise     = 1
-	DefaultCheckFall     = 3
-	DefaultCheckPath     = "/health"
-	DefaultCheckMethod   = "GET"
+	defaultCheckInterval = 10 * time.Second
+	defaultCheckTimeout  = 2 * time.Second // but not longer than the interval
+	defaultCheckRise     = 1
+	defaultCheckFall     = 3
+	defaultCheckPath     = "/health"
+	defaultCheckMethod   = "GET"
 )
 
 // Check is a health check that the registry runs against the address of an instance, with its latest result.
+//
+// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and a Fall of 3. An HTTP check
+// sends GET /health by default.
 type Check struct {
 	Name     string    `json:"name,omitempty" bexpr:"name"` // unique within the instance; the default is the type
 	Type     CheckType `json:"type" bexpr:"type"`
@@ -95,16 +98,16 @@ func (c *Check) setResult(r checkResult) {
 func (c *Check) normalize() {
 	c.setResult(checkResult{})
 	c.Name = cmp.Or(c.Name, string(c.Type))
-	c.Interval = cmp.Or(c.Interval, Duration(DefaultCheckInterval))
-	c.Timeout = cmp.Or(c.Timeout, min(Duration(DefaultCheckTimeout), c.Interval))
-	c.Rise = cmp.Or(c.Rise, DefaultCheckRise)
-	c.Fall = cmp.Or(c.Fall, DefaultCheckFall)
+	c.Interval = cmp.Or(c.Interval, Duration(defaultCheckInterval))
+	c.Timeout = cmp.Or(c.Timeout, min(Duration(defaultCheckTimeout), c.Interval))
+	c.Rise = cmp.Or(c.Rise, defaultCheckRise)
+	c.Fall = cmp.Or(c.Fall, defaultCheckFall)
 	if len(c.Headers) == 0 {
 		c.Headers = nil
 	}
 	if c.Type == CheckHTTP {
-		c.Path = cmp.Or(c.Path, DefaultCheckPath)
-		c.Method = strings.ToUpper(cmp.Or(c.Method, DefaultCheckMethod))
+		c.Path = cmp.Or(c.Path, defaultCheckPath)
+		c.Method = strings.ToUpper(cmp.Or(c.Method, defaultCheckMethod))
 	}
 }
 
@@ -117,12 +120,12 @@ func (i *Instance) checkIndex(name string) int {
 func (c *Check) validate(prefix string) error {
 	return cmp.Or(
 		c.validateType(prefix),
-		validateText(prefix+"name", c.Name, 1, MaxCheckNameBytes),
+		validateText(prefix+"name", c.Name, 1, maxCheckNameBytes),
 		validateRange(prefix+"port", c.Port, 0, 65_535),
-		validateRange(prefix+"interval", c.Interval, Duration(MinCheckInterval), Duration(MaxCheckInterval)),
+		validateRange(prefix+"interval", c.Interval, Duration(minCheckInterval), Duration(maxCheckInterval)),
 		c.validateTimeout(prefix+"timeout"),
-		validateRange(prefix+"rise", c.Rise, 1, MaxCheckThreshold),
-		validateRange(prefix+"fall", c.Fall, 1, MaxCheckThreshold),
+		validateRange(prefix+"rise", c.Rise, 1, maxCheckThreshold),
+		validateRange(prefix+"fall", c.Fall, 1, maxCheckThreshold),
 	)
 }
 
@@ -155,7 +158,7 @@ func (c *Check) validateType(prefix string) error {
 	case CheckHTTP:
 		http = c.validateHTTP(prefix)
 	case CheckGRPC:
-		grpc = validateText(prefix+"grpc_service", c.GRPCService, 0, MaxGRPCServiceBytes)
+		grpc = validateText(prefix+"grpc_service", c.GRPCService, 0, maxGRPCServiceBytes)
 	case CheckTCP:
 		grpc = cmp.Or(grpc, unused("tls", c.TLS))
 	default:
@@ -168,7 +171,7 @@ func (c *Check) validateType(prefix string) error {
 }
 
 func (c *Check) validateHTTP(prefix string) error {
-	if err := validateText(prefix+"path", c.Path, 1, MaxCheckPathBytes); err != nil {
+	if err := validateText(prefix+"path", c.Path, 1, maxCheckPathBytes); err != nil {
 		return err
 	}
 	if _, err := url.ParseRequestURI(c.Path); err != nil || c.Path[0] != '/' || strings.ContainsAny(c.Path, " #") {
@@ -180,8 +183,8 @@ func (c *Check) validateHTTP(prefix string) error {
 	if c.ExpectStatus != 0 && (c.ExpectStatus < 100 || c.ExpectStatus > 599) {
 		return invalid(prefix+"expect_status", "must be 100 to 599, not %d", c.ExpectStatus)
 	}
-	if len(c.ExpectBody) > MaxExpectBodyBytes {
-		return tooLong(prefix+"expect_body", len(c.ExpectBody), MaxExpectBodyBytes)
+	if len(c.ExpectBody) > maxExpectBodyBytes {
+		return tooLong(prefix+"expect_body", len(c.ExpectBody), maxExpectBodyBytes)
 	}
 	if !utf8.ValidString(c.ExpectBody) {
 		return invalid(prefix+"expect_body", "is not valid UTF-8")
@@ -190,7 +193,7 @@ func (c *Check) validateHTTP(prefix string) error {
 }
 
 func validateHeaders(field string, headers map[string]string) error {
-	if err := validateCount(field, len(headers), MaxHeaders); err != nil {
+	if err := validateCount(field, len(headers), maxHeaders); err != nil {
 		return err
 	}
 	seen := map[string]string{}
@@ -200,13 +203,13 @@ func validateHeaders(field string, headers map[string]string) error {
 			return invalid(field, "%q and %q are the same header", other, name)
 		}
 		seen[canonical] = name
-		if name == "" || len(name) > MaxHeaderNameBytes || strings.ContainsFunc(name, notTokenRune) {
-			return invalid(field, "%q is not a header name of at most %d bytes", name, MaxHeaderNameBytes)
+		if name == "" || len(name) > maxHeaderNameBytes || strings.ContainsFunc(name, notTokenRune) {
+			return invalid(field, "%q is not a header name of at most %d bytes", name, maxHeaderNameBytes)
 		}
-		if reason := ForbiddenHeader(name); reason != "" {
+		if reason := forbiddenHeader(name); reason != "" {
 			return invalid(field, "%q is not allowed: %s", name, reason)
 		}
-		if err := validateText(fmt.Sprintf("%s[%q]", field, name), headers[name], 0, MaxHeaderValueBytes); err != nil {
+		if err := validateText(fmt.Sprintf("%s[%q]", field, name), headers[name], 0, maxHeaderValueBytes); err != nil {
 			return err
 		}
 	}
@@ -218,8 +221,8 @@ func notTokenRune(r rune) bool {
 	return !isAlphanumeric(r) && !strings.ContainsRune("!#$%&'*+-.^_`|~", r)
 }
 
-// ForbiddenHeader returns why health checks must not send a header, or "" if they may.
-func ForbiddenHeader(name string) string {
+// forbiddenHeader returns why health checks must not send a header, or "" if they may.
+func forbiddenHeader(name string) string {
 	switch textproto.CanonicalMIMEHeaderKey(name) {
 	case "Host":
 		return "checks use the address of the instance as the host; register the instance with a host name instead"

@@ -34,8 +34,8 @@ type Filter struct {
 // CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown fields, and comparisons
 // that do not fit the type of the field.
 func CompileFilter(expression string) (*Filter, error) {
-	if n := len(expression); n > MaxFilterBytes {
-		return nil, tooLong("filter", n, MaxFilterBytes)
+	if n := len(expression); n > maxFilterBytes {
+		return nil, tooLong("filter", n, maxFilterBytes)
 	}
 	// go-bexpr finds wrong fields and types only when it evaluates them, and does not return what it has parsed.
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))

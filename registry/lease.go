@@ -16,10 +16,10 @@ func (l *Lease) validate() error {
 	if l == nil {
 		return nil
 	}
-	err := validateRange("lease.ttl", l.TTL, Duration(MinLeaseTTL), Duration(MaxLeaseTTL))
+	err := validateRange("lease.ttl", l.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL))
 	if err != nil || l.DeregisterAfter == 0 {
 		return err
 	}
-	lowest, highest := Duration(MinDeregisterAfter), Duration(MaxDeregisterAfter)
+	lowest, highest := Duration(minDeregisterAfter), Duration(maxDeregisterAfter)
 	return validateRange("lease.deregister_after", l.DeregisterAfter, lowest, highest)
 }

@@ -18,7 +18,7 @@ type Maintenance struct {
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 }
 
-// Validate returns an [InvalidError] unless the reason is a printable text of at most 1,024 bytes.
+// Validate returns an [InvalidError] unless the reason is a printable text of at most [MaxReasonBytes].
 func (m Maintenance) Validate() error { return validateText("reason", m.Reason, 0, MaxReasonBytes) }
 
 // retainedMaintenances holds the maintenances of the instances that were deregistered from a [Registry], the oldest first.

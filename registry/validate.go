@@ -12,44 +12,47 @@ import (
 	"unicode/utf8"
 )
 
+// Limits of names, texts and checks. An [InvalidError] tells any limit that a field exceeds.
+const (
+	MaxNameBytes    = 128   // of a service, and of an instance ID
+	MaxOutputBytes  = 4_096 // of a report; [Report.Normalize] removes the rest
+	MaxReasonBytes  = 1_024 // of a maintenance
+	MaxCheckTimeout = 30 * time.Second
+)
+
 // The limits for what clients may send. They apply to requests and not to the log: a stricter limit in a later version
 // must not change the result of an old log entry.
 const (
-	MaxNameBytes           = 128 // of a service, and of an instance ID
-	MaxRegistrationIDBytes = 64
+	maxRegistrationIDBytes = 64
 
-	MaxWeight    = 65_535
-	MaxZoneBytes = 128
+	maxWeight    = 65_535
+	maxZoneBytes = 128
 
-	MaxTags     = 64
-	MaxTagBytes = 128
+	maxTags     = 64
+	maxTagBytes = 128
 
-	MaxMetadata           = 64 // pairs
-	MaxMetadataKeyBytes   = 128
-	MaxMetadataValueBytes = 1_024
+	maxMetadata           = 64 // pairs
+	maxMetadataKeyBytes   = 128
+	maxMetadataValueBytes = 1_024
 
-	MinLeaseTTL        = time.Second
-	MaxLeaseTTL        = 24 * time.Hour
-	MinDeregisterAfter = time.Second
-	MaxDeregisterAfter = 365 * 24 * time.Hour
+	minLeaseTTL        = time.Second
+	maxLeaseTTL        = 24 * time.Hour
+	minDeregisterAfter = time.Second
+	maxDeregisterAfter = 365 * 24 * time.Hour
 
-	MaxChecks           = 16
-	MaxCheckNameBytes   = 128
-	MinCheckInterval    = time.Second
-	MaxCheckInterval    = 24 * time.Hour
-	MaxCheckTimeout     = 30 * time.Second
-	MaxCheckThreshold   = 1_000 // for Rise and Fall
-	MaxCheckPathBytes   = 1_024
-	MaxHeaders          = 32
-	MaxHeaderNameBytes  = 128
-	MaxHeaderValueBytes = 1_024
-	MaxExpectBodyBytes  = 1_024
-	MaxGRPCServiceBytes = 256
+	maxChecks           = 16
+	maxCheckNameBytes   = 128
+	minCheckInterval    = time.Second
+	maxCheckInterval    = 24 * time.Hour
+	maxCheckThreshold   = 1_000 // for Rise and Fall
+	maxCheckPathBytes   = 1_024
+	maxHeaders          = 32
+	maxHeaderNameBytes  = 128
+	maxHeaderValueBytes = 1_024
+	maxExpectBodyBytes  = 1_024
+	maxGRPCServiceBytes = 256
 
-	MaxOutputBytes = 4_096 // of a report; [Report.Normalize] removes the rest
-	MaxReasonBytes = 1_024 // of a maintenance
-
-	MaxFilterBytes = 4_096
+	maxFilterBytes = 4_096
 )
 
 // Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
@@ -60,8 +63,8 @@ func (i *Instance) Validate() error {
 		validateAddress("address", i.Address),
 		validateRange("port", i.Port, 1, 65_535),
 		validateName("id", i.ID), // After address and port, which its default consists of.
-		validateText("zone", i.Zone, 0, MaxZoneBytes),
-		validateRange("weight", i.Weight, 1, MaxWeight),
+		validateText("zone", i.Zone, 0, maxZoneBytes),
+		validateRange("weight", i.Weight, 1, maxWeight),
 		i.validateTags(),
 		i.validateMetadata(),
 		i.Lease.validate(),
@@ -71,11 +74,11 @@ func (i *Instance) Validate() error {
 }
 
 func (i *Instance) validateTags() error {
-	if err := validateCount("tags", len(i.Tags), MaxTags); err != nil {
+	if err := validateCount("tags", len(i.Tags), maxTags); err != nil {
 		return err
 	}
 	for n, tag := range i.Tags {
-		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, 1, MaxTagBytes); err != nil {
+		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, 1, maxTagBytes); err != nil {
 			return err
 		}
 	}
@@ -83,13 +86,13 @@ func (i *Instance) validateTags() error {
 }
 
 func (i *Instance) validateMetadata() error {
-	if err := validateCount("metadata", len(i.Metadata), MaxMetadata); err != nil {
+	if err := validateCount("metadata", len(i.Metadata), maxMetadata); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(i.Metadata)) { // Sorted, so that equal documents get equal errors.
 		err := cmp.Or(
-			validateText("key", key, 1, MaxMetadataKeyBytes),
-			validateText("value", i.Metadata[key], 0, MaxMetadataValueBytes),
+			validateText("key", key, 1, maxMetadataKeyBytes),
+			validateText("value", i.Metadata[key], 0, maxMetadataValueBytes),
 		)
 		if err != nil {
 			return invalid(fmt.Sprintf("metadata[%q]", key), "%v", err)
@@ -99,7 +102,7 @@ func (i *Instance) validateMetadata() error {
 }
 
 func (i *Instance) validateChecks() error {
-	if err := validateCount("checks", len(i.Checks), MaxChecks); err != nil {
+	if err := validateCount("checks", len(i.Checks), maxChecks); err != nil {
 		return err
 	}
 	for n := range i.Checks {
@@ -148,13 +151,13 @@ func ValidateNames(service, id string) error {
 }
 
 // ValidateRegistrationID returns an [InvalidError] for a field unless s is empty or a name of up to
-// [MaxRegistrationIDBytes]; see [ValidName].
+// 64 bytes; see [ValidName].
 func ValidateRegistrationID(field, s string) error {
 	switch {
 	case s == "":
 		return nil
-	case len(s) > MaxRegistrationIDBytes:
-		return tooLong(field, len(s), MaxRegistrationIDBytes)
+	case len(s) > maxRegistrationIDBytes:
+		return tooLong(field, len(s), maxRegistrationIDBytes)
 	}
 	return validateName(field, s)
 }

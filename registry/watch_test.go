@@ -222,3 +222,27 @@ func TestWatchersSeeFinalState(t *testing.T) {
 	close(final)
 	watching.Wait()
 }
+
+func TestWatchAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		var got []string
+		for instances := range reg.WatchAll(ctx) {
+			var names []string
+			for _, i := range instances {
+				names = append(names, i.Service+i.ID)
+			}
+			got = append(got, strings.Join(names, " "))
+			for _, i := range []registry.Instance{named("b", "1"), named("a", "2"), named("a", "1")} {
+				if _, err := reg.Register(i); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		if want := []string{"", "a1 a2 b1"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}

@@ -218,8 +218,8 @@ func TestChangeLogIsLimited(t *testing.T) {
 func TestLargeInstancesHaveShortChangeLog(t *testing.T) {
 	i := named("a", "1")
 	i.Metadata = map[string]string{}
-	for n := range registry.MaxMetadata {
-		i.Metadata[fmt.Sprint(n)] = strings.Repeat("x", registry.MaxMetadataValueBytes)
+	for n := range 64 {
+		i.Metadata[fmt.Sprint(n)] = strings.Repeat("x", 1_024)
 	}
 	s := catalog.NewState()
 	for port := range 100 {

@@ -49,7 +49,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	// A service whose last lease has expired disappears from the registry. The page must not look healthy then.
 	last := instances(name, 2)[1]
 	last.Lease = &registry.Lease{
-		TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(registry.MinDeregisterAfter),
+		TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Second),
 	}
 	register(t, node, last)
 	b.await("h1", "^There is no service")
