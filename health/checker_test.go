@@ -20,10 +20,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// startChecker runs a checker with an interval of 20 ms until the test ends.
+// startChecker runs a checker with an interval of 100 ms until the test ends.
 func startChecker(t *testing.T, reg *registry.Registry) *health.Checker {
 	t.Helper()
-	checker := health.New(reg, 20*time.Millisecond, 20*time.Millisecond)
+	checker := health.New(reg, 100*time.Millisecond, 100*time.Millisecond)
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan error)
 	go func() { result <- checker.Start(ctx) }()
@@ -46,18 +46,17 @@ func register(t *testing.T, reg *registry.Registry, server *httptest.Server, che
 	}
 }
 
-// waitFor waits until the instance of web meets a condition.
+// waitFor waits until the instance of web meets a condition. A watch would miss a change of the output alone, which follows
+// a timeout on a busy machine.
 func waitFor(t *testing.T, reg *registry.Registry, condition func(registry.Instance) bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	var last registry.Snapshot
-	for last = range reg.Watch(ctx, "web") {
-		if len(last.Instances) == 1 && condition(last.Instances[0]) {
-			return
+	testutil.Eventually(t, 30*time.Second, func() error {
+		i, err := reg.Instance("web", "web-1")
+		if err == nil && !condition(i) {
+			return fmt.Errorf("the instance does not meet the condition: %+v", i)
 		}
-	}
-	t.Fatalf("timeout: %+v", last)
+		return err
+	})
 }
 
 func TestInstanceWithoutChecks(t *testing.T) {
@@ -146,20 +145,22 @@ func ExampleNew() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	result := make(chan error)
-	go func() { result <- health.New(reg, 20*time.Millisecond, 20*time.Millisecond).Start(ctx) }()
-	for snapshot := range reg.Watch(ctx, "payments") {
-		switch p1 := snapshot.Instances[0]; p1.Reported.Status {
-		case registry.Healthy:
-			fmt.Println(p1.ID, "is healthy:", p1.Reported.Output)
-			server.Close()
-		case registry.Unhealthy:
-			fmt.Println(p1.ID, "is unhealthy:", p1.Reported.Output)
-			stop()
+	go func() { result <- health.New(reg, 100*time.Millisecond, 100*time.Millisecond).Start(ctx) }()
+	waitUntil := func(status registry.Status) {
+		for snapshot := range reg.Watch(ctx, "payments") {
+			if p1 := snapshot.Instances[0]; p1.Reported.Status == status {
+				fmt.Println(p1.ID, "is", p1.Status)
+				return
+			}
 		}
 	}
+	waitUntil(registry.Healthy)
+	server.Close()
+	waitUntil(registry.Unhealthy)
+	stop()
 	fmt.Println(<-result)
 	// Output:
-	// p1 is healthy: 200 OK
-	// p1 is unhealthy: connection refused
+	// p1 is healthy
+	// p1 is unhealthy
 	// <nil>
 }

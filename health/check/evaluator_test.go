@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,6 +84,11 @@ func (e *evaluatorTest) report(results ...Result) (entries int) {
 	for len(results) > 0 {
 		var ops []operation.Operation
 		if ops, results = e.evaluate(e.state, e.now, results); len(ops) > 0 {
+			for _, op := range ops {
+				if err := op.Validate(); err != nil {
+					e.Fatalf("the evaluator proposes an invalid operation: %v", err)
+				}
+			}
 			e.apply(ops...)
 			entries++
 		}
@@ -178,5 +184,18 @@ func TestLateRefreshChangesNoStatus(t *testing.T) {
 	e.report(late)
 	if e.instance("a").Status == registry.Unhealthy {
 		t.Error("a result without a confirmation took the instance out")
+	}
+}
+
+func TestProposalsAreValidForAnyResult(t *testing.T) {
+	e := newEvaluatorTest(t)
+	e.register("", "i0", "i1")
+	long := e.result("i1", registry.Unhealthy, false)
+	long.Output = strings.Repeat("é\xff", registry.MaxOutputBytes)
+	e.report(e.result("i0", "passing", false), long)
+	for id, want := range map[string]registry.Status{"i0": registry.Healthy, "i1": registry.Unhealthy} {
+		if got := e.instance(id).Checks[0].Status; got != want {
+			t.Errorf("%s is %s, want %s", id, got, want)
+		}
 	}
 }

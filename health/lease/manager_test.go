@@ -99,6 +99,11 @@ func (c *testCluster) unblockLog() {
 }
 
 func (c *testCluster) apply(ops ...operation.Operation) ([]operation.Result, error) {
+	for _, op := range ops {
+		if err := op.Validate(); err != nil {
+			return nil, err
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := c.state.Txn()

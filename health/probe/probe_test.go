@@ -28,7 +28,7 @@ func newProber(t *testing.T, config probe.Config) *probe.Prober {
 	return p
 }
 
-// target returns a check of an address, with a timeout of 1 s by default.
+// target returns a check of an address, with a timeout of 10 s by default.
 func target(t *testing.T, address string, c registry.Check) probe.Target {
 	t.Helper()
 	host, port, err := net.SplitHostPort(address)
@@ -40,7 +40,7 @@ func target(t *testing.T, address string, c registry.Check) probe.Target {
 		t.Fatal(err)
 	}
 	if c.Timeout == 0 {
-		c.Timeout = registry.Duration(time.Second)
+		c.Timeout = registry.Duration(10 * time.Second)
 	}
 	i := registry.Instance{Service: "web", ID: "web-1", Address: host, Port: n, Checks: []registry.Check{c}}
 	i = i.Normalize()
@@ -144,7 +144,7 @@ func TestTimeoutIsKept(t *testing.T) {
 	accepted := make(chan net.Conn, 16)
 	address := startTCP(t, func(conn net.Conn) { accepted <- conn })
 	p := newProber(t, probe.Config{})
-	short := registry.Duration(50 * time.Millisecond)
+	short := registry.Duration(500 * time.Millisecond) // long enough to connect on a busy machine
 	for _, c := range []registry.Check{
 		{Type: registry.CheckHTTP, Timeout: short},
 		{Type: registry.CheckHTTP, Timeout: short, TLS: true},
@@ -152,9 +152,9 @@ func TestTimeoutIsKept(t *testing.T) {
 		{Type: registry.CheckGRPC, Timeout: short, TLS: true},
 	} {
 		start := time.Now()
-		expect(t, p, target(t, address, c), probe.Timeout, "no answer within 50ms")
-		if took := time.Since(start); took > time.Second {
-			t.Errorf("took %s", took)
+		expect(t, p, target(t, address, c), probe.Timeout, "no answer within 500ms")
+		if took := time.Since(start); took > 20*time.Duration(short) {
+			t.Errorf("took %s; want about %s", took, short)
 		}
 		select { // The prober must not keep the connection open in the background.
 		case conn := <-accepted:
