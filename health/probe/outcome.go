@@ -77,11 +77,12 @@ func explain(err error, t *Target) Result {
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		switch errno {
-		case syscall.ECONNREFUSED:
+		case syscall.ECONNREFUSED, windowsRefused:
 			return Result{Refused, "connection refused"}
-		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED:
+		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED, windowsReset, windowsAborted:
 			return Result{Failed, "connection reset before an answer"}
-		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN:
+		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN,
+			windowsHostUnreachable, windowsNetUnreachable, windowsHostDown:
 			return Result{Timeout, "no route to host"}
 		default:
 			return Result{Error, "this node cannot run the check: " + errno.Error()}
@@ -117,3 +118,13 @@ func explainCertificate(err error) string {
 	}
 	return "invalid certificate"
 }
+
+// Sockets on Windows fail with these numbers instead of those in package syscall. No other system uses them.
+const (
+	windowsNetUnreachable  syscall.Errno = 10051
+	windowsAborted         syscall.Errno = 10053
+	windowsReset           syscall.Errno = 10054
+	windowsRefused         syscall.Errno = 10061
+	windowsHostDown        syscall.Errno = 10064
+	windowsHostUnreachable syscall.Errno = 10065
+)
