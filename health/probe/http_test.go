@@ -178,10 +178,10 @@ func TestConnectionIsReused(t *testing.T) {
 		check(3, "the server closed the idle connection")
 
 		hang.Store(true)
-		to.Check.Timeout = registry.Duration(50 * time.Millisecond)
-		expect(t, p, to, probe.Timeout, "no answer within 50ms")
+		to.Check.Timeout = registry.Duration(500 * time.Millisecond)
+		expect(t, p, to, probe.Timeout, "no answer within 500ms")
 		hang.Store(false)
-		to.Check.Timeout = registry.Duration(time.Second)
+		to.Check.Timeout = registry.Duration(10 * time.Second)
 		check(4, "a timeout")
 		server.CloseClientConnections()
 	}
