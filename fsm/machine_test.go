@@ -417,8 +417,8 @@ func TestOldestStateHashesAreForgotten(t *testing.T) {
 func wantFloor(t *testing.T, m *Machine, service string) {
 	t.Helper()
 	s := m.Catalog().State()
-	if s.HistoryFloor() != s.Index() {
-		t.Errorf("the state is at %d and its history begins at %d", s.Index(), s.HistoryFloor())
+	if s.ChangeLogFloor() != s.Index() {
+		t.Errorf("the state is at %d and its history begins at %d", s.Index(), s.ChangeLogFloor())
 	}
 	if _, complete := s.Service(service).DiffSince(s.Service(service).Index() - 1); complete {
 		t.Error("a service claims to know what was before it was loaded")
@@ -429,7 +429,7 @@ func wantFloor(t *testing.T, m *Machine, service string) {
 func TestRestoredStateHasNoChangeHistory(t *testing.T) {
 	m := newMachine()
 	mustApply(t, m, entryOf(10, writeOf(registerOp("service-00000", "i0", "1"))))
-	if floor := m.Catalog().State().HistoryFloor(); floor != 0 {
+	if floor := m.Catalog().State().ChangeLogFloor(); floor != 0 {
 		t.Errorf("the history of a machine that saw everything begins at %d", floor)
 	}
 

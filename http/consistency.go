@@ -264,7 +264,7 @@ func (h *handler) serviceChange(name string) waitForChange {
 	changed := func(state *catalog.State, index uint64) bool {
 		service := cmp.Or(state.Service(name), state.Tombstone(name))
 		if service == nil {
-			return index < state.HistoryFloor()
+			return index < state.ChangeLogFloor()
 		}
 		return service.Index() > index
 	}

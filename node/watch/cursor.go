@@ -98,7 +98,7 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
 // events yields the events that Advance sends, without an ID.
 func (c *Cursor) events(state *catalog.State) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
-		reset := c.reset || c.all && c.synced && c.position < state.HistoryFloor()
+		reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor()
 		if reset && !yield(newEvent(api.EventReset, api.Bookmark{Index: state.Index()})) {
 			return
 		}
@@ -139,7 +139,7 @@ func (c *Cursor) named(state *catalog.State, name string) (Event, bool) {
 	default:
 		// The service does not exist. The client may still have instances if they disappeared before the history begins.
 		empty := api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}
-		return newEvent(api.EventSnapshot, empty), !c.synced || c.position < state.HistoryFloor()
+		return newEvent(api.EventSnapshot, empty), !c.synced || c.position < state.ChangeLogFloor()
 	}
 }
 

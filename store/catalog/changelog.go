@@ -46,10 +46,10 @@ type InstanceDiff struct {
 	New      *registry.Instance   // nil if the instance does not exist
 }
 
-// HistoryFloor returns the index at which the change log begins. The state does not know which services disappeared before.
-func (s *State) HistoryFloor() uint64 { return s.log.floor }
+// ChangeLogFloor returns the index at which the change log begins. The state does not know which services disappeared before.
+func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 
-// Tombstone returns a service that lost its last instance after the [State.HistoryFloor], or nil. It has no instances,
+// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no instances,
 // but an index and a change log.
 func (s *State) Tombstone(name string) *Service {
 	service, _ := s.log.tombstones.Get([]byte(name))
@@ -61,7 +61,7 @@ func (s *State) serviceOrTombstone(name string) *Service {
 }
 
 // ChangedSince returns the services and tombstones that changed after an index, sorted by name. If the index is below the
-// [State.HistoryFloor], services that disappeared may be missing.
+// [State.ChangeLogFloor], services that disappeared may be missing.
 func (s *State) ChangedSince(index uint64) []*Service {
 	var changed []*Service
 	if s.log.changed.reaches(index) {

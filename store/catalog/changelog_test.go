@@ -113,7 +113,7 @@ func TestTombstone(t *testing.T) {
 		operation.Deregister{Service: "a", ID: "2"},
 	)
 	a := s.Tombstone("a")
-	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 || s.HistoryFloor() != 0 {
+	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 || s.ChangeLogFloor() != 0 {
 		t.Fatalf("got %+v; want an empty tombstone at index 4", a)
 	}
 	wantDiff(t, a, 1, "1 <1, 2 <2")
@@ -135,8 +135,8 @@ func TestChangeLogBeginsAtRestore(t *testing.T) {
 	txn.RestoreServiceIndex("a", 12)
 	txn.FinishRestore(30)
 	s := txn.Commit()
-	if s.Index() != 30 || s.HistoryFloor() != 30 {
-		t.Errorf("got index %d, floor %d; want 30 for both", s.Index(), s.HistoryFloor())
+	if s.Index() != 30 || s.ChangeLogFloor() != 30 {
+		t.Errorf("got index %d, floor %d; want 30 for both", s.Index(), s.ChangeLogFloor())
 	}
 	wantDiff(t, s.Service("a"), 11, "unknown")
 	wantDiff(t, s.Service("a"), 12, "")
@@ -159,7 +159,7 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 		s, _ = apply(t, s, register(named(name, "1")))
 		s, _ = apply(t, s, operation.Deregister{Service: name, ID: "1"})
 	}
-	floor, tombstones := s.HistoryFloor(), 0
+	floor, tombstones := s.ChangeLogFloor(), 0
 	for n := range uint64(services) {
 		exists := s.Tombstone(fmt.Sprint("s", n)) != nil
 		if removed := 2*n + 2; exists != (removed > floor) {
@@ -304,7 +304,7 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 			service = s.Tombstone(name)
 		}
 		if service == nil {
-			if changed[name] != nil && position >= s.HistoryFloor() {
+			if changed[name] != nil && position >= s.ChangeLogFloor() {
 				t.Fatalf("service %q changed after %d, but is unknown", name, position)
 			}
 			continue
@@ -314,7 +314,7 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 		switch {
 		case known != complete:
 			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t; want the same", name, position, complete, known)
-		case !complete && position >= s.HistoryFloor() && after[name] <= 32:
+		case !complete && position >= s.ChangeLogFloor() && after[name] <= 32:
 			t.Fatalf("service %q since %d: %d changes are not in the change log", name, position, after[name])
 		case !complete:
 			continue
@@ -337,7 +337,7 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 	for _, service := range s.ChangedSince(position) {
 		got = append(got, service.Name())
 	}
-	if position >= s.HistoryFloor() && !slices.Equal(got, names) {
-		t.Fatalf("since %d, floor %d: services %q changed, want %q", position, s.HistoryFloor(), got, names)
+	if position >= s.ChangeLogFloor() && !slices.Equal(got, names) {
+		t.Fatalf("since %d, floor %d: services %q changed, want %q", position, s.ChangeLogFloor(), got, names)
 	}
 }

@@ -261,12 +261,12 @@ func TestSaveUnrelatedState(t *testing.T) {
 
 func TestLoadedStateHasNoHistoryOfChanges(t *testing.T) {
 	c, s := open(t, newPath(t))
-	if floor := s.Registry.HistoryFloor(); floor != 0 {
+	if floor := s.Registry.ChangeLogFloor(); floor != 0 {
 		t.Errorf("the history of an empty state begins at %d", floor)
 	}
 	save(t, c, newState(20))
-	if s := mustLoad(t, c); s.Index != 20 || s.Registry.HistoryFloor() != 20 {
-		t.Errorf("the history of a state at %d begins at %d", s.Index, s.Registry.HistoryFloor())
+	if s := mustLoad(t, c); s.Index != 20 || s.Registry.ChangeLogFloor() != 20 {
+		t.Errorf("the history of a state at %d begins at %d", s.Index, s.Registry.ChangeLogFloor())
 	}
 }
 
