@@ -108,32 +108,6 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 	})
 }
 
-// A process that was stopped with SIGSTOP keeps its connections open.
-func TestWatchLeavesFrozenNodeWithin20Seconds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		first, second := startNode(t, w), startNode(t, w)
-		c := newClient(t, func(c *Config) { c.InOrder = true }, first, second)
-		ctx := limited(t)
-		var froze time.Time
-		for s, err := range c.Watch(t.Context(), "payments") {
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(s.Instances) == 2 {
-				break
-			}
-			first.hold(true) // it sends no more events
-			w.put("payments", "p2", registry.Healthy)
-			froze = time.Now()
-		}
-		if took := time.Since(froze); took > 21*time.Second || ctx.Err() == nil && took < time.Second {
-			t.Errorf("p2 was seen after %s", took)
-		}
-	})
-}
-
 func TestTooManyServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("C1")
@@ -208,49 +182,4 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Otherwise drains would wait for the client.
-func TestCloseEndsTheWatchOnTheNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newWorld("C1"))
-		c := newClient(t, nil, n)
-		go func() {
-			for range c.Watch(t.Context(), "payments") {
-			}
-		}()
-		time.Sleep(time.Second)
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if len(n.ended) != 1 {
-			t.Errorf("watches %v were ended", n.ended)
-		}
-	})
-}
-
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-func TestLocalAddress(t *testing.T) {
-	for nodes, wantLoopback := range map[string]bool{
-		`{"http": "http://127.0.0.1:1", "peer": "127.0.0.1:2"}`:  true,
-		`{"http": "https://192.0.2.1:1", "peer": "127.0.0.1:2"}`: false,
-		`{"peer": "127.0.0.1:2"}, {"peer": "192.0.2.1:2"}`:       false,
-		``: false,
-	} {
-		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = io.WriteString(w, `{"nodes": [`+nodes+`]}`)
-		}))
-		c, err := New(Config{Addrs: []string{node.URL}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		// A machine without a route to the node gets an error instead of an address.
-		address, err := c.LocalAddress(t.Context())
-		if ip := net.ParseIP(address); ip.IsLoopback() != wantLoopback || (ip == nil) != (err != nil) {
-			t.Errorf("%s: got %q, %v", nodes, address, err)
-		}
-		_ = c.Close()
-		node.Close()
-	}
-}

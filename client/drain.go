@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,15 +9,9 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
-	"github.com/musterhq/muster/registry"
 )
 
 const (
-	closeTimeout = 10 * time.Second // limit for [Registration.Close]
-
-	// deregisterTimeout is how long one node may take for a deregistration, without the drain.
-	deregisterTimeout = 3 * time.Second
-
 	// A node is asked to wait for minDrainWait at first, and twice as long each time. So if a node fails, little time
 	// is lost.
 	minDrainWait = time.Second
@@ -27,140 +20,6 @@ const (
 	// drainReserve is the time that the answer to a drain may take after the wait.
 	drainReserve = 500 * time.Millisecond
 )
-
-// Close stops the heartbeats and deregisters the instance. It retries until ctx ends, for at most 10 s. If the
-// outcome of an earlier registration is unknown, Close decides it first, so that the instance cannot come back later.
-//
-// After an error, no heartbeats are sent and the lease expires; Close may be called again. After a success, or after
-// [Registration.Drain], it does nothing. Close also works after [Client.Close].
-//
-// If a newer process has registered the instance, Close leaves it registered and returns nil.
-func (r *Registration) Close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
-	defer cancel()
-	r.stopHeartbeats()
-	if err := r.lock(ctx); err != nil {
-		return err
-	}
-	defer r.unlock()
-	if err := r.deregister(ctx); err != nil {
-		return fmt.Errorf("deregister %s %s: %w", r.name.Service, r.name.ID, err)
-	}
-	return nil
-}
-
-// withdraw deregisters an instance whose registration was given up. The caller must have locked r; withdraw unlocks it.
-func (r *Registration) withdraw(ctx context.Context) {
-	defer r.unlock()
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
-	defer cancel()
-	if err := r.deregister(ctx); err != nil {
-		r.group.logger.Warn("could not take back a registration; its lease expires",
-			"service", r.name.Service, "id", r.name.ID, "error", err)
-	}
-}
-
-// stopHeartbeats stops the heartbeats and all further registrations.
-func (r *Registration) stopHeartbeats() {
-	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
-	r.closing = true
-	r.group.stopHeartbeats(r)
-}
-
-// deregister deregisters the instance. The caller must have locked r, here and below.
-func (r *Registration) deregister(ctx context.Context) error {
-	if !r.needsDeregistration() {
-		return nil
-	}
-	return r.retryDeregistration(ctx, func() error {
-		answer, err := r.sendDeregistration(ctx, 0)
-		if err != nil && !isNotFound(err) && !isSuperseded(err) {
-			return err
-		}
-		r.deregistered(answer.Index)
-		return nil
-	})
-}
-
-// needsDeregistration reports whether the instance may be registered.
-func (r *Registration) needsDeregistration() bool {
-	r.group.mu.Lock()
-	mayExist, done := r.mayExist, r.done
-	r.group.mu.Unlock()
-	if !mayExist {
-		r.deregistered(0)
-	}
-	return mayExist && !done
-}
-
-// retryDeregistration calls deregister until it succeeds or is refused, or ctx ends.
-func (r *Registration) retryDeregistration(ctx context.Context, deregister func() error) error {
-	return retry(ctx, func() error {
-		if err := r.decideUncertain(ctx); err != nil {
-			return err
-		}
-		return deregister()
-	})
-}
-
-// decideUncertain repeats the attempts with an unknown outcome until they are decided. Otherwise a copy that is still
-// on its way could register the instance again after the deregistration.
-func (r *Registration) decideUncertain(ctx context.Context) error {
-	for {
-		var a *attempt
-		r.group.mu.Lock()
-		for len(r.uncertain) > 0 && a == nil {
-			if r.uncertain[0].decided { // by another target
-				r.uncertain = r.uncertain[1:]
-				continue
-			}
-			a = r.uncertain[0]
-		}
-		r.group.mu.Unlock()
-		if a == nil {
-			return nil
-		}
-		if err := r.group.try(ctx, a, deregisterTimeout); err != nil && !isRefused(err) {
-			return err
-		}
-	}
-}
-
-// sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
-// and always answered with the same index.
-func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
-	call := api.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain).WithTimeout(drain + deregisterTimeout)
-	r.group.mu.Lock()
-	r.deregisterKey = cmp.Or(r.deregisterKey, call.Key())
-	key, state := r.deregisterKey, r.status.State
-	r.group.mu.Unlock()
-	if state == Superseded {
-		return api.DeregisterResponse{}, registry.ErrSuperseded
-	}
-	answer, err := api.Do(ctx, r.group.calls, call.WithKey(key))
-	if isSuperseded(err) {
-		r.group.mu.Lock()
-		defer r.group.mu.Unlock()
-		r.superseded()
-	}
-	return answer.Body, err
-}
-
-// deregistered records that the instance is deregistered.
-func (r *Registration) deregistered(index uint64) {
-	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
-	if r.done {
-		return
-	}
-	r.done = true
-	if r.group.byName[r.name] == r && r.status.State != Superseded { // A superseded instance must not be registered again.
-		delete(r.group.byName, r.name)
-	}
-	r.status.Index = cmp.Or(index, r.status.Index)
-	r.setState(Deregistered, nil)
-}
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
 type DrainError struct {

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 )
@@ -18,4 +20,71 @@ func TestHeartbeatTimeoutDoublesAfterFailure(t *testing.T) {
 			t.Errorf("with a lease of %s: %s, then %s", c.ttl, first, then)
 		}
 	}
+}
+
+const beat = DefaultTTL / heartbeatsPerTTL
+
+func TestThreeHeartbeatsPerTTL(t *testing.T) {
+	withRegistry(t, 3, func(t *testing.T, f *fakeRegistry, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		began := time.Now()
+		time.Sleep(20 * DefaultTTL)
+		if n := f.count("heartbeats", began); n < 54 || n > 68 {
+			t.Errorf("%d heartbeats in 20 TTLs", n)
+		}
+		if s := r.Status(); s.State != Registered || time.Since(s.LastHeartbeat) > 2*beat || !s.Created || s.Err != nil {
+			t.Errorf("%+v", s)
+		}
+		if err := r.Close(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {
+			t.Errorf("%v, %+v", err, r.Status())
+		}
+		time.Sleep(time.Nanosecond)
+		began = time.Now()
+		time.Sleep(DefaultTTL)
+		if err := r.Close(t.Context()); err != nil || f.count("", began) != 0 {
+			t.Errorf("calls after Close: %v", err)
+		}
+	})
+}
+
+// The instance is registered with another document while a heartbeat is on its way. The answer then means nothing.
+func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.set(func() {
+			f.onRequest = func(call *http.Request, _ string) error {
+				if strings.HasSuffix(call.URL.Path, "heartbeats") {
+					f.set(func() { f.onRequest = nil })
+					heavier := payments("p1")
+					heavier.Weight = 200
+					mustRegister(t, c, heavier)
+				}
+				return nil
+			}
+		})
+		time.Sleep(3 * beat)
+		if s := r.Status(); s.Reregistered != 0 || s.State != Registered || r.Instance().Weight != 200 {
+			t.Errorf("%+v, %+v", s, r.Instance())
+		}
+	})
+}
+
+func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
+	withRegistry(t, 2, func(t *testing.T, f *fakeRegistry, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.set(func() {
+			f.onRequest = func(r *http.Request, _ string) error {
+				if r.URL.Host == "n1:7300" {
+					return hang(r.Context())
+				}
+				return nil
+			}
+		})
+		for range 100 {
+			time.Sleep(time.Second)
+			if s := r.Status(); time.Since(s.LastHeartbeat) > DefaultTTL*2/3 {
+				t.Fatalf("no heartbeat for %s", time.Since(s.LastHeartbeat))
+			}
+		}
+	})
 }

@@ -15,14 +15,8 @@ import (
 )
 
 const (
-	// maxAckDelay is the maximum delay before a failed acknowledgement is repeated. Drains wait for it.
-	maxAckDelay = 2 * time.Second
-
 	// maxStreamAge is how old the state of the stream's node may be before the client looks for a better node.
 	maxStreamAge = 10 * time.Second
-
-	// endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.
-	endWatchTimeout = time.Second
 )
 
 var (
@@ -166,64 +160,4 @@ func decodeEvent(e api.Event) (event, error) {
 		err = errors.New("an instance is null")
 	}
 	return decoded, err
-}
-
-// acknowledge tells the node of the stream what all consumers have handled, until ctx ends. It always sends the
-// newest index, and one request at a time.
-func (c *Client) acknowledge(ctx context.Context) {
-	var watch string
-	var acknowledged uint64
-	failures := 0
-	for {
-		select {
-		case <-c.cache.ackReady:
-		case <-ctx.Done():
-			return
-		}
-		node, id, index := c.cache.nextAck()
-		if id != watch {
-			watch, acknowledged, failures = id, 0, 0
-		}
-		if id == "" || index <= acknowledged {
-			continue
-		}
-		err := api.Acknowledge(ctx, c.calls, node, id, index)
-		switch {
-		case err == nil:
-			acknowledged, failures = index, 0
-		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict):
-			// The stream has ended. The next one has an id of its own.
-		default:
-			if !pause.For(ctx, backoff(failures, maxAckDelay)) {
-				return
-			}
-			failures++
-			notify(c.cache.ackReady)
-		}
-	}
-}
-
-// nextAck returns what to acknowledge to which node. The watch is empty if there is no stream.
-func (c *cache) nextAck() (node, watch string, index uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	sub := c.subscription
-	if sub == nil {
-		return "", "", 0
-	}
-	return sub.node, sub.watch, c.handledIndex(sub.received)
-}
-
-// endWatch tells the node of the stream that the client stops using its data, so that drains do not wait for the
-// client.
-func (c *Client) endWatch() {
-	node, watch, _ := c.cache.nextAck()
-	if watch == "" {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), endWatchTimeout)
-	defer cancel()
-	if err := api.EndWatch(ctx, c.calls, node, watch); err != nil {
-		c.config.Logger.Debug("could not end the watch", "node", node, "error", err)
-	}
 }

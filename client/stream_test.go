@@ -228,3 +228,29 @@ func TestWatchLeavesNodeWithAnOldState(t *testing.T) {
 		}
 	})
 }
+
+// A process that was stopped with SIGSTOP keeps its connections open.
+func TestWatchLeavesFrozenNodeWithin20Seconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("C1")
+		w.put("payments", "p1", registry.Healthy)
+		first, second := startNode(t, w), startNode(t, w)
+		c := newClient(t, func(c *Config) { c.InOrder = true }, first, second)
+		ctx := limited(t)
+		var froze time.Time
+		for s, err := range c.Watch(t.Context(), "payments") {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(s.Instances) == 2 {
+				break
+			}
+			first.hold(true) // it sends no more events
+			w.put("payments", "p2", registry.Healthy)
+			froze = time.Now()
+		}
+		if took := time.Since(froze); took > 21*time.Second || ctx.Err() == nil && took < time.Second {
+			t.Errorf("p2 was seen after %s", took)
+		}
+	})
+}

@@ -134,18 +134,3 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	}
 	return registry.Snapshot{}, false, nil
 }
-
-// handledIndex returns the index up to which all consumers have handled all changes, if the cache has received them
-// up to the index received. The caller must hold c.mu.
-func (c *cache) handledIndex(received uint64) uint64 {
-	for _, s := range c.services {
-		for w := range s.watchers {
-			for _, pending := range [...]uint64{w.waiting, w.handling} {
-				if pending != 0 {
-					received = min(received, pending-1)
-				}
-			}
-		}
-	}
-	return received
-}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"time"
+
+	"github.com/musterhq/muster/breaker"
 )
 
 // Ejection configures outlier detection. The zero value of each field selects its default.
@@ -151,4 +153,33 @@ func (s *Service) ejectBySuccessRate(se *session, now time.Duration) {
 			s.eject(se, e, now, "low success rate")
 		}
 	}
+}
+
+// withoutEjected returns the members that are not ejected. If too few of them could be called, it returns all members.
+func (s *Service) withoutEjected(se *session) []*endpoint {
+	remaining := make([]*endpoint, 0, len(se.members))
+	available := 0
+	for _, e := range se.members {
+		if e.ejected {
+			continue
+		}
+		remaining = append(remaining, e)
+		if e.breaker == nil || e.breaker.State() != breaker.Open {
+			available++
+		}
+	}
+	panicking := len(remaining) < len(se.members) &&
+		float64(available) < s.balancer.options.panicThreshold*float64(len(se.members))
+	if panicking != se.panicking {
+		se.panicking = panicking
+		kind := EventPanicEnded
+		if panicking {
+			kind = EventPanicBegan
+		}
+		s.addEvent(se, Event{Kind: kind})
+	}
+	if panicking {
+		return se.members
+	}
+	return remaining
 }

@@ -1,9 +1,7 @@
 package lb
 
 import (
-	"cmp"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/rendezvous"
@@ -66,17 +64,4 @@ func (r *rendezvousHashing) best(key, limit uint64) (index int, score uint64) {
 		}
 	}
 	return index, score
-}
-
-// subset returns the size endpoints with the highest scores for a client.
-func subset(endpoints []*endpoint, size int, clientID string) []*endpoint {
-	if size <= 0 || len(endpoints) <= size {
-		return endpoints
-	}
-	client := rendezvous.Hash(clientID)
-	score := func(e *endpoint) uint64 { return rendezvous.Score(client, rendezvous.Hash(e.id)) }
-	slices.SortFunc(endpoints, func(a, b *endpoint) int {
-		return cmp.Or(cmp.Compare(score(b), score(a)), cmp.Compare(a.id, b.id))
-	})
-	return endpoints[:size]
 }

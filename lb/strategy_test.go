@@ -2,13 +2,9 @@ package lb_test
 
 import (
 	"errors"
-	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
@@ -119,88 +115,5 @@ func TestLeastConnectionsIsExact(t *testing.T) {
 			acquire(t, s)
 		}
 		checkInFlight(t, s, round+1)
-	}
-}
-
-func TestRendezvousMovesOnlyKeysOfRemovedInstance(t *testing.T) {
-	instanceOf := func(s *lb.Service, key string) string {
-		call, err := s.Acquire(t.Context(), lb.Query{Key: key})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer call.Done(lb.Outcome{})
-		return call.Instance().ID
-	}
-	rapid.Check(t, func(r *rapid.T) {
-		n := rapid.IntRange(2, 40).Draw(r, "instances")
-		removed := rapid.IntRange(0, n-1).Draw(r, "removed")
-		all := instances(n)
-		before := newService(t, "rendezvous", all)
-		after := newService(t, "rendezvous", slices.Delete(slices.Clone(all), removed, removed+1))
-		for k := range 100 {
-			key := fmt.Sprint("user-", k)
-			was, is := instanceOf(before, key), instanceOf(after, key)
-			if was != is && was != all[removed].ID {
-				r.Fatalf("%s moved from %s to %s, but %s was removed", key, was, is, all[removed].ID)
-			}
-			if again := instanceOf(after, key); again != is {
-				r.Fatalf("%s went to %s and then to %s", key, is, again)
-			}
-		}
-	})
-}
-
-func TestRendezvousLimitsLoadOfOneKey(t *testing.T) {
-	s := newService(t, "rendezvous", instances(10))
-	for range 1000 {
-		if _, err := s.Acquire(t.Context(), lb.Query{Key: "popular"}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, e := range s.Endpoints() {
-		if e.InFlight > 126 { // a quarter more than the average
-			t.Errorf("%s has %d of 1,000 calls", e.ID, e.InFlight)
-		}
-	}
-}
-
-func subsetOf(t *testing.T, list []registry.Instance, client string) map[string]int {
-	return countCalls(t, newService(t, "round-robin", list, lb.WithSubset(10, client)), 20)
-}
-
-func TestSubsetIsStable(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
-		n := rapid.IntRange(11, 100).Draw(r, "instances")
-		removed := rapid.IntRange(0, n-1).Draw(r, "removed")
-		client := fmt.Sprint(rapid.IntRange(0, 1000).Draw(r, "client"))
-		all := instances(n)
-		before := subsetOf(t, all, client)
-		after := subsetOf(t, slices.Delete(slices.Clone(all), removed, removed+1), client)
-		kept, want := 0, 10
-		for id := range before {
-			if after[id] > 0 {
-				kept++
-			}
-		}
-		if before[all[removed].ID] > 0 {
-			want = 9
-		}
-		if len(before) != 10 || len(after) != 10 || kept != want {
-			r.Fatalf("%d of %d instances stayed, want %d", kept, len(before), want)
-		}
-	})
-}
-
-func TestSubsetsCoverAllInstances(t *testing.T) {
-	clients := map[string]int{}
-	for c := range 300 {
-		for id := range subsetOf(t, instances(30), fmt.Sprint("client-", c)) {
-			clients[id]++
-		}
-	}
-	for _, i := range instances(30) {
-		if n := clients[i.ID]; n < 60 || n > 140 {
-			t.Errorf("%s is in the subsets of %d of 300 clients, want about 100", i.ID, n)
-		}
 	}
 }

@@ -1,7 +1,6 @@
 package grpcresolver
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"strings"
@@ -9,12 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -22,119 +19,6 @@ import (
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
-
-// callOptions are the options that a context carries for its calls.
-type callOptions struct {
-	key      string
-	zone     string
-	filter   string
-	tried    *lb.Tried          // can be nil
-	instance *registry.Instance // receives the chosen instance; can be nil
-	stream   bool
-}
-
-type callOptionsKey struct{}
-
-func callOptionsOf(ctx context.Context) callOptions {
-	o, _ := ctx.Value(callOptionsKey{}).(*callOptions) // A pointer, so that reading it allocates nothing.
-	if o == nil {
-		return callOptions{}
-	}
-	return *o
-}
-
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance.
-func WithKey(ctx context.Context, key string) context.Context {
-	o := callOptionsOf(ctx)
-	o.key = key
-	return context.WithValue(ctx, callOptionsKey{}, &o)
-}
-
-// WithZone returns a context whose calls prefer a zone, in place of that of [lb.WithZone]. To exclude the other zones, use
-// [WithFilter].
-func WithZone(ctx context.Context, zone string) context.Context {
-	o := callOptionsOf(ctx)
-	o.zone = zone
-	return context.WithValue(ctx, callOptionsKey{}, &o)
-}
-
-// WithFilter returns a context whose calls go only to instances that match an expression, such as `"canary" in tags`. It
-// replaces the filter of ctx, and applies in addition to [lb.WithFilter]. Calls fail with the code Unavailable if no healthy
-// instance matches, and with Internal if the expression is invalid. The balancer keeps state for each expression, so use
-// only a few.
-func WithFilter(ctx context.Context, expression string) context.Context {
-	o := callOptionsOf(ctx)
-	o.filter = expression
-	return context.WithValue(ctx, callOptionsKey{}, &o)
-}
-
-// Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as with
-// [grpc.Peer], and do not change its tags and metadata. The option needs the interceptors of this package.
-func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
-
-type instanceOption struct {
-	grpc.EmptyCallOption
-	instance *registry.Instance
-}
-
-// forCall returns a context with the state that the tries of one call share.
-func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.Context {
-	o := callOptionsOf(ctx)
-	o.tried, o.stream = &lb.Tried{}, o.stream || stream
-	o.instance = nil
-	for _, opt := range opts {
-		if opt, ok := opt.(instanceOption); ok {
-			o.instance = opt.instance
-		}
-	}
-	return context.WithValue(ctx, callOptionsKey{}, &o)
-}
-
-// WithStream returns a context whose calls wait for events, such as long polls. Like streams, they are not measured, and
-// they are no load for other calls.
-func WithStream(ctx context.Context) context.Context {
-	o := callOptionsOf(ctx)
-	o.stream = true
-	return context.WithValue(ctx, callOptionsKey{}, &o)
-}
-
-// UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not tell balancers which
-// tries belong to the same call. Use it with [google.golang.org/grpc.WithChainUnaryInterceptor].
-func UnaryInterceptor(
-	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
-	opts ...grpc.CallOption,
-) error {
-	err := invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
-	for _, o := range opts {
-		if o, ok := o.(grpc.TrailerCallOption); ok {
-			o.TrailerAddr.Delete(loadTrailer)
-		}
-	}
-	return err
-}
-
-// StreamInterceptor is like [UnaryInterceptor], but for streams.
-func StreamInterceptor(
-	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
-	opts ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	s, err := streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
-	if err != nil {
-		return nil, err
-	}
-	return streamWithoutReport{s}, nil
-}
-
-// streamWithoutReport hides the load report of the server. A report is for one hop, and a proxy that passes the trailer
-// on must not report the load of another server as its own.
-type streamWithoutReport struct{ grpc.ClientStream }
-
-func (s streamWithoutReport) Trailer() metadata.MD {
-	trailer := s.ClientStream.Trailer()
-	trailer.Delete(loadTrailer)
-	return trailer
-}
 
 // breakerRetryDelay is how long after a rejected call gRPC gets a new picker. Calls with [grpc.WaitForReady] are tried
 // again only then, and a circuit breaker may admit them by that time.

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -350,4 +351,15 @@ func readRequest(c net.Conn) bool {
 		}
 	}
 	return true
+}
+
+// inVirtualTime runs a subtest for HTTP/1 and for HTTP/2.
+func inVirtualTime(t *testing.T, name string, f func(*testing.T, *testService, *protocol)) {
+	for version, p := range protocols() {
+		if p.tls == nil {
+			t.Run(name+"/"+version, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { f(t, newTestService(t), p) })
+			})
+		}
+	}
 }

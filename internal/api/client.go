@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -19,18 +18,12 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode"
-
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
 )
 
 const (
 	dialTimeout     = 2 * time.Second
 	continueTimeout = 2 * time.Second // for the response to Expect: 100-continue
 	idleConnTimeout = 90 * time.Second
-
-	// slowAfter is how long a node may take before the end of the caller's context counts as a failure of the node.
-	slowAfter = 500 * time.Millisecond
 )
 
 // Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks nodes that failed
@@ -157,82 +150,6 @@ func ParseAddress(address string) (*url.URL, error) {
 		return nil, fmt.Errorf("%q is not a node address: the port must be a number from 1 to 65535", address)
 	}
 	return u, nil
-}
-
-// tryNodes calls try for one node after the other until one succeeds or the next node may not be tried.
-func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.URL) error) error {
-	c.refresher.used.Store(true)
-	var attempts []Attempt
-	for _, node := range c.endpoints.order(!call.isRead(), call.timeout) {
-		start := time.Now()
-		err := try(node.url)
-		if err == nil {
-			return nil
-		}
-		slow := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
-		if slow || ctx.Err() == nil && isNodeFailure(call, err) {
-			c.nodeFailed(call, node, err)
-		}
-		attempts = append(attempts, Attempt{Node: node.url.String(), Err: err})
-		if ctx.Err() != nil || !canTryNext(call, err) {
-			break
-		}
-	}
-	err := mostSpecific(attempts)
-	unknown := func(a Attempt) bool { return fault.IsUnknown(a.Err) }
-	if !fault.IsUnknown(err) && slices.ContainsFunc(attempts, unknown) && !isFinal(attempts[len(attempts)-1].Err) {
-		err = fault.Unknown(err) // An earlier attempt may have been applied.
-	}
-	return err
-}
-
-// nodeFailed records that a node failed or belongs to another cluster.
-func (c *Client) nodeFailed(call request, node *endpoint, err error) {
-	mismatch, ok := errors.AsType[*clusterMismatchError](err)
-	if ok && !call.isRead() && c.session.writeRefused(mismatch.actual) {
-		return // The node still answers the reads of this client.
-	}
-	all := c.endpoints.failed(node)
-	c.refresher.nodeFailed()
-	if ok && all {
-		c.session.readsRefused(mismatch.actual)
-	}
-}
-
-// isNodeFailure reports whether an error was caused by the node, and not by the call.
-func isNodeFailure(call request, err error) bool {
-	problem, ok := errors.AsType[*Problem](err)
-	return !ok || problem.Code == "" || problem.Code.Retryable() && canTryNext(call, err)
-}
-
-// canTryNext reports whether it is safe and useful to send a failed call to another node.
-func canTryNext(call request, err error) bool {
-	if _, ok := errors.AsType[*notSentError](err); ok || errors.Is(err, ErrClusterMismatch) {
-		return true // Nothing was applied.
-	}
-	problem, ok := errors.AsType[*Problem](err)
-	switch {
-	case !ok || problem.Code == "":
-		return call.isRepeatable()
-	case !problem.Code.Retryable():
-		return false
-	default:
-		return call.isRepeatable() || problem.Outcome == NotApplied
-	}
-}
-
-// isFinal reports whether the replicated state has refused a write. With the same idempotency key, this is the result
-// of all attempts.
-func isFinal(err error) bool {
-	for _, refusal := range []error{
-		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
-		registry.ErrPreconditionFailed, registry.ErrSuperseded, fault.ErrConflict,
-	} {
-		if errors.Is(err, refusal) {
-			return true
-		}
-	}
-	return false
 }
 
 // roundTrip sends a request to a node and calls read with a successful response. It returns the headers of the

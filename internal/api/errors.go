@@ -4,14 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
-	"net"
 	"net/http"
-	"net/url"
-	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -243,87 +237,4 @@ func excerpt(body []byte) string {
 		text = strings.ToValidUTF8(text[:maxLength], "") + "..."
 	}
 	return text
-}
-
-// Attempt is a failed attempt to reach a node.
-type Attempt struct {
-	Node string // base URL
-	Err  error
-}
-
-// UnreachableError is returned if a request could not be sent to any node. Nothing was applied.
-type UnreachableError struct {
-	Attempts []Attempt // in order
-}
-
-func (e *UnreachableError) Error() string {
-	reasons := make([]string, len(e.Attempts))
-	for i, attempt := range e.Attempts {
-		reasons[i] = attempt.Node + ": " + attempt.Err.Error()
-	}
-	return "no node reachable (" + strings.Join(reasons, "; ") + ")"
-}
-
-// Unwrap returns the errors of all attempts.
-func (e *UnreachableError) Unwrap() []error {
-	errs := make([]error, len(e.Attempts))
-	for i, attempt := range e.Attempts {
-		errs[i] = attempt.Err
-	}
-	return errs
-}
-
-// notSentError wraps an error that occurred before the client had a connection.
-type notSentError struct{ err error }
-
-func (e *notSentError) Error() string { return e.err.Error() }
-
-func (e *notSentError) Unwrap() error { return e.err }
-
-// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
-var ErrClusterMismatch = errors.New("cluster mismatch")
-
-type clusterMismatchError struct{ node, actual, expected string }
-
-func (e *clusterMismatchError) Error() string {
-	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
-		ErrClusterMismatch, e.node, e.actual, e.expected)
-}
-
-func (e *clusterMismatchError) Is(target error) bool { return target == ErrClusterMismatch }
-
-// mostSpecific returns the most useful error of several attempts: the last problem that a node returned, or else the
-// last error after the request was sent.
-func mostSpecific(attempts []Attempt) error {
-	for _, attempt := range slices.Backward(attempts) {
-		if _, ok := errors.AsType[*Problem](attempt.Err); ok {
-			return attempt.Err
-		}
-	}
-	for _, attempt := range slices.Backward(attempts) {
-		if _, ok := errors.AsType[*notSentError](attempt.Err); !ok {
-			return attempt.Err
-		}
-	}
-	return &UnreachableError{Attempts: attempts}
-}
-
-// rootCause removes the parts of a transport error that only repeat the request.
-func rootCause(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); errors.Is(cause, context.DeadlineExceeded) || errors.Is(cause, fault.ErrTimeout) {
-		return fault.ErrTimeout
-	}
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the connection was closed")
-	}
-	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		return errno
-	}
-	if dns, ok := errors.AsType[*net.DNSError](err); ok {
-		return errors.New(dns.Err)
-	}
-	if transport, ok := errors.AsType[*url.Error](err); ok {
-		return transport.Err
-	}
-	return err
 }

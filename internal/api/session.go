@@ -1,6 +1,8 @@
 package api
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -204,3 +206,15 @@ func (s *session) writeRefused(by string) (readsFrom bool) {
 	}
 	return s.enabled && s.cluster == by
 }
+
+// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
+var ErrClusterMismatch = errors.New("cluster mismatch")
+
+type clusterMismatchError struct{ node, actual, expected string }
+
+func (e *clusterMismatchError) Error() string {
+	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
+		ErrClusterMismatch, e.node, e.actual, e.expected)
+}
+
+func (e *clusterMismatchError) Is(target error) bool { return target == ErrClusterMismatch }

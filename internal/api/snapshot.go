@@ -115,3 +115,10 @@ func (r *observedReader) Read(b []byte) (int, error) {
 	n, err := r.Reader.Read(b)
 	return n, r.afterRead(err)
 }
+
+// RestoreResponse answers PUT /v1/cluster/snapshot.
+type RestoreResponse struct {
+	Index     uint64 `json:"index"` // of all restored instances
+	Instances int    `json:"instances"`
+	Services  int    `json:"services"`
+}

@@ -100,3 +100,28 @@ func (l *Load) requests() float64 {
 	utilization := min(cmp.Or(max(0, l.Utilization), max(0, l.CPU)), 0.95)
 	return 1 + utilization/(1-utilization)
 }
+
+// loadReport is the part of a [Load] that strategies use. It fits into one word.
+type loadReport struct {
+	remote  float32 // requests in flight from other clients
+	latency float32 // seconds; 0 if unknown
+}
+
+func (e *endpoint) setReport(now time.Duration, l *Load) {
+	own, _ := e.inFlight.load(false)
+	own++ // The call that has just been answered was in flight, too.
+	remote := float32(max(0, max(1, l.requests())-float64(own)))
+	latency := float32(max(0, l.Latency.Seconds()))
+	e.reportBits.Store(uint64(math.Float32bits(remote))<<32 | uint64(math.Float32bits(latency)))
+	e.reportedAt.Store(max(1, int64(now)))
+}
+
+// report returns the last load report, if it is not older than maxAge.
+func (e *endpoint) report(now, maxAge time.Duration) (r loadReport, ok bool) {
+	at := e.reportedAt.Load()
+	if at == 0 || now-time.Duration(at) > maxAge {
+		return loadReport{}, false
+	}
+	word := e.reportBits.Load()
+	return loadReport{remote: math.Float32frombits(uint32(word >> 32)), latency: math.Float32frombits(uint32(word))}, true
+}

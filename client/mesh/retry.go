@@ -24,9 +24,6 @@ const (
 	// caller gets its response.
 	maxRetryAfter = 2 * time.Second
 
-	// minShare is the shortest share of a deadline. A shorter delay is no sign that an instance hangs.
-	minShare = 50 * time.Millisecond
-
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = 500 * time.Millisecond
 )
@@ -150,20 +147,6 @@ func (c *call) try() result {
 		defer timer.Stop()
 	}
 	return t.send()
-}
-
-// share returns how long the call waits for a try before it turns to another instance: half of the time until its deadline.
-// It returns 0 if the try can have all the time.
-func (c *call) share() time.Duration {
-	end, ok := c.ctx.Deadline()
-	if !ok || c.retries >= c.maxRetries || c.options.stream {
-		return 0
-	}
-	share := time.Until(end) / 2
-	if share < minShare || c.tryTimeout > 0 && c.tryTimeout <= share {
-		return 0
-	}
-	return share
 }
 
 // prepareRetry decides whether to retry after a result, and prepares the retry.

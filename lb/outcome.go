@@ -1,58 +1,11 @@
 package lb
 
 import (
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/registry"
 )
-
-// Query holds the options of one call. The zero value has none.
-type Query struct {
-	Key    string // determines the instance with the strategy "rendezvous", for example a user ID; empty means any instance
-	Tried  *Tried // instances that must not be chosen; can be nil
-	Zone   string // the preferred zone; empty means the zone of [WithZone]
-	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
-	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
-	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
-}
-
-// Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
-// is empty. A Tried is not safe for concurrent use. The first few instances need no allocation.
-type Tried struct {
-	first [4]string
-	more  []string
-	n     int
-}
-
-// Add adds the ID of an instance.
-func (t *Tried) Add(id string) {
-	if t.n < len(t.first) {
-		t.first[t.n] = id
-	} else {
-		t.more = append(t.more, id)
-	}
-	t.n++
-}
-
-// Has reports whether an instance is in the set. A nil set is empty.
-func (t *Tried) Has(id string) bool { return t != nil && t.has(id) }
-
-func (t *Tried) has(id string) bool {
-	return slices.Contains(t.first[:min(t.n, len(t.first))], id) || slices.Contains(t.more, id)
-}
-
-// Len returns the number of instances in the set. A nil set is empty.
-func (t *Tried) Len() int {
-	if t == nil {
-		return 0
-	}
-	return t.n
-}
-
-// Reset empties the set.
-func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
 
 // Result is what a call says about its instance.
 type Result int8

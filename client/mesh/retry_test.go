@@ -1,0 +1,180 @@
+package mesh
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestRetryOnAnotherInstance(t *testing.T) {
+	for _, status := range []int{429, 502, 503, 504} {
+		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			s := newTestService(t)
+			var bad, good counter
+			s.serve(bad.respond(status))
+			s.serve(good.respond(200))
+			c := s.client()
+			for range 4 {
+				get(t, c, 200, "200 ")
+			}
+			if bad.Load() == 0 {
+				t.Error("the failing instance was never called")
+			}
+		})
+	}
+}
+
+func TestOtherResponsesAreNotRetried(t *testing.T) {
+	for _, status := range []int{201, 404, 500, 501} {
+		s := newTestService(t)
+		var n counter
+		s.serve(n.respond(status))
+		s.serve(n.respond(status))
+		get(t, s.client(), status, fmt.Sprintf("%d ", status))
+		if n.Load() != 1 {
+			t.Errorf("%d tries after status %d", n.Load(), status)
+		}
+	}
+}
+
+func TestPostIsRetriedOnlyIfAllowed(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*http.Request) *http.Request
+		tries  int64
+	}{
+		"plain":           {func(r *http.Request) *http.Request { return r }, 1},
+		"Idempotency-Key": {func(r *http.Request) *http.Request { r.Header.Set("Idempotency-Key", "1"); return r }, 2},
+		"Retryable":       {func(r *http.Request) *http.Request { return r.WithContext(Retryable(r.Context())) }, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestService(t)
+			var n counter
+			s.serve(n.respond(503))
+			s.serve(n.respond(503))
+			r, err := s.client(WithRetries(1)).Do(c.change(newRequest(t, "POST", "http://payments/", strings.NewReader("ten"))))
+			checkResponse(t, r, err, 503, "503 ten")
+			if n.Load() != c.tries {
+				t.Errorf("%d tries, want %d", n.Load(), c.tries)
+			}
+		})
+	}
+}
+
+func TestRequestThatWasNotSentIsRetried(t *testing.T) {
+	for _, getBody := range []bool{true, false} {
+		t.Run(fmt.Sprint("GetBody ", getBody), func(t *testing.T) {
+			s := newTestService(t)
+			s.refuse()
+			s.refuse()
+			var n counter
+			s.serve(n.respond(200))
+			c := s.client()
+			for range 6 {
+				stream := newStreamBody("ten")
+				body := io.Reader(stream)
+				if getBody {
+					body = strings.NewReader("ten")
+				}
+				r, err := post(t, c, body)
+				checkResponse(t, r, err, 200, "200 ten")
+				if !getBody {
+					eventually(t, "the body is closed", stream.closed.Load)
+				}
+			}
+			if n.Load() != 6 {
+				t.Errorf("%d of 6 calls arrived", n.Load())
+			}
+		})
+	}
+}
+
+func TestRequestWithUsedBodyIsNotRetried(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	s.serve(n.respond(503))
+	s.serve(n.respond(503))
+	body := newStreamBody("ten")
+	r, err := post(t, s.client(), body, "Idempotency-Key", "1")
+	checkResponse(t, r, err, 503, "503 ten")
+	if n.Load() != 1 {
+		t.Errorf("%d tries", n.Load())
+	}
+	eventually(t, "the body is closed", body.closed.Load)
+}
+
+func TestSecondRound(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		if n.Load() < 2 {
+			n.respond(503)(w, r)
+		} else {
+			n.respond(200)(w, r)
+		}
+	})
+	s.serve(n.respond(503))
+	get(t, s.client(WithRetries(5)), 200, "200 ")
+}
+
+func TestLastResponseIsReturnedInsteadOfLaterError(t *testing.T) {
+	s := newTestService(t)
+	s.serve(new(counter).respond(503))
+	s.refuse()
+	c := s.client(WithRetries(3))
+	for range 4 {
+		get(t, c, 503, "503 ")
+	}
+}
+
+func TestRetryAfterHeader(t *testing.T) {
+	for name, c := range map[string]struct {
+		first    http.HandlerFunc // of the first call; later calls succeed
+		others   int              // other instances
+		status   int
+		min, max time.Duration
+	}{
+		"503, another instance is called at once":    {new(counter).respond(503, "Retry-After", "60"), 1, 200, 0, time.Second},
+		"503, the same instance is called later":     {new(counter).respond(503, "Retry-After", "1"), 0, 200, 900 * time.Millisecond, time.Minute},
+		"503, the time is too long":                  {new(counter).respond(503, "Retry-After", "60"), 0, 503, 0, time.Second},
+		"429, another instance is called later":      {new(counter).respond(429, "Retry-After", "1"), 1, 200, time.Second, time.Minute},
+		"429, the time is too long for any instance": {new(counter).respond(429, "Retry-After", "60"), 1, 429, 0, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestService(t)
+			var called atomic.Bool
+			for range 1 + c.others {
+				s.serve(func(w http.ResponseWriter, r *http.Request) {
+					if called.CompareAndSwap(false, true) {
+						c.first(w, r)
+					} else {
+						new(counter).respond(200)(w, r)
+					}
+				})
+			}
+			start := time.Now()
+			get(t, s.client(), c.status, fmt.Sprintf("%d ", c.status))
+			if d := time.Since(start); d < c.min || d > c.max {
+				t.Errorf("it took %v", d)
+			}
+		})
+	}
+}
+
+func TestRetryAfterFormats(t *testing.T) {
+	for value, want := range map[string][2]time.Duration{
+		"3": {3 * time.Second, 3 * time.Second},
+		time.Now().Add(time.Minute).UTC().Format(http.TimeFormat): {50 * time.Second, time.Minute},
+		"99999999999":             {maxRetryAfter + 1, 1 << 62},
+		"99999999999999999999999": {maxRetryAfter + 1, 1 << 62},
+		"":                        {}, "-1": {}, "-99999999999999999999999": {}, "soon": {}, "Thu, 01 Jan 1970 00:00:00 GMT": {},
+	} {
+		got := retryAfter(&http.Response{Header: http.Header{"Retry-After": {value}}})
+		if got < want[0] || got > want[1] {
+			t.Errorf("%q is parsed as %v", value, got)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/registry"
+)
+
+// When a service joins, the stream is opened again at its last position.
+func TestOneStreamForAllServices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("C1")
+		n := startNode(t, w)
+		for k := range 30 {
+			w.put(fmt.Sprintf("s%d", k), "i", registry.Healthy)
+		}
+		c := newClient(t, nil, n)
+		first := func(service string) {
+			t.Helper()
+			for s, err := range c.Watch(limited(t), service) {
+				if err != nil || len(s.Instances) != 1 {
+					t.Fatalf("%+v, %v", s, err)
+				}
+				return
+			}
+		}
+		first("s0")
+		done := make(chan struct{})
+		for k := 1; k < 30; k++ {
+			go func() {
+				defer func() { done <- struct{}{} }()
+				for range c.Watch(t.Context(), fmt.Sprintf("s%d", k)) {
+					return
+				}
+			}()
+		}
+		for range 29 {
+			<-done
+		}
+		awaitCovered(t, c, "s29")
+		if opened := streams(n); len(opened) > 8 || !strings.Contains(opened[len(opened)-1], "index=") {
+			t.Errorf("the stream was opened %d times: %v", len(opened), opened)
+		}
+		if asked := discovers(n); asked > 29 {
+			t.Errorf("services were fetched %d times", asked)
+		}
+	})
+}
+
+func TestUnusedServiceLeavesTheStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("C1")
+		w.put("a", "i", registry.Healthy)
+		w.put("b", "i", registry.Healthy)
+		n := startNode(t, w)
+		c := newClient(t, func(c *Config) { c.Linger = 100 * time.Millisecond }, n)
+		for range c.Watch(limited(t), "a") {
+			for range c.Watch(limited(t), "b") {
+				break
+			}
+			testutil.Eventually(t, 10*time.Second, func() error {
+				if all := streams(n); strings.Contains(all[len(all)-1], "service=b") {
+					return errors.New("b is still subscribed")
+				}
+				return nil
+			})
+			break
+		}
+	})
+}
+
+// A service is fetched before it joins a running stream. If that fails, the other services continue.
+func TestServiceJoinsTheStreamAfterFailedFetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("C1")
+		w.put("a", "i", registry.Healthy)
+		w.put("b", "i", registry.Healthy)
+		n := startNode(t, w)
+		c := newClient(t, nil, n)
+		for range c.Watch(limited(t), "a") {
+			break
+		}
+		awaitCovered(t, c, "a")
+		began := time.Now()
+		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+			return r.URL.Path == "/v1/services/b" && time.Since(began) < 10*time.Second && refuse(to, r)
+		})
+		for s, err := range c.Watch(limited(t), "b") {
+			if errors.Is(err, ErrLost) {
+				continue
+			}
+			if err != nil || len(s.Instances) != 1 {
+				t.Errorf("%+v, %v", s, err)
+			}
+			break
+		}
+		if took := time.Since(began); took > 13*time.Second {
+			t.Errorf("it took %s", took)
+		}
+	})
+}

@@ -1,0 +1,233 @@
+package api
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// Cluster answers GET /v1/cluster, from the view of the node that answers.
+type Cluster struct {
+	ID          string `json:"id"`
+	Leader      string `json:"leader,omitempty"` // label; empty if unknown
+	Term        uint64 `json:"term"`
+	CommitIndex uint64 `json:"commit_index"` // of the last committed command
+	Writes      Writes `json:"writes"`
+	Nodes       []Node `json:"nodes"`
+
+	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that answer the leader
+	// and keep up with the log.
+	FailureTolerance int `json:"failure_tolerance"`
+
+	Elections   uint64    `json:"elections"`             // number of leaders since the cluster was formed
+	LeaderSince time.Time `json:"leader_since,omitzero"` // since when there is this leader, or none
+
+	StateCheck *StateCheck `json:"state_check,omitempty"` // nil until the first one
+}
+
+// StateCheck is the latest comparison of a node's state hash with those of the voters.
+type StateCheck struct {
+	Index uint64    `json:"index"`
+	Time  time.Time `json:"time"`  // by the clock of the node
+	Nodes []string  `json:"nodes"` // sorted labels of the node and of the voters that had the same hash
+}
+
+// Writes tells whether writes that are sent to the answering node can succeed now.
+type Writes struct {
+	Available bool   `json:"available"`
+	Reason    string `json:"reason,omitempty"` // why not, and what to do; or what else is wrong with the way to the leader
+}
+
+// Node is a member of a [Cluster].
+type Node struct {
+	ID           string             `json:"id"`      // label
+	RaftID       string             `json:"raft_id"` // belongs to the data directory
+	HTTP         string             `json:"http,omitempty"`
+	Peer         string             `json:"peer"`
+	Gossip       string             `json:"gossip,omitempty"`
+	Zone         string             `json:"zone,omitempty"`
+	Datacenter   string             `json:"datacenter,omitempty"`
+	Meta         map[string]string  `json:"meta,omitempty"`
+	Version      string             `json:"version,omitempty"`
+	Role         string             `json:"role"`  // voter or nonvoter
+	State        string             `json:"state"` // leader, follower, candidate, shutdown or unknown
+	GossipState  string             `json:"gossip_state"`
+	AppliedIndex uint64             `json:"applied_index"`          // 0 if unknown
+	LastContact  *registry.Duration `json:"last_contact,omitempty"` // time since then; nil if unknown
+
+	Elections int `json:"elections"` // that the node has won, among the events that are kept
+
+	// The hash of the node's state at an index. Both are missing if the node does not answer.
+	StateHash      string `json:"state_hash,omitempty"`
+	StateHashIndex uint64 `json:"state_hash_index,omitempty"`
+
+	// Health is healthy, catching_up, stopped (in an orderly way) or unreachable.
+	Health      string    `json:"health"`
+	HealthSince time.Time `json:"health_since,omitzero"` // of a node that is stopped or unreachable
+
+	// The following are missing if the node does not answer.
+	StartedAt   time.Time `json:"started_at,omitzero"`
+	DiskFree    uint64    `json:"disk_free,omitempty"`    // bytes in the file system of the data directory
+	DiskSize    uint64    `json:"disk_size,omitempty"`    // bytes
+	DiskReserve uint64    `json:"disk_reserve,omitempty"` // free bytes below which the node refuses writes
+}
+
+// The values of [Node.Health].
+const (
+	NodeHealthy     = "healthy"
+	NodeCatchingUp  = "catching_up"
+	NodeStopped     = "stopped"
+	NodeUnreachable = "unreachable"
+)
+
+// ClusterEventList answers GET /v1/cluster/events.
+type ClusterEventList struct {
+	Events []ClusterEvent `json:"events"` // newest first
+}
+
+// ClusterEvent is something that happened to the cluster or to one of its nodes. The type decides which fields are set.
+type ClusterEvent struct {
+	Type   string    `json:"type"`           // such as "leader_elected" or "node_started"
+	Index  uint64    `json:"index"`          // of the log entry
+	Time   time.Time `json:"time"`           // by the clock of the leader
+	Term   uint64    `json:"term"`           // of the leader that recorded it
+	Node   string    `json:"node,omitempty"` // label
+	RaftID string    `json:"raft_id,omitempty"`
+
+	Cause     string    `json:"cause,omitempty"`
+	Reason    string    `json:"reason,omitempty"` // for people
+	Version   string    `json:"version,omitempty"`
+	StartedAt time.Time `json:"started_at,omitzero"` // by the clock of the node
+	LastSeen  time.Time `json:"last_seen,omitzero"`  // when the node, or its previous run, was last known to run
+
+	PreviousLeader  string `json:"previous_leader,omitempty"` // label
+	PreviousVersion string `json:"previous_version,omitempty"`
+}
+
+// Self answers GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
+type Self struct {
+	ID           string            `json:"id"`
+	RaftID       string            `json:"raft_id"`
+	ClusterID    string            `json:"cluster_id"`
+	State        string            `json:"state"`
+	AppliedIndex uint64            `json:"applied_index"`
+	StateHash    string            `json:"state_hash"`
+	Age          registry.Duration `json:"age"` // see [HeaderAge]
+	Version      string            `json:"version"`
+	TargetIndex  uint64            `json:"target_index,omitempty"` // which the node must apply to be ready; 0 if it is
+	Time         time.Time         `json:"time"`                   // by the clock of the node
+}
+
+// Diagnosis answers GET /v1/cluster/self/diagnosis.
+type Diagnosis struct {
+	DiskFree    uint64            `json:"disk_free"`            // bytes
+	DiskReserve uint64            `json:"disk_reserve"`         // bytes
+	DiskFull    bool              `json:"disk_full"`            // the node refuses writes
+	DiskSync    registry.Duration `json:"disk_sync"`            // median time to write and sync 4 KiB
+	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
+	Links       []Link            `json:"links"`                // to all other nodes
+}
+
+// Link tells whether the answering node reaches the ports of another. The error of a port is empty if it does.
+type Link struct {
+	ID             string `json:"id"` // label of the other node
+	RaftID         string `json:"raft_id"`
+	PeerError      string `json:"peer_error,omitempty"`
+	GossipTCPError string `json:"gossip_tcp_error,omitempty"`
+	GossipUDPError string `json:"gossip_udp_error,omitempty"`
+}
+
+// Me answers GET /v1/me.
+type Me struct {
+	Name   string `json:"name"`
+	Rights Rights `json:"rights"`
+}
+
+// Rights tells what a client may do.
+type Rights struct {
+	Read     []string `json:"read"`     // names of services; "*" stands for all
+	Write    []string `json:"write"`    // like Read
+	Operator bool     `json:"operator"` // the client may change the cluster
+}
+
+// InitClusterRequest is the body of POST /v1/cluster.
+type InitClusterRequest struct {
+	Force bool `json:"force,omitempty"` // form a new cluster beside those that the nodes have heard of
+}
+
+// InitClusterResponse answers an [InitClusterRequest].
+type InitClusterResponse struct {
+	ID     string   `json:"id"`     // of the new cluster
+	Voters []string `json:"voters"` // labels
+}
+
+// TransferRequest is the body of POST /v1/cluster/leadership.
+type TransferRequest struct {
+	To string `json:"to,omitempty"` // label or Raft id; empty for any node
+}
+
+// TransferResponse answers a [TransferRequest].
+type TransferResponse struct {
+	Leader string `json:"leader"` // label of the new leader
+}
+
+// RemoveNodeResponse answers DELETE /v1/cluster/nodes/{id}.
+type RemoveNodeResponse struct {
+	ID     string `json:"id"` // label
+	RaftID string `json:"raft_id"`
+}
+
+// GetCluster returns the members of the cluster and the state of Raft.
+func GetCluster() Call[Cluster] {
+	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout}}
+}
+
+// GetSelf describes the node that answers.
+func GetSelf() Call[Self] {
+	return Call[Self]{request{method: http.MethodGet, path: PathSelf, timeout: localTimeout}}
+}
+
+// GetDiagnosis makes the node that answers measure its disk and contact the other nodes.
+func GetDiagnosis() Call[Diagnosis] {
+	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, timeout: 2 * localTimeout}}
+}
+
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
+// or durations before now. Zero values set no limit.
+func GetClusterEvents(since, until string, limit uint) Call[ClusterEventList] {
+	query := url.Values{}
+	if until != "" {
+		query.Set(ParamUntil, until)
+	}
+	if limit > 0 {
+		query.Set(ParamLimit, strconv.FormatUint(uint64(limit), 10))
+	}
+	if since != "" {
+		query.Set(ParamSince, since)
+	}
+	return Call[ClusterEventList]{request{method: http.MethodGet, path: PathEvents, query: query, timeout: localTimeout}}
+}
+
+// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have heard of another
+// cluster.
+func InitCluster(force bool) Call[InitClusterResponse] {
+	return Call[InitClusterResponse]{command(http.MethodPost, PathCluster, InitClusterRequest{Force: force})}
+}
+
+// TransferLeadership makes a node the leader, given by its label or Raft id. If to is empty, the cluster chooses one.
+func TransferLeadership(to string) Call[TransferResponse] {
+	return Call[TransferResponse]{command(http.MethodPost, PathLeadership, TransferRequest{To: to})}
+}
+
+// RemoveNode removes a node from the cluster, given by its label or Raft id. With force, it does so even if the
+// cluster loses its majority.
+func RemoveNode(node string, force bool) Call[RemoveNodeResponse] {
+	call := command(http.MethodDelete, PathNode(node), nil)
+	if force {
+		call.query = url.Values{ParamForce: {"true"}}
+	}
+	return Call[RemoveNodeResponse]{call}
+}

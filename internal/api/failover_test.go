@@ -1,0 +1,214 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
+	silent := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
+		<-r.Context().Done()
+	})
+	broken := serve(t, hangingUp)
+	leaderless := serve(t, failing(CodeNoLeader, NotApplied))
+	good := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != PathHeartbeats || r.Header.Get(HeaderIdempotencyKey) != "" {
+			t.Errorf("request for %s with the key %q", r.URL.Path, r.Header.Get(HeaderIdempotencyKey))
+		}
+		_, _ = io.WriteString(w, `{"renewed": 1}`)
+	})
+	client, err := New(silent.url, broken.url, leaderless.url, good.url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	began := time.Now()
+	if _, err := Do(t.Context(), client, SendHeartbeats(200*time.Millisecond, Heartbeat{Service: "payments", ID: "p1"})); err != nil {
+		t.Fatal(err)
+	}
+	if took := time.Since(began); took > 5*time.Second {
+		t.Errorf("it took %s, and the silent node had 200 ms", took)
+	}
+	if good.asked.Load() != 1 {
+		t.Errorf("the last node was asked %d times", good.asked.Load())
+	}
+}
+
+func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		first               http.HandlerFunc
+		repeatable, command bool // the call continues on the second node
+	}{
+		"no leader, not applied":     {failing(CodeNoLeader, NotApplied), true, true},
+		"no leader, outcome unknown": {failing(CodeNoLeader, OutcomeUnknown), true, false},
+		"no leader, nothing said":    {failing(CodeNoLeader, ""), true, false},
+		"overloaded":                 {failing(CodeOverloaded, NotApplied), true, true},
+		"not ready":                  {failing(CodeNotReady, ""), true, false},
+		"not found":                  {failing(CodeServiceNotFound, NotApplied), false, false},
+		"invalid":                    {failing(CodeInvalidRequest, NotApplied), false, false},
+		"precondition failed":        {failing(CodePreconditionFailed, NotApplied), false, false},
+		"internal error":             {failing(CodeInternal, OutcomeUnknown), false, false},
+		"a code of the future":       {failing("brand_new", NotApplied), false, false},
+		"hangs up":                   {hangingUp, true, false},
+		"cuts off":                   {cuttingOff, true, false},
+		"silent":                     {silent, true, false},
+		"a proxy's error":            {strange, true, false},
+		"a redirect":                 {redirecting, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first, second := serve(t, c.first), serve(t, answering)
+			asks := func(what string, call request, want bool) {
+				first.asked.Store(0)
+				second.asked.Store(0)
+				if name == "silent" {
+					call.timeout = time.Second // enough for a busy machine
+				}
+				_, err := Do(t.Context(), client(t, first.url, second.url), Call[DeregisterResponse]{call})
+				if went := second.asked.Load() == 1; went != want || (err == nil) != want || first.asked.Load() != 1 {
+					t.Errorf(
+						"%s: continued: %v (%v), want %v; the first node was asked %d times",
+						what,
+						went,
+						err,
+						want,
+						first.asked.Load(),
+					)
+				}
+			}
+			asks("read", ListServices(Query{}).request, c.repeatable)
+			asks("write", Deregister("payments", "p1", 0).request, c.repeatable)
+			asks("command", RemoveNode("n2", false).request, c.command)
+		})
+	}
+}
+
+func TestRetriedWriteKeepsItsIdempotencyKey(t *testing.T) {
+	keys := make(chan string, 4)
+	recorded := func(handle http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			keys <- r.Header.Get("Idempotency-Key")
+			handle(w, r)
+		}
+	}
+	c := client(t, serve(t, recorded(hangingUp)).url, serve(t, recorded(answering)).url)
+	for range 2 {
+		if _, err := Do(t.Context(), c, Deregister("payments", "p1", 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	one, again, another := <-keys, <-keys, <-keys
+	if one == "" || one != again || one == another {
+		t.Errorf("the keys are %q, %q and %q", one, again, another)
+	}
+}
+
+// The last node knows nothing of earlier attempts, unless the replicated state has decided.
+func TestUnknownOutcomeLastsUntilTheStateHasDecided(t *testing.T) {
+	for name, c := range map[string]struct {
+		second http.HandlerFunc
+		open   bool
+	}{
+		"no leader":           {failing(CodeNoLeader, NotApplied), true},
+		"disk full":           {failing(CodeDiskFull, NotApplied), true},
+		"precondition failed": {failing(CodePreconditionFailed, NotApplied), false},
+		"not there":           {failing(CodeInstanceNotFound, NotApplied), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := Do(
+				t.Context(),
+				client(t, serve(t, hangingUp).url, serve(t, c.second).url),
+				Deregister("payments", "p1", 0),
+			)
+			if err == nil || fault.IsUnknown(err) != c.open {
+				t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.open)
+			}
+		})
+	}
+}
+
+func TestUnknownOutcomeOfWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		node http.HandlerFunc
+		want bool
+	}{
+		"hangs up":        {hangingUp, true},
+		"cuts off":        {cuttingOff, true},
+		"silent":          {silent, true},
+		"a proxy's error": {strange, true},
+		"no JSON":         {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, true},
+		"unknown":         {failing(CodeTimeout, OutcomeUnknown), true},
+		"not applied":     {failing(CodeTimeout, NotApplied), false},
+		"refused":         {failing(CodeInvalidRequest, NotApplied), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			call := Deregister("payments", "p1", 0)
+			call.timeout = 100 * time.Millisecond
+			_, err := Do(t.Context(), client(t, serve(t, c.node).url), call)
+			if err == nil || fault.IsUnknown(err) != c.want {
+				t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.want)
+			}
+			read := ListServices(Query{})
+			read.timeout = call.timeout
+			if _, err := Do(t.Context(), client(t, serve(t, c.node).url), read); c.want && name != "unknown" &&
+				fault.IsUnknown(err) {
+				t.Errorf("a read's outcome is not unknown: %v", err)
+			}
+		})
+	}
+}
+
+func TestUnreachableNodesAreSkipped(t *testing.T) {
+	alive := serve(t, answering)
+	c := client(t, unreachable(t), "http://no.such.host.invalid:7300", alive.url)
+	answer, err := Do(t.Context(), c, Deregister("payments", "p1", 0))
+	if err != nil || answer.Body.Index != 7 || answer.Index != 7 {
+		t.Errorf("%+v, %v", answer, err)
+	}
+}
+
+func TestNoNodeReachable(t *testing.T) {
+	a, b := unreachable(t), unreachable(t)
+	_, err := Do(t.Context(), client(t, a, b), Deregister("payments", "p1", 0))
+	e, ok := errors.AsType[*UnreachableError](err)
+	if !ok || len(e.Attempts) != 2 || e.Attempts[0].Node != a || e.Attempts[1].Node != b {
+		t.Fatalf("%#v", err)
+	}
+	if want := "no node reachable (" + a + ": connection refused; " + b + ": connection refused)"; err.Error() != want {
+		t.Errorf("%q, want %q", err, want)
+	}
+	if fault.IsUnknown(err) {
+		t.Error("nothing was sent, so the outcome is known")
+	}
+}
+
+func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
+	waiting := serve(t, failing(CodeNoLeader, NotApplied))
+	broken := serve(t, hangingUp)
+	for _, order := range [][]string{
+		{unreachable(t), waiting.url},
+		{waiting.url, unreachable(t)},
+		{broken.url, waiting.url, unreachable(t)},
+	} {
+		if _, err := Do(t.Context(), client(t, order...), ListServices(Query{})); !errors.Is(err, fault.ErrNoLeader) {
+			t.Errorf("%v, want no leader", err)
+		}
+	}
+}
+
+func TestContextDeadlineIsKept(t *testing.T) {
+	first, second := serve(t, silent), serve(t, answering)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
+	if !errors.Is(err, fault.ErrTimeout) || second.asked.Load() != 0 {
+		t.Errorf("%v; the second node was asked %d times", err, second.asked.Load())
+	}
+}

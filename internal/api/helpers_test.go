@@ -1,0 +1,89 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+)
+
+// testNode is a server with a fixed behaviour that counts its requests.
+type testNode struct {
+	url   string
+	asked atomic.Int32
+}
+
+func serve(t *testing.T, handle http.HandlerFunc) *testNode {
+	t.Helper()
+	n := &testNode{}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n.asked.Add(1)
+		handle(w, r)
+	}))
+	t.Cleanup(server.Close)
+	n.url = server.URL
+	return n
+}
+
+func answering(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set(HeaderIndex, "7")
+	fmt.Fprint(w, `{"index": 7}`)
+}
+
+// failing returns a handler that answers with a problem.
+func failing(code Code, outcome Outcome) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		p := NewProblem(code, "said so")
+		p.Outcome = outcome
+		w.WriteHeader(p.Status)
+		_ = json.NewEncoder(w).Encode(p)
+	}
+}
+
+// hangingUp closes the connection without an answer.
+func hangingUp(w http.ResponseWriter, _ *http.Request) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err == nil {
+		_ = conn.Close()
+	}
+}
+
+// cuttingOff sends an incomplete document.
+func cuttingOff(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Length", "100")
+	fmt.Fprint(w, `{"index":`)
+}
+
+func silent(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+
+func strange(w http.ResponseWriter, _ *http.Request) {
+	http.Error(w, "bad gateway", http.StatusBadGateway)
+}
+
+func redirecting(w http.ResponseWriter, r *http.Request) {
+	http.Redirect(w, r, "/elsewhere", http.StatusMovedPermanently)
+}
+
+// unreachable returns an address where no server listens.
+func unreachable(t *testing.T) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	return "http://" + listener.Addr().String()
+}
+
+func client(t *testing.T, addresses ...string) *Client {
+	t.Helper()
+	c, err := New(addresses...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
+}

@@ -1,0 +1,145 @@
+package lb
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// Query holds the options of one call. The zero value has none.
+type Query struct {
+	Key    string // determines the instance with the strategy "rendezvous", for example a user ID; empty means any instance
+	Tried  *Tried // instances that must not be chosen; can be nil
+	Zone   string // the preferred zone; empty means the zone of [WithZone]
+	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
+	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
+	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
+}
+
+// Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
+// is empty. A Tried is not safe for concurrent use. The first few instances need no allocation.
+type Tried struct {
+	first [4]string
+	more  []string
+	n     int
+}
+
+// Add adds the ID of an instance.
+func (t *Tried) Add(id string) {
+	if t.n < len(t.first) {
+		t.first[t.n] = id
+	} else {
+		t.more = append(t.more, id)
+	}
+	t.n++
+}
+
+// Has reports whether an instance is in the set. A nil set is empty.
+func (t *Tried) Has(id string) bool { return t != nil && t.has(id) }
+
+func (t *Tried) has(id string) bool {
+	return slices.Contains(t.first[:min(t.n, len(t.first))], id) || slices.Contains(t.more, id)
+}
+
+// Len returns the number of instances in the set. A nil set is empty.
+func (t *Tried) Len() int {
+	if t == nil {
+		return 0
+	}
+	return t.n
+}
+
+// Reset empties the set.
+func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
+
+// Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
+//
+// The first Acquire waits until the instances are known. It returns an error when ctx ends or, if ctx has no deadline,
+// when the source fails. Later calls neither wait nor use ctx.
+//
+// The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source has reported that,
+// [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all circuit breakers reject the call,
+// [ErrClosed], or the error of ctx.
+func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
+	return s.acquire(ctx, &q) // The compiler inlines Acquire, so the query is not copied.
+}
+
+func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
+	c := s.candidates.Load()
+	if c == nil {
+		var err error
+		if c, err = s.start(ctx); err != nil {
+			return Call{}, err
+		}
+	}
+	if !s.used.Load() { // A needless write would slow down other CPUs.
+		s.used.Store(true)
+	}
+	var now time.Duration
+	if s.usesResults {
+		now = s.balancer.now()
+	}
+	view := &c.home
+	if q.Zone != "" || q.Filter != "" {
+		view = c.viewOf(viewKey{cmp.Or(q.Zone, s.balancer.options.zone), q.Filter})
+	}
+	if s.balancer.options.breaker != nil {
+		return s.acquireWithBreakers(c, view, q, now)
+	}
+	var e *endpoint
+	if view.far == nil && view.near.picker != nil { // This is the usual case. It saves two function calls.
+		e = view.near.picker.pick(q.Key, q.Tried, now, q.Stream)
+	}
+	if e == nil {
+		if e = view.pick(q.Key, q.Tried, now, q.Stream); e == nil {
+			return Call{}, s.noCandidate(c, view, nil)
+		}
+	}
+	if !s.countsCalls {
+		return Call{service: s, endpoint: e}, nil
+	}
+	return s.newCall(e, q, now, nil), nil
+}
+
+// selectInstance chooses an instance without counting a call or using a probe of a circuit breaker.
+func (s *Service) selectInstance(ctx context.Context) (*registry.Instance, error) {
+	c := s.candidates.Load()
+	if c == nil {
+		var err error
+		if c, err = s.start(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if !s.used.Load() {
+		s.used.Store(true)
+	}
+	var now time.Duration
+	if s.strategy.measures {
+		now = s.balancer.now()
+	}
+	e := c.home.pick("", nil, now, false)
+	if e == nil {
+		e = c.home.halfOpen()
+	}
+	if e == nil {
+		return nil, s.noCandidate(c, &c.home, c.home.rejection())
+	}
+	return e.instance.Load(), nil
+}
+
+func (s *Service) noCandidate(c *candidates, v *view, rejection error) error {
+	switch {
+	case v.err != nil:
+		return v.err
+	case rejection != nil:
+		return fmt.Errorf("no instance of service %q accepts calls: %w", s.name, rejection)
+	case c.ejected > 0:
+		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, s.name, c.ejected)
+	default:
+		return fmt.Errorf("%w: service %q", ErrAllTried, s.name)
+	}
+}

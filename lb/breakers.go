@@ -1,0 +1,90 @@
+package lb
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/musterhq/muster/breaker"
+)
+
+// acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never
+// be probed.
+func (s *Service) acquireWithBreakers(c *candidates, view *view, q *Query, now time.Duration) (Call, error) {
+	if e := view.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
+		if call, err := s.tryBreaker(e, q, now); err == nil {
+			return call, nil
+		}
+	}
+	// A breaker may have opened since the candidates were published. Then let the strategy choose again, and finally
+	// try all.
+	var rejection error
+	for range maxPicks {
+		e := view.pick(q.Key, q.Tried, now, q.Stream)
+		if e == nil {
+			break
+		}
+		call, err := s.tryBreaker(e, q, now)
+		if err == nil {
+			return call, nil
+		}
+		rejection = err
+	}
+	for _, e := range view.all {
+		if q.Tried.Has(e.id) {
+			continue
+		}
+		call, err := s.tryBreaker(e, q, now)
+		if err == nil {
+			return call, nil
+		}
+		rejection = err
+	}
+	return Call{}, s.noCandidate(c, view, rejection)
+}
+
+// tryBreaker begins a call if the circuit breaker of the endpoint admits it.
+func (s *Service) tryBreaker(e *endpoint, q *Query, now time.Duration) (Call, error) {
+	p, err := e.breaker.Allow()
+	if err != nil {
+		return Call{}, err
+	}
+	permit := s.permits.Get().(*breaker.Permit)
+	*permit = p
+	if q.Stream && !q.Dial {
+		permit.SucceedAfter(FairTime)
+	}
+	return s.newCall(e, q, now, permit), nil
+}
+
+// rejection returns the error of an open circuit breaker.
+func (v *view) rejection() error {
+	for _, e := range v.all {
+		permit, err := e.breaker.Allow()
+		if err != nil {
+			return err
+		}
+		permit.Report(breaker.Neutral)
+	}
+	return breaker.ErrOpen
+}
+
+// breakerChanged moves an endpoint to another pool.
+func (s *Service) breakerChanged(e *endpoint, event breaker.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.session == nil || s.session.endpoints[e.id] != e {
+		return
+	}
+	s.addEvent(s.session, Event{Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause})
+	s.wakeMaintenance()
+}
+
+// halfOpen returns an endpoint with a half-open circuit breaker, or nil.
+func (v *view) halfOpen() *endpoint {
+	for _, p := range []*pool{&v.near, v.far} {
+		if p != nil && len(p.halfOpen) > 0 {
+			return p.halfOpen[rand.IntN(len(p.halfOpen))]
+		}
+	}
+	return nil
+}
