@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -148,10 +149,7 @@ func (s *Service) follow(se *session) {
 		} else {
 			s.poll(se)
 		}
-		select {
-		case <-se.ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		pause.For(se.ctx, pollInterval)
 	}
 }
 

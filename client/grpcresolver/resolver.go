@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -203,10 +204,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 		} else {
 			r.poll(ctx)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		pause.For(ctx, pollInterval)
 	}
 }
 

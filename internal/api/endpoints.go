@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/pause"
 )
 
 // A node that failed is asked after the others for a random time, which doubles with each failure. Without the
@@ -193,12 +195,7 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 // the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
-	for {
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return
-		}
+	for pause.For(ctx, delay) {
 		if c.refresher.used.Swap(false) && RefreshEndpoints(ctx, c) == nil {
 			c.refresher.used.Store(false) // The refresh itself was a call.
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/url"
-	"strconv"
 )
 
 // Paths without parameters.
@@ -53,11 +52,6 @@ func PathHealth(service, id string) string {
 // PathHistory returns the path of an instance's status history.
 func PathHistory(service, id string) string {
 	return PathInstance(service, id) + "/history"
-}
-
-// PathHeartbeat returns the path for heartbeats of a single instance.
-func PathHeartbeat(service, id string) string {
-	return PathInstance(service, id) + "/heartbeat"
 }
 
 // PathMaintenance returns the path that switches the maintenance mode of an instance.
@@ -136,11 +130,6 @@ const (
 
 // Linearizable is the only value of [ParamConsistency].
 const Linearizable = "linearizable"
-
-// IfMatch returns the If-Match header for a write that requires the instance to have this modify index.
-func IfMatch(modifyIndex uint64) string {
-	return strconv.Quote(strconv.FormatUint(modifyIndex, 10))
-}
 
 // Encode returns v as JSON on one line, without HTML escapes and without a trailing newline.
 func Encode(v any) ([]byte, error) {

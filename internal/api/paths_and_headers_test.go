@@ -32,9 +32,3 @@ func TestNamesAreEscapedInPaths(t *testing.T) {
 		}
 	}
 }
-
-func TestIfMatch(t *testing.T) {
-	if got := IfMatch(42); got != `"42"` {
-		t.Errorf("got %s", got)
-	}
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 )
 
 // Delays between the rounds of [Retry].
@@ -29,13 +30,19 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	unknown := false // whether an earlier round may have been applied
+	unknown := false  // whether an earlier round may have been applied
+	var problem error // the last one that a node returned
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		response, err := Do(ctx, c, call.withShortTimeout(ctx))
 		if err == nil {
 			return response, nil
 		}
 		unknown = unknown || fault.IsUnknown(err)
+		if _, ok := errors.AsType[*Problem](err); ok {
+			problem = err
+		} else if problem != nil && call.isRepeatable() && errors.Is(err, fault.ErrTimeout) {
+			err = problem // The last rounds are too short for a node to tell what is wrong.
+		}
 		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
 			err = fault.Unknown(err)
 		}
@@ -46,12 +53,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 			call = call.linearizable()
 		}
 		wait := delay/2 + rand.N(delay)
-		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= wait {
-			return response, err
-		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= wait || !pause.For(ctx, wait) {
 			return response, err
 		}
 	}

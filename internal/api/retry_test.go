@@ -2,9 +2,13 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 )
 
 func TestRetryUntilANodeAnswers(t *testing.T) {
@@ -65,5 +69,16 @@ func TestRetryStopsAtTheDeadline(t *testing.T) {
 	_, err := Retry(ctx, client(t, node.url), ListServices(Query{}))
 	if ErrorCode(err) != CodeNotReady || time.Since(began) > time.Second || node.asked.Load() < 2 {
 		t.Errorf("%v after %s and %d tries", err, time.Since(began), node.asked.Load())
+	}
+}
+
+// A node waits for an election before it answers. The last rounds have less time than that.
+func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
+	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		pause.For(r.Context(), 2*time.Second)
+		failing(CodeNoLeader, "")(w, r)
+	})
+	if _, err := Retry(t.Context(), client(t, node.url), ListServices(Query{Linearizable: true})); !errors.Is(err, fault.ErrNoLeader) {
+		t.Errorf("got %v, want %v", err, fault.ErrNoLeader)
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"net/url"
 	"strconv"
 	"time"
+
+	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -277,9 +279,7 @@ func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), h
 		}
 		delay := w.Delay()
 		interrupted(Interruption{Err: err, Next: w.nextNode().url.String(), Pause: delay})
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !pause.For(ctx, delay) {
 			return ctx.Err()
 		}
 	}
