@@ -36,6 +36,9 @@ const (
 	simServiceTime    = 10 * time.Millisecond
 	simNetworkLatency = 500 * time.Microsecond
 	simWarmup         = 3 * time.Second
+
+	// simClockStep is the resolution of the clock that the strategies see. Each step of virtual time costs CPU time.
+	simClockStep = simNetworkLatency
 )
 
 type simServer struct {
@@ -79,7 +82,7 @@ func (s *simulation) after(d time.Duration, f func()) { heap.Push(&s.events, eve
 
 func simulate(t *testing.T, strategy string, duration time.Duration, setUp func(*simulation)) (s *simulation) {
 	t.Helper()
-	if testutil.RaceDetector || testing.Short() {
+	if testutil.RaceDetector {
 		t.Skip("takes seconds of CPU time in one goroutine")
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +108,7 @@ func simulate(t *testing.T, strategy string, duration time.Duration, setUp func(
 		for start := time.Now(); len(s.events) > 0; {
 			e := heap.Pop(&s.events).(event)
 			s.now = e.at
-			time.Sleep(e.at - time.Since(start))
+			time.Sleep(e.at.Truncate(simClockStep) - time.Since(start))
 			e.f()
 		}
 	})

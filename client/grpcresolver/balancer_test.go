@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -28,23 +29,21 @@ import (
 func TestCallsUseAllInstances(t *testing.T) {
 	for _, strategy := range []string{"adaptive", "round-robin", "least-connections", "weighted"} {
 		t.Run(strategy, func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b", "c")
-			client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
-			waitForServers(t, client, servers...)
-			for _, s := range servers {
-				s.handle(sleep(time.Millisecond))
-			}
-			callMany(t, client, 16, 800)
-			for _, s := range servers {
-				// The strategy adaptive avoids an instance for a while if a loaded machine has delayed its response.
-				for round := 0; strategy == "adaptive" && s.calls.Load() < 80 && round < 200; round++ {
-					callMany(t, client, 16, 800)
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b", "c")
+				client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
+				waitForServers(t, client, servers...)
+				for _, s := range servers {
+					s.handle(sleep(time.Millisecond))
 				}
-				if n := s.calls.Load(); n < 80 {
-					t.Errorf("%s got only %d calls", s.id, n)
+				callMany(t, client, 16, 800)
+				for _, s := range servers {
+					if n := s.calls.Load(); n < 80 {
+						t.Errorf("%s got only %d calls", s.id, n)
+					}
 				}
-			}
+			})
 		})
 	}
 }
@@ -52,17 +51,19 @@ func TestCallsUseAllInstances(t *testing.T) {
 func TestFailingInstanceIsAvoided(t *testing.T) {
 	for _, code := range []codes.Code{codes.Unavailable, codes.Internal, codes.Unknown, codes.ResourceExhausted} {
 		t.Run(code.String(), func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b", "c", "d")
-			for _, s := range servers {
-				s.handle(sleep(2 * time.Millisecond))
-			}
-			client := newClient(t, lb.Local(reg))
-			waitForServers(t, client, servers...)
-			servers[0].handle(fail(code))
-			if n := callMany(t, client, 8, 1000); n == 0 || n > 60 {
-				t.Errorf("%d of 1,000 calls failed", n)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b", "c", "d")
+				for _, s := range servers {
+					s.handle(sleep(2 * time.Millisecond))
+				}
+				client := newClient(t, lb.Local(reg))
+				waitForServers(t, client, servers...)
+				servers[0].handle(fail(code))
+				if n := callMany(t, client, 8, 1000); n == 0 || n > 60 {
+					t.Errorf("%d of 1,000 calls failed", n)
+				}
+			})
 		})
 	}
 }
@@ -73,34 +74,36 @@ func withBreaker(openFor time.Duration) grpcresolver.Option {
 
 // TestBreakerOpens and stays open while other instances change.
 func TestBreakerOpens(t *testing.T) {
-	reg := registry.New()
-	servers := startServers(t, reg, "a", "b")
-	client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(time.Hour))
-	waitForServers(t, client, servers...)
-	servers[0].handle(fail(codes.Unavailable))
-	if n := callMany(t, client, 1, 100); n != 3 {
-		t.Errorf("%d calls failed, want 3", n)
-	}
-	for n := range 5 {
-		servers = append(servers, startServers(t, reg, fmt.Sprint("c", n))...)
-		waitForServers(t, client, servers[len(servers)-1])
-		if failed := callMany(t, client, 1, 20); failed > 0 {
-			t.Errorf("%d calls failed after an instance was added", failed)
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		servers := startServers(t, reg, "a", "b")
+		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(time.Hour))
+		waitForServers(t, client, servers...)
+		servers[0].handle(fail(codes.Unavailable))
+		if n := callMany(t, client, 1, 100); n != 3 {
+			t.Errorf("%d calls failed, want 3", n)
 		}
-	}
-	for _, s := range servers {
-		s.handle(fail(codes.Unavailable))
-	}
-	callMany(t, client, 1, 50)
-	_, err := call(t.Context(), client)
-	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "last failure: rpc error: code = Unavailable desc = test") {
-		t.Errorf("with all breakers open: %v", err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if _, err := call(ctx, client, grpc.WaitForReady(true)); status.Code(err) != codes.DeadlineExceeded {
-		t.Errorf("with all breakers open and WaitForReady: %v", err)
-	}
+		for n := range 5 {
+			servers = append(servers, startServers(t, reg, fmt.Sprint("c", n))...)
+			waitForServers(t, client, servers[len(servers)-1])
+			if failed := callMany(t, client, 1, 20); failed > 0 {
+				t.Errorf("%d calls failed after an instance was added", failed)
+			}
+		}
+		for _, s := range servers {
+			s.handle(fail(codes.Unavailable))
+		}
+		callMany(t, client, 1, 50)
+		_, err := call(t.Context(), client)
+		if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "last failure: rpc error: code = Unavailable desc = test") {
+			t.Errorf("with all breakers open: %v", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		if _, err := call(ctx, client, grpc.WaitForReady(true)); status.Code(err) != codes.DeadlineExceeded {
+			t.Errorf("with all breakers open and WaitForReady: %v", err)
+		}
+	})
 }
 
 // TestErrorsOfRequestsOpenNoBreaker: most calls fail, but not because of the instances.
@@ -114,28 +117,30 @@ func TestErrorsOfRequestsOpenNoBreaker(t *testing.T) {
 		"short timeout":  {time.Millisecond, sleep(20 * time.Millisecond)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b")
-			client := newClient(t, lb.Local(reg), withBreaker(time.Hour))
-			waitForServers(t, client, servers...)
-			for range 10 {
-				for _, s := range servers {
-					s.handle(c.handler)
-				}
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b")
+				client := newClient(t, lb.Local(reg), withBreaker(time.Hour))
+				waitForServers(t, client, servers...)
 				for range 10 {
-					ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
-					if _, err := call(ctx, client); err == nil {
-						t.Error("a call succeeded")
+					for _, s := range servers {
+						s.handle(c.handler)
 					}
-					cancel()
+					for range 10 {
+						ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+						if _, err := call(ctx, client); err == nil {
+							t.Error("a call succeeded")
+						}
+						cancel()
+					}
+					for _, s := range servers {
+						s.handle(succeed)
+					}
+					if _, err := call(t.Context(), client); err != nil {
+						t.Fatal(err)
+					}
 				}
-				for _, s := range servers {
-					s.handle(succeed)
-				}
-				if _, err := call(t.Context(), client); err != nil {
-					t.Fatal(err)
-				}
-			}
+			})
 		})
 	}
 }
@@ -143,17 +148,19 @@ func TestErrorsOfRequestsOpenNoBreaker(t *testing.T) {
 func TestBadInstanceGetsFewerCalls(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
 		t.Run(strategy, func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b", "c")
-			for _, s := range servers {
-				s.handle(sleep(2 * time.Millisecond))
-			}
-			client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
-			waitForServers(t, client, servers...)
-			servers[0].handle(fail(codes.Internal))
-			if n := callMany(t, client, 8, 600); n > 150 { // Without avoiding it, 200.
-				t.Errorf("%d of 600 calls went to the bad instance", n)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b", "c")
+				for _, s := range servers {
+					s.handle(sleep(2 * time.Millisecond))
+				}
+				client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
+				waitForServers(t, client, servers...)
+				servers[0].handle(fail(codes.Internal))
+				if n := callMany(t, client, 8, 600); n > 150 { // Without avoiding it, 200.
+					t.Errorf("%d of 600 calls went to the bad instance", n)
+				}
+			})
 		})
 	}
 }
@@ -177,83 +184,89 @@ func watch(t *testing.T, client healthpb.HealthClient) error {
 
 // TestRecoveredServiceOfStreams: its breaker must close, although no stream has sent anything.
 func TestRecoveredServiceOfStreams(t *testing.T) {
-	reg := registry.New()
-	a := startServers(t, reg, "a")[0]
-	client := newClient(t, lb.Local(reg), grpcresolver.WithBalancing(lb.WithBreaker(breaker.Config{
-		ConsecutiveFailures: 3, OpenFor: 500 * time.Millisecond, ProbesToClose: 2,
-	})))
-	waitForServers(t, client, a)
-	a.handle(fail(codes.Unavailable))
-	until := func(what string, ok func(error) bool) {
-		t.Helper()
-		testutil.Eventually(t, 5*time.Second, func() error {
-			if err := watch(t, client); !ok(err) {
-				return fmt.Errorf("%s: got %v", what, err)
-			}
-			return nil
-		})
-	}
-	until("open", func(err error) bool { return err != nil && strings.Contains(err.Error(), "is open") })
-	a.handle(succeed)
-	for range 2 {
-		until("probe", func(err error) bool { return err == nil })
-	}
-	time.Sleep(lb.FairTime)
-	for range 20 {
-		if err := watch(t, client); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		a := startServers(t, reg, "a")[0]
+		client := newClient(t, lb.Local(reg), grpcresolver.WithBalancing(lb.WithBreaker(breaker.Config{
+			ConsecutiveFailures: 3, OpenFor: 500 * time.Millisecond, ProbesToClose: 2,
+		})))
+		waitForServers(t, client, a)
+		a.handle(fail(codes.Unavailable))
+		until := func(what string, ok func(error) bool) {
+			t.Helper()
+			testutil.Eventually(t, 5*time.Second, func() error {
+				if err := watch(t, client); !ok(err) {
+					return fmt.Errorf("%s: got %v", what, err)
+				}
+				return nil
+			})
 		}
-	}
+		until("open", func(err error) bool { return err != nil && strings.Contains(err.Error(), "is open") })
+		a.handle(succeed)
+		for range 2 {
+			until("probe", func(err error) bool { return err == nil })
+		}
+		time.Sleep(lb.FairTime)
+		for range 20 {
+			if err := watch(t, client); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }
 
 // TestIdleStreamsAreNoLoad: two servers have open streams, and a new one has none.
 func TestIdleStreamsAreNoLoad(t *testing.T) {
 	for _, strategy := range []string{"adaptive", "p2c", "rendezvous"} {
 		t.Run(strategy, func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b")
-			client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
-			waitForServers(t, client, servers...)
-			for range 80 {
-				if _, err := client.Watch(t.Context(), &healthpb.HealthCheckRequest{}); err != nil {
-					t.Fatal(err)
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b")
+				client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
+				waitForServers(t, client, servers...)
+				for range 80 {
+					if _, err := client.Watch(t.Context(), &healthpb.HealthCheckRequest{}); err != nil {
+						t.Fatal(err)
+					}
 				}
-			}
-			servers = append(servers, startServers(t, reg, "c")...)
-			waitForServers(t, client, servers...)
-			for _, s := range servers {
-				s.handle(sleep(2 * time.Millisecond))
-			}
-			before := servers[2].calls.Load()
-			callMany(t, client, 4, 600)
-			if n := servers[2].calls.Load() - before; n > 350 {
-				t.Errorf("%d of 600 calls went to the new instance", n)
-			}
+				servers = append(servers, startServers(t, reg, "c")...)
+				waitForServers(t, client, servers...)
+				for _, s := range servers {
+					s.handle(sleep(2 * time.Millisecond))
+				}
+				before := servers[2].calls.Load()
+				callMany(t, client, 4, 600)
+				if n := servers[2].calls.Load() - before; n > 350 {
+					t.Errorf("%d of 600 calls went to the new instance", n)
+				}
+			})
 		})
 	}
 }
 
 func TestWaitForReadyWaitsForBreaker(t *testing.T) {
-	reg := registry.New()
-	servers := startServers(t, reg, "a", "b")
-	client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(300*time.Millisecond))
-	waitForServers(t, client, servers...)
-	for _, s := range servers {
-		s.handle(fail(codes.Unavailable))
-	}
-	callMany(t, client, 1, 10)
-	for _, s := range servers {
-		s.handle(succeed)
-	}
-	var wg sync.WaitGroup
-	for range 5 {
-		wg.Go(func() {
-			if _, err := call(t.Context(), client, grpc.WaitForReady(true)); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	wg.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		servers := startServers(t, reg, "a", "b")
+		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(300*time.Millisecond))
+		waitForServers(t, client, servers...)
+		for _, s := range servers {
+			s.handle(fail(codes.Unavailable))
+		}
+		callMany(t, client, 1, 10)
+		for _, s := range servers {
+			s.handle(succeed)
+		}
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() {
+				if _, err := call(t.Context(), client, grpc.WaitForReady(true)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+	})
 }
 
 // loadReport returns an ORCA report with the number of requests in flight.
@@ -264,25 +277,27 @@ func loadReport(inFlight float64) string {
 }
 
 func TestLoadedInstanceGetsFewerCalls(t *testing.T) {
-	reg := registry.New()
-	servers := startServers(t, reg, "a", "b", "c")
-	for i, s := range servers {
-		report := loadReport(1)
-		if i == 0 {
-			report = loadReport(200)
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		servers := startServers(t, reg, "a", "b", "c")
+		for i, s := range servers {
+			report := loadReport(1)
+			if i == 0 {
+				report = loadReport(200)
+			}
+			s.handle(func(ctx context.Context) error {
+				time.Sleep(2 * time.Millisecond)
+				return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", report))
+			})
 		}
-		s.handle(func(ctx context.Context) error {
-			time.Sleep(2 * time.Millisecond)
-			return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", report))
-		})
-	}
-	client := newClient(t, lb.Local(reg))
-	waitForServers(t, client, servers...)
-	before := servers[0].calls.Load()
-	callMany(t, client, 8, 600)
-	if n := servers[0].calls.Load() - before; n > 100 {
-		t.Errorf("the loaded instance got %d of 600 calls", n)
-	}
+		client := newClient(t, lb.Local(reg))
+		waitForServers(t, client, servers...)
+		before := servers[0].calls.Load()
+		callMany(t, client, 8, 600)
+		if n := servers[0].calls.Load() - before; n > 100 {
+			t.Errorf("the loaded instance got %d of 600 calls", n)
+		}
+	})
 }
 
 // TestLoadReportIsForOneHop: a proxy that copies the trailer must not report the load of another server.
@@ -321,42 +336,44 @@ func TestLoadReportIsForOneHop(t *testing.T) {
 func TestHangingInstanceDoesNotBlockAllClients(t *testing.T) {
 	for _, strategy := range []string{"adaptive", "p2c", "least-connections"} {
 		t.Run(strategy, func(t *testing.T) {
-			reg := registry.New()
-			servers := startServers(t, reg, "a", "b", "c")
-			client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
-			for _, s := range servers {
-				s.handle(sleep(time.Millisecond))
-			}
-			waitForServers(t, client, servers...)
-			callMany(t, client, 20, 400) // so that their latencies are known
-			const clients = 20
-			ctx, stop := context.WithCancel(t.Context())
-			var hanging, successful atomic.Int64
-			blocked, enough := make(chan struct{}), make(chan struct{})
-			servers[0].handle(func(context.Context) error {
-				if hanging.Add(1) == clients {
-					close(blocked)
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				servers := startServers(t, reg, "a", "b", "c")
+				client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy(strategy))
+				for _, s := range servers {
+					s.handle(sleep(time.Millisecond))
 				}
-				<-ctx.Done()
-				return nil
-			})
-			var wg sync.WaitGroup
-			for range clients {
-				wg.Go(func() {
-					for ctx.Err() == nil {
-						if _, err := client.Check(ctx, &healthpb.HealthCheckRequest{}); err == nil && successful.Add(1) == 400 {
-							close(enough)
-						}
+				waitForServers(t, client, servers...)
+				callMany(t, client, 20, 400) // so that their latencies are known
+				const clients = 20
+				ctx, stop := context.WithCancel(t.Context())
+				var hanging, successful atomic.Int64
+				blocked, enough := make(chan struct{}), make(chan struct{})
+				servers[0].handle(func(context.Context) error {
+					if hanging.Add(1) == clients {
+						close(blocked)
 					}
+					<-ctx.Done()
+					return nil
 				})
-			}
-			select {
-			case <-enough:
-			case <-blocked:
-				t.Errorf("all clients hang after %d successful calls", successful.Load())
-			}
-			stop()
-			wg.Wait()
+				var wg sync.WaitGroup
+				for range clients {
+					wg.Go(func() {
+						for ctx.Err() == nil {
+							if _, err := client.Check(ctx, &healthpb.HealthCheckRequest{}); err == nil && successful.Add(1) == 400 {
+								close(enough)
+							}
+						}
+					})
+				}
+				select {
+				case <-enough:
+				case <-blocked:
+					t.Errorf("all clients hang after %d successful calls", successful.Load())
+				}
+				stop()
+				wg.Wait()
+			})
 		})
 	}
 }
@@ -365,34 +382,36 @@ const retryConfig = `{"methodConfig":[{"name":[{}],"retryPolicy":{"maxAttempts":
 	"maxBackoff":"0.001s","backoffMultiplier":1,"retryableStatusCodes":["UNAVAILABLE"]}}]}`
 
 func TestRetryUsesAnotherInstance(t *testing.T) {
-	reg := registry.New()
-	servers := startServers(t, reg, "a", "b", "c")
-	conn := connect(t, lb.Local(reg), []grpc.DialOption{
-		grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor),
-		grpc.WithChainStreamInterceptor(grpcresolver.StreamInterceptor),
-	}, grpcresolver.WithStrategy("random"), grpcresolver.WithServiceConfig(retryConfig))
-	client := healthpb.NewHealthClient(conn)
-	waitForServers(t, client, servers...)
-	servers[0].handle(fail(codes.Unavailable))
-	servers[1].handle(fail(codes.Unavailable))
-	if n := callMany(t, client, 1, 100); n > 0 {
-		t.Errorf("%d of 100 calls failed, with three tries and one working instance of three", n)
-	}
-	for range 30 {
-		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
-		if err == nil {
-			err = stream.SendMsg(&healthpb.HealthCheckRequest{})
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		servers := startServers(t, reg, "a", "b", "c")
+		conn := connect(t, lb.Local(reg), []grpc.DialOption{
+			grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor),
+			grpc.WithChainStreamInterceptor(grpcresolver.StreamInterceptor),
+		}, grpcresolver.WithStrategy("random"), grpcresolver.WithServiceConfig(retryConfig))
+		client := healthpb.NewHealthClient(conn)
+		waitForServers(t, client, servers...)
+		servers[0].handle(fail(codes.Unavailable))
+		servers[1].handle(fail(codes.Unavailable))
+		if n := callMany(t, client, 1, 100); n > 0 {
+			t.Errorf("%d of 100 calls failed, with three tries and one working instance of three", n)
 		}
-		if err == nil {
-			err = stream.CloseSend()
+		for range 30 {
+			stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
+			if err == nil {
+				err = stream.SendMsg(&healthpb.HealthCheckRequest{})
+			}
+			if err == nil {
+				err = stream.CloseSend()
+			}
+			if err == nil {
+				err = stream.RecvMsg(&healthpb.HealthCheckResponse{})
+			}
+			if err != nil {
+				t.Fatalf("stream: %v", err)
+			}
 		}
-		if err == nil {
-			err = stream.RecvMsg(&healthpb.HealthCheckResponse{})
-		}
-		if err != nil {
-			t.Fatalf("stream: %v", err)
-		}
-	}
+	})
 }
 
 func TestRetryOnTheOnlyInstance(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"iter"
 	"net"
-	"strconv"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,11 +20,21 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/grpcresolver"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// The servers of all tests listen in memory, so that tests can run in virtual time.
+var (
+	network  memnet.Network
+	inMemory = grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		return network.DialContext(ctx, "tcp", address)
+	})
+)
 
 // server is an instance of the service payments. It serves gRPC health checks.
 type server struct {
@@ -32,7 +42,6 @@ type server struct {
 	*grpc.Server
 
 	id, address string
-	port        int
 	calls       atomic.Int64
 	handler     atomic.Pointer[func(context.Context) error] // can be nil
 }
@@ -63,7 +72,7 @@ func (s *server) handle(handler func(context.Context) error) { s.handler.Store(&
 func succeed(context.Context) error { return nil }
 
 func sleep(d time.Duration) func(context.Context) error {
-	return func(context.Context) error { time.Sleep(d); return nil }
+	return func(ctx context.Context) error { pause.For(ctx, d); return ctx.Err() }
 }
 
 func fail(code codes.Code) func(context.Context) error {
@@ -71,19 +80,15 @@ func fail(code codes.Code) func(context.Context) error {
 }
 
 func (s *server) instance() registry.Instance {
-	return registry.Instance{Service: "payments", ID: s.id, Address: "127.0.0.1", Port: s.port}
+	at := netip.MustParseAddrPort(s.address)
+	return registry.Instance{Service: "payments", ID: s.id, Address: at.Addr().String(), Port: int(at.Port())}
 }
 
 // startServer starts an instance that is not registered.
 func startServer(t testing.TB, id string) *server {
 	t.Helper()
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := net.SplitHostPort(listener.Addr().String())
+	listener := network.Listen()
 	s := &server{Server: grpc.NewServer(), id: id, address: listener.Addr().String()}
-	s.port, _ = strconv.Atoi(port)
 	healthpb.RegisterHealthServer(s.Server, s)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = s.Serve(listener) })
@@ -110,7 +115,7 @@ func connect(t testing.TB, source lb.Source, dialing []grpc.DialOption, opts ...
 	if err != nil {
 		t.Fatal(err)
 	}
-	dialing = append(dialing,
+	dialing = append(dialing, inMemory,
 		grpc.WithResolvers(r), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
 	conn, err := grpc.NewClient("muster:///payments", dialing...)
 	if err != nil {
@@ -160,7 +165,7 @@ func callMany(t testing.TB, client healthpb.HealthClient, goroutines, calls int)
 func waitForServers(t testing.TB, client healthpb.HealthClient, servers ...*server) {
 	t.Helper()
 	start := time.Now()
-	for seen := map[string]bool{}; ; {
+	for seen := map[string]bool{}; ; time.Sleep(time.Millisecond) {
 		// If the first call to a server was slow, adaptive avoids it until the others are busy. So add load each second.
 		addresses := make(chan string, 1<<int(time.Since(start).Seconds()))
 		for range cap(addresses) {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -88,7 +89,7 @@ func (s polledSource) Discover(context.Context, string) ([]registry.Instance, er
 
 func TestSourceIsPolledIfItCannotBeWatched(t *testing.T) {
 	a := startServer(t, "a")
-	instances := []registry.Instance{{Service: "payments", Address: "127.0.0.1", Port: a.port}}
+	instances := []registry.Instance{{Service: "payments", Address: a.instance().Address, Port: a.instance().Port}}
 	waitForServers(t, newClient(t, polledSource{instances: instances}), a)
 	checkUnavailable(t, newClient(t, polledSource{err: registry.ErrNoHealthyInstances}), "no healthy")
 	checkUnavailable(t, newClient(t, polledSource{}), "no healthy", "payments")
@@ -111,7 +112,7 @@ func TestTargetsNameServices(t *testing.T) {
 	}
 	for _, target := range []string{"payments", "payments:8080", "team:payments", "team:payments:8080", "payments.eu:443"} {
 		conn, err := grpc.NewClient("muster:///"+target,
-			grpc.WithResolvers(r), grpc.WithNoProxy(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+			grpc.WithResolvers(r), grpc.WithNoProxy(), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +131,7 @@ func TestInvalidTargets(t *testing.T) {
 	for _, target := range []string{
 		"muster:///", "muster://registry/payment", "muster:///.hidden", "muster:///pay%20ments", "muster:///payments?tag=v2",
 	} {
-		conn, err := grpc.NewClient(target, grpc.WithResolvers(r), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient(target, grpc.WithResolvers(r), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err == nil {
 			_, err = call(t.Context(), healthpb.NewHealthClient(conn))
 			_ = conn.Close()
@@ -160,7 +161,7 @@ func TestInvalidOptions(t *testing.T) {
 
 func TestBalancerRejectsOtherResolvers(t *testing.T) {
 	connect := func(config string) (*grpc.ClientConn, error) {
-		return grpc.NewClient("passthrough:///127.0.0.1:1", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		return grpc.NewClient("passthrough:///127.0.0.1:1", inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"muster":`+config+`}]}`))
 	}
 	conn, err := connect(`{"strategy":"p2c"}`)
@@ -247,40 +248,44 @@ func TestRunningCallSurvivesRemoval(t *testing.T) {
 
 // TestChangesAreUsedSoon: DNS resolvers ask again only when a connection breaks (grpc-go #1663, crossplane #7585).
 func TestChangesAreUsedSoon(t *testing.T) {
-	reg := registry.New()
-	servers := startServers(t, reg, "a", "b")
-	client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"))
-	waitForServers(t, client, servers...)
-	start := time.Now()
-	waitForServers(t, client, startServers(t, reg, "c")...)
-	if d := time.Since(start); d > 2*time.Second {
-		t.Errorf("a new instance got its first call after %v", d)
-	}
-	if err := reg.Deregister("payments", "a"); err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(100 * time.Millisecond)
-	before := servers[0].calls.Load()
-	if failed := callMany(t, client, 1, 100); failed > 0 || servers[0].calls.Load() != before {
-		t.Errorf("after the removal, %d calls failed and %d went to the instance", failed, servers[0].calls.Load()-before)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		servers := startServers(t, reg, "a", "b")
+		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"))
+		waitForServers(t, client, servers...)
+		start := time.Now()
+		waitForServers(t, client, startServers(t, reg, "c")...)
+		if d := time.Since(start); d > 2*time.Second {
+			t.Errorf("a new instance got its first call after %v", d)
+		}
+		if err := reg.Deregister("payments", "a"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		before := servers[0].calls.Load()
+		if failed := callMany(t, client, 1, 100); failed > 0 || servers[0].calls.Load() != before {
+			t.Errorf("after the removal, %d calls failed and %d went to the instance", failed, servers[0].calls.Load()-before)
+		}
+	})
 }
 
 func TestInstanceWithoutConnectionIsNotChosen(t *testing.T) {
-	a, b := startServer(t, "a"), startServer(t, "b")
-	b.Stop()
-	source, _, client := connectManually(t, grpcresolver.WithStrategy("round-robin"))
-	source.send(nil, a, b)
-	waitForServers(t, client, a)
-	start := time.Now()
-	for range 50 {
-		if _, err := call(t.Context(), client, grpc.WaitForReady(true)); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startServer(t, "a"), startServer(t, "b")
+		b.Stop()
+		source, _, client := connectManually(t, grpcresolver.WithStrategy("round-robin"))
+		source.send(nil, a, b)
+		waitForServers(t, client, a)
+		start := time.Now()
+		for range 50 {
+			if _, err := call(t.Context(), client, grpc.WaitForReady(true)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if d := time.Since(start); d > 2*time.Second {
-		t.Errorf("50 calls took %v, so some have waited for a connection", d)
-	}
+		if d := time.Since(start); d > 2*time.Second {
+			t.Errorf("50 calls took %v, so some have waited for a connection", d)
+		}
+	})
 }
 
 // newFullClient returns a client with DialOptions that does not accept service configs from resolvers.
@@ -290,7 +295,7 @@ func newFullClient(t *testing.T, reg *registry.Registry, opts ...grpcresolver.Op
 	if err != nil {
 		t.Fatal(err)
 	}
-	dialing = append(dialing, grpc.WithDisableServiceConfig(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	dialing = append(dialing, grpc.WithDisableServiceConfig(), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	conn, err := grpc.NewClient("muster:///payments", dialing...)
 	if err != nil {
 		t.Fatal(err)
@@ -317,7 +322,7 @@ func TestOtherTargetsKeepPickFirst(t *testing.T) {
 	}
 	i := startServer(t, "a").instance()
 	conn, err := grpc.NewClient(fmt.Sprintf("passthrough:///%s:%d", i.Address, i.Port),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}`))
 	if err != nil {
 		t.Fatal(err)

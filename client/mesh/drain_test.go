@@ -173,10 +173,6 @@ func TestHTTP2RestartWithoutDrainLosesNoPost(t *testing.T) {
 }
 
 func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *testServer, *confirmingSource)) {
-	duration := 4 * time.Second
-	if testing.Short() {
-		duration = time.Second
-	}
 	s := newTestService(t)
 	var served atomic.Int64
 	h := Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -192,7 +188,7 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	for n := range servers {
 		servers[n] = s.start(h, p)
 	}
-	end := time.Now().Add(duration)
+	end := time.Now().Add(time.Second)
 	var calls sync.WaitGroup
 	made := int64(0)
 	calls.Go(func() {

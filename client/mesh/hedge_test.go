@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/lb"
@@ -17,7 +18,7 @@ import (
 
 // newSlowInstance returns a service with an instance that does not respond and one that does.
 func newSlowInstance(t *testing.T) (s *testService, slow, fast *counter) {
-	s, slow, fast = newTestService(t), &counter{}, &counter{}
+	s, slow, fast = newServiceInMemory(t), &counter{}, &counter{}
 	s.serve(func(_ http.ResponseWriter, r *http.Request) {
 		slow.Add(1)
 		<-r.Context().Done()
@@ -32,40 +33,44 @@ func delayed(d time.Duration, h http.HandlerFunc) http.HandlerFunc {
 
 // TestHedgingAvoidsSlowInstance also checks that the canceled tries do not count as failures, as in gRPC proposal #558.
 func TestHedgingAvoidsSlowInstance(t *testing.T) {
-	s, slow, fast := newSlowInstance(t)
-	var events atomic.Int64
-	tr := s.transport(WithHedging(Hedging{After: 5 * time.Millisecond}), sensitiveBreaker,
-		WithOnChange(func(lb.Event) { events.Add(1) }))
-	for range 20 {
-		get(t, &http.Client{Transport: tr}, 200, "200 ")
-	}
-	if slow.Load() == 0 || fast.Load() != 20 {
-		t.Errorf("%d and %d tries", slow.Load(), fast.Load())
-	}
-	eventually(t, "no call is in flight", func() bool { return inFlight(tr) == 0 })
-	if events.Load() > 0 {
-		t.Error("the state of an instance has changed")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s, slow, fast := newSlowInstance(t)
+		var events atomic.Int64
+		tr := s.transport(WithHedging(Hedging{After: 5 * time.Millisecond}), sensitiveBreaker,
+			WithOnChange(func(lb.Event) { events.Add(1) }))
+		for range 20 {
+			get(t, &http.Client{Transport: tr}, 200, "200 ")
+		}
+		if slow.Load() == 0 || fast.Load() != 20 {
+			t.Errorf("%d and %d tries", slow.Load(), fast.Load())
+		}
+		eventually(t, "no call is in flight", func() bool { return inFlight(tr) == 0 })
+		if events.Load() > 0 {
+			t.Error("the state of an instance has changed")
+		}
+	})
 }
 
 func TestOnlyRepeatableCallsAreHedged(t *testing.T) {
-	s := newTestService(t)
-	var n counter
-	s.serve(delayed(30*time.Millisecond, n.respond(200)))
-	s.serve(delayed(30*time.Millisecond, n.respond(200)))
-	c := s.client(WithHedging(Hedging{After: time.Millisecond}))
-	r, err := post(t, c, strings.NewReader("ten"))
-	checkResponse(t, r, err, 200, "200 ten")
-	r, err = post(t, c, newStreamBody("ten"), "Idempotency-Key", "1")
-	checkResponse(t, r, err, 200, "200 ten")
-	if n.Load() != 2 {
-		t.Errorf("2 calls made %d tries", n.Load())
-	}
-	r, err = post(t, c, strings.NewReader("ten"), "Idempotency-Key", "1")
-	checkResponse(t, r, err, 200, "200 ten")
-	if n.Load() < 3 {
-		t.Error("the last call was not counted")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		var n counter
+		s.serve(delayed(30*time.Millisecond, n.respond(200)))
+		s.serve(delayed(30*time.Millisecond, n.respond(200)))
+		c := s.client(WithHedging(Hedging{After: time.Millisecond}))
+		r, err := post(t, c, strings.NewReader("ten"))
+		checkResponse(t, r, err, 200, "200 ten")
+		r, err = post(t, c, newStreamBody("ten"), "Idempotency-Key", "1")
+		checkResponse(t, r, err, 200, "200 ten")
+		if n.Load() != 2 {
+			t.Errorf("2 calls made %d tries", n.Load())
+		}
+		r, err = post(t, c, strings.NewReader("ten"), "Idempotency-Key", "1")
+		checkResponse(t, r, err, 200, "200 ten")
+		if n.Load() < 3 {
+			t.Error("the last call was not counted")
+		}
+	})
 }
 
 // TestUnreadStreamIsNotHedged while the first connection is being dialed.
@@ -123,45 +128,51 @@ func TestHedgesOwnTheirHeaders(t *testing.T) {
 }
 
 func TestBudgetLimitsHedges(t *testing.T) {
-	s, slow, fast := newSlowInstance(t)
-	c := s.client(WithHedging(Hedging{After: 50 * time.Millisecond}), WithBudget(Budget{Share: -1, Floor: 0.1}),
-		WithTryTimeout(200*time.Millisecond), WithRetries(0))
-	failed := int64(0)
-	for range 6 {
-		r, err := c.Get("http://payments/")
-		if err != nil {
-			failed++
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		s, slow, fast := newSlowInstance(t)
+		c := s.client(WithHedging(Hedging{After: 50 * time.Millisecond}), WithBudget(Budget{Share: -1, Floor: 0.1}),
+			WithTryTimeout(200*time.Millisecond), WithRetries(0))
+		failed := int64(0)
+		for range 6 {
+			r, err := c.Get("http://payments/")
+			if err != nil {
+				failed++
+				continue
+			}
+			r.Body.Close()
 		}
-		r.Body.Close()
-	}
-	if tries := slow.Load() + fast.Load(); tries != 7 || failed != slow.Load()-1 {
-		t.Errorf("with a budget of 1, 6 calls made %d tries; %d calls failed, %d tries were slow", tries, failed, slow.Load())
-	}
+		if tries := slow.Load() + fast.Load(); tries != 7 || failed != slow.Load()-1 {
+			t.Errorf("with a budget of 1, 6 calls made %d tries; %d calls failed, %d tries were slow", tries, failed, slow.Load())
+		}
+	})
 }
 
 func TestHedgeNeedsAnotherInstance(t *testing.T) {
-	s := newTestService(t)
-	var n counter
-	s.serve(delayed(20*time.Millisecond, n.respond(200)))
-	tr := s.transport(WithHedging(Hedging{After: time.Millisecond}), WithBudget(Budget{Share: -1, Floor: 0.1}))
-	get(t, &http.Client{Transport: tr}, 200, "200 ")
-	if n.Load() != 1 {
-		t.Errorf("%d tries", n.Load())
-	}
-	if !tr.service("payments").budget.spend() {
-		t.Error("the budget was not refunded")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		var n counter
+		s.serve(delayed(20*time.Millisecond, n.respond(200)))
+		tr := s.transport(WithHedging(Hedging{After: time.Millisecond}), WithBudget(Budget{Share: -1, Floor: 0.1}))
+		get(t, &http.Client{Transport: tr}, 200, "200 ")
+		if n.Load() != 1 {
+			t.Errorf("%d tries", n.Load())
+		}
+		if !tr.service("payments").budget.spend() {
+			t.Error("the budget was not refunded")
+		}
+	})
 }
 
 func TestRunningHedgeIsUsedAfterFailure(t *testing.T) {
-	s := newTestService(t)
-	s.serve(delayed(30*time.Millisecond, new(counter).respond(503)))
-	s.serve(delayed(60*time.Millisecond, new(counter).respond(200)))
-	c := s.client(WithHedging(Hedging{After: 5 * time.Millisecond}), WithRetries(0))
-	for range 4 {
-		get(t, c, 200, "200 ")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		s.serve(delayed(30*time.Millisecond, new(counter).respond(503)))
+		s.serve(delayed(60*time.Millisecond, new(counter).respond(200)))
+		c := s.client(WithHedging(Hedging{After: 5 * time.Millisecond}), WithRetries(0))
+		for range 4 {
+			get(t, c, 200, "200 ")
+		}
+	})
 }
 
 func TestHedgingDelay(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -33,10 +34,16 @@ type testService struct {
 	t         testing.TB
 	registry  *registry.Registry
 	instances int
+	network   *memnet.Network // nil for sockets
 }
 
 func newTestService(t testing.TB) *testService {
 	return &testService{t: t, registry: registry.New()}
+}
+
+// newServiceInMemory returns a service for tests in virtual time.
+func newServiceInMemory(t testing.TB) *testService {
+	return &testService{t: t, registry: registry.New(), network: new(memnet.Network)}
 }
 
 // register adds an instance and returns its ID: p1, p2 and so on.
@@ -61,13 +68,14 @@ func (s *testService) deregister(id string) {
 // serve adds an instance with a handler.
 func (s *testService) serve(h http.HandlerFunc) *httptest.Server {
 	s.t.Helper()
-	server := httptest.NewServer(h)
+	server := &httptest.Server{Listener: s.listen(), Config: &http.Server{Handler: h}}
+	server.Start()
 	s.t.Cleanup(server.Close)
 	s.register(server.Listener.Addr().String())
 	return server
 }
 
-// serveUnstarted adds an instance with HTTP/2 over TLS. The server sends the states of its connections to the channel.
+// serveHTTP2 adds an instance with HTTP/2 over TLS. The server sends the states of its connections to the channel.
 func (s *testService) serveHTTP2(h http.Handler, change func(*http.Server)) (id string, states chan http.ConnState) {
 	s.t.Helper()
 	server := httptest.NewUnstartedServer(h)
@@ -85,7 +93,7 @@ func (s *testService) serveHTTP2(h http.Handler, change func(*http.Server)) (id 
 // refuse adds an instance that refuses connections.
 func (s *testService) refuse() {
 	s.t.Helper()
-	l := listen(s.t)
+	l := s.listen()
 	_ = l.Close()
 	s.register(l.Addr().String())
 }
@@ -93,7 +101,7 @@ func (s *testService) refuse() {
 // serveConns adds an instance that passes its connections to a function.
 func (s *testService) serveConns(serve func(net.Conn)) {
 	s.t.Helper()
-	l := listen(s.t)
+	l := s.listen()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -116,6 +124,11 @@ func (s *testService) serveConns(serve func(net.Conn)) {
 func (s *testService) transport(opts ...Option) *Transport {
 	s.t.Helper()
 	opts = append([]Option{WithStrategy("round-robin"), WithBudget(Budget{Floor: 1000})}, opts...)
+	if s.network != nil {
+		base := defaultBase()
+		base.DialContext = s.network.DialContext
+		opts = append(opts, WithBase(base))
+	}
 	t, err := New(lb.Local(s.registry), opts...)
 	if err != nil {
 		s.t.Fatal(err)
@@ -182,7 +195,7 @@ type testServer struct {
 }
 
 func (s *testService) start(h http.Handler, p *protocol) *testServer {
-	l := listen(s.t)
+	l := s.listen()
 	server := &http.Server{Handler: h, Protocols: p.protocols, ErrorLog: log.New(io.Discard, "", 0)}
 	w := &testServer{server: server, done: make(chan struct{})}
 	go func() {
@@ -226,6 +239,13 @@ func (s *testService) serveInMemory(p *protocol, handlers ...http.HandlerFunc) *
 func (s *testServer) kill() {
 	_ = s.server.Close()
 	<-s.done
+}
+
+func (s *testService) listen() net.Listener {
+	if s.network != nil {
+		return s.network.Listen()
+	}
+	return listen(s.t)
 }
 
 func listen(t testing.TB) net.Listener {
@@ -331,7 +351,7 @@ func checkNothingInFlight(t testing.TB, tr *Transport) {
 
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	testutil.Eventually(t, 5*time.Second, func() error {
+	testutil.Eventually(t, 30*time.Second, func() error {
 		if !ok() {
 			return errors.New("not true: " + what)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -19,29 +20,31 @@ import (
 func TestBrokenPathBlocksNoOther(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
 		t.Run(strategy, func(t *testing.T) {
-			s := newTestService(t)
-			mux := http.NewServeMux()
-			mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "charged") })
-			mux.HandleFunc("/report", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
-			mux.HandleFunc("/slow", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-			for range 3 {
-				s.serve(mux.ServeHTTP)
-			}
-			tr := s.transport(WithStrategy(strategy))
-			c := &http.Client{Transport: tr}
-			for range 30 {
-				for range 4 {
-					if r, err := c.Get("http://payments/report"); err == nil {
+			synctest.Test(t, func(t *testing.T) {
+				s := newServiceInMemory(t)
+				mux := http.NewServeMux()
+				mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "charged") })
+				mux.HandleFunc("/report", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
+				mux.HandleFunc("/slow", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+				for range 3 {
+					s.serve(mux.ServeHTTP)
+				}
+				tr := s.transport(WithStrategy(strategy))
+				c := &http.Client{Transport: tr}
+				for range 30 {
+					for range 4 {
+						if r, err := c.Get("http://payments/report"); err == nil {
+							r.Body.Close()
+						}
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+					if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/slow", nil).WithContext(ctx)); err == nil {
 						r.Body.Close()
 					}
+					cancel()
+					get(t, c, 200, "charged")
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-				if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/slow", nil).WithContext(ctx)); err == nil {
-					r.Body.Close()
-				}
-				cancel()
-				get(t, c, 200, "charged")
-			}
+			})
 		})
 	}
 }
@@ -50,150 +53,158 @@ func TestBrokenPathBlocksNoOther(t *testing.T) {
 func TestBadInstance(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
 		t.Run(strategy, func(t *testing.T) {
-			s := newTestService(t)
-			for range 2 {
-				s.serve(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) })
-			}
-			var bad counter
-			s.serve(bad.respond(500))
-			c := s.client(WithStrategy(strategy))
-			var callers sync.WaitGroup
-			for range 8 {
-				callers.Go(func() {
-					for range 75 {
-						if r, err := c.Get("http://payments/"); err == nil {
-							_, _ = io.Copy(io.Discard, r.Body)
-							r.Body.Close()
+			synctest.Test(t, func(t *testing.T) {
+				s := newServiceInMemory(t)
+				for range 2 {
+					s.serve(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) })
+				}
+				var bad counter
+				s.serve(bad.respond(500))
+				c := s.client(WithStrategy(strategy))
+				var callers sync.WaitGroup
+				for range 8 {
+					callers.Go(func() {
+						for range 75 {
+							if r, err := c.Get("http://payments/"); err == nil {
+								_, _ = io.Copy(io.Discard, r.Body)
+								r.Body.Close()
+							}
 						}
-					}
-				})
-			}
-			callers.Wait()
-			if n := bad.Load(); n > 150 { // Without avoiding it, 200.
-				t.Errorf("%d of 600 calls went to the bad instance", n)
-			}
+					})
+				}
+				callers.Wait()
+				if n := bad.Load(); n > 150 { // Without avoiding it, 200.
+					t.Errorf("%d of 600 calls went to the bad instance", n)
+				}
+			})
 		})
 	}
 }
 
 // TestRecoveredServiceOfStreams: its breaker must close when the headers of a stream arrive. No stream ends.
 func TestRecoveredServiceOfStreams(t *testing.T) {
-	for _, accept := range []string{"", "text/event-stream"} {
-		s := newTestService(t)
-		var ill atomic.Bool
-		ill.Store(true)
-		s.serve(func(w http.ResponseWriter, r *http.Request) {
-			if ill.Load() {
-				w.WriteHeader(503)
-				return
+	synctest.Test(t, func(t *testing.T) {
+		for _, accept := range []string{"", "text/event-stream"} {
+			s := newServiceInMemory(t)
+			var ill atomic.Bool
+			ill.Store(true)
+			s.serve(func(w http.ResponseWriter, r *http.Request) {
+				if ill.Load() {
+					w.WriteHeader(503)
+					return
+				}
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			})
+			config := breaker.Config{ConsecutiveFailures: 3, OpenFor: 50 * time.Millisecond, ProbesToClose: 2}
+			tr := s.transport(WithBalancer(lb.WithBreaker(config)), WithRetries(0))
+			listen := func() error {
+				r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/", nil, "Accept", accept))
+				if err == nil {
+					t.Cleanup(func() { _ = r.Body.Close() })
+				}
+				return err
 			}
-			_ = http.NewResponseController(w).Flush()
-			<-r.Context().Done()
-		})
-		config := breaker.Config{ConsecutiveFailures: 3, OpenFor: 50 * time.Millisecond, ProbesToClose: 2}
-		tr := s.transport(WithBalancer(lb.WithBreaker(config)), WithRetries(0))
-		listen := func() error {
-			r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/", nil, "Accept", accept))
-			if err == nil {
-				t.Cleanup(func() { _ = r.Body.Close() })
+			eventually(t, "the breaker opens", func() bool { return errors.Is(listen(), breaker.ErrOpen) })
+			ill.Store(false)
+			eventually(t, "the breaker admits a stream", func() bool { return listen() == nil })
+			for range 20 {
+				if err := listen(); err != nil {
+					t.Errorf("Accept %q: %v", accept, err)
+				}
 			}
-			return err
 		}
-		eventually(t, "the breaker opens", func() bool { return errors.Is(listen(), breaker.ErrOpen) })
-		ill.Store(false)
-		eventually(t, "the breaker admits a stream", func() bool { return listen() == nil })
-		for range 20 {
-			if err := listen(); err != nil {
-				t.Errorf("Accept %q: %v", accept, err)
-			}
-		}
-	}
+	})
 }
 
 // TestRestartBreaksStreams: that says nothing about the instance after the restart.
 func TestRestartBreaksStreams(t *testing.T) {
-	s := newTestService(t)
-	server := s.serve(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/events" {
-			_ = http.NewResponseController(w).Flush()
-			<-r.Context().Done()
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		server := s.serve(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/events" {
+				_ = http.NewResponseController(w).Flush()
+				<-r.Context().Done()
+			}
+		})
+		tr := s.transport(WithStrategy("adaptive"), sensitiveBreaker)
+		c := &http.Client{Transport: tr}
+		var bodies []io.ReadCloser
+		for range 20 {
+			r, err := c.Get("http://payments/events")
+			if err != nil {
+				t.Fatal(err)
+			}
+			bodies = append(bodies, r.Body)
 		}
-	})
-	tr := s.transport(WithStrategy("adaptive"), sensitiveBreaker)
-	c := &http.Client{Transport: tr}
-	var bodies []io.ReadCloser
-	for range 20 {
-		r, err := c.Get("http://payments/events")
-		if err != nil {
-			t.Fatal(err)
+		time.Sleep(lb.FairTime)
+		server.CloseClientConnections()
+		for _, b := range bodies {
+			if _, err := io.ReadAll(b); err == nil {
+				t.Error("the stream did not break")
+			}
+			_ = b.Close()
 		}
-		bodies = append(bodies, r.Body)
-	}
-	time.Sleep(lb.FairTime)
-	server.CloseClientConnections()
-	for _, b := range bodies {
-		if _, err := io.ReadAll(b); err == nil {
-			t.Error("the stream did not break")
-		}
-		_ = b.Close()
-	}
-	get(t, c, 200, "")
-	tr.endpoints(func(_ string, e *lb.Endpoint) {
-		if e.State != lb.Ready || e.SuccessRate != 1 {
-			t.Errorf("%+v", e)
-		}
+		get(t, c, 200, "")
+		tr.endpoints(func(_ string, e *lb.Endpoint) {
+			if e.State != lb.Ready || e.SuccessRate != 1 {
+				t.Errorf("%+v", e)
+			}
+		})
 	})
 }
 
 // TestLongPollsAreNoLoad: two instances have waiting long polls, and a new one has none.
 func TestLongPollsAreNoLoad(t *testing.T) {
-	s := newTestService(t)
-	polling, calls := make(chan struct{}, 40), [3]atomic.Int64{}
-	serve := func(n int) {
-		s.serve(func(_ http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/poll" {
-				polling <- struct{}{}
-				<-r.Context().Done()
-				return
-			}
-			calls[n].Add(1)
-			time.Sleep(5 * time.Millisecond)
-		})
-	}
-	serve(0)
-	serve(1)
-	tr := s.transport(WithStrategy("adaptive"))
-	c := &http.Client{Transport: tr}
-	ctx, cancel := context.WithCancel(t.Context())
-	var polls sync.WaitGroup
-	defer polls.Wait()
-	defer cancel()
-	for range 40 {
-		polls.Go(func() {
-			if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/poll", nil).WithContext(WithStream(ctx))); err == nil {
-				r.Body.Close()
-			}
-		})
-	}
-	for range 40 {
-		<-polling
-	}
-	serve(2)
-	eventually(t, "the new instance is used", func() bool { get(t, c, 200, ""); return calls[2].Load() > 0 })
-	var callers sync.WaitGroup
-	for range 8 {
-		callers.Go(func() {
-			for range 50 {
-				if r, err := c.Get("http://payments/"); err == nil {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		polling, calls := make(chan struct{}, 40), [3]atomic.Int64{}
+		serve := func(n int) {
+			s.serve(func(_ http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/poll" {
+					polling <- struct{}{}
+					<-r.Context().Done()
+					return
+				}
+				calls[n].Add(1)
+				time.Sleep(5 * time.Millisecond)
+			})
+		}
+		serve(0)
+		serve(1)
+		tr := s.transport(WithStrategy("adaptive"))
+		c := &http.Client{Transport: tr}
+		ctx, cancel := context.WithCancel(t.Context())
+		var polls sync.WaitGroup
+		defer polls.Wait()
+		defer cancel()
+		for range 40 {
+			polls.Go(func() {
+				if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/poll", nil).WithContext(WithStream(ctx))); err == nil {
 					r.Body.Close()
 				}
-			}
-		})
-	}
-	callers.Wait()
-	if n := calls[2].Load(); n > 300 {
-		t.Errorf("%d of 400 calls went to the new instance", n)
-	}
+			})
+		}
+		for range 40 {
+			<-polling
+		}
+		serve(2)
+		eventually(t, "the new instance is used", func() bool { get(t, c, 200, ""); return calls[2].Load() > 0 })
+		var callers sync.WaitGroup
+		for range 8 {
+			callers.Go(func() {
+				for range 50 {
+					if r, err := c.Get("http://payments/"); err == nil {
+						r.Body.Close()
+					}
+				}
+			})
+		}
+		callers.Wait()
+		if n := calls[2].Load(); n > 300 {
+			t.Errorf("%d of 400 calls went to the new instance", n)
+		}
+	})
 }
 
 // TestErrorsNameTheirCause: when nothing is sent any more, the error must still say what is wrong.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -144,22 +145,24 @@ func TestRetryAfterHeader(t *testing.T) {
 		"429, the time is too long for any instance": {new(counter).respond(429, "Retry-After", "60"), 1, 429, 0, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newTestService(t)
-			var called atomic.Bool
-			for range 1 + c.others {
-				s.serve(func(w http.ResponseWriter, r *http.Request) {
-					if called.CompareAndSwap(false, true) {
-						c.first(w, r)
-					} else {
-						new(counter).respond(200)(w, r)
-					}
-				})
-			}
-			start := time.Now()
-			get(t, s.client(), c.status, fmt.Sprintf("%d ", c.status))
-			if d := time.Since(start); d < c.min || d > c.max {
-				t.Errorf("it took %v", d)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				s := newServiceInMemory(t)
+				var called atomic.Bool
+				for range 1 + c.others {
+					s.serve(func(w http.ResponseWriter, r *http.Request) {
+						if called.CompareAndSwap(false, true) {
+							c.first(w, r)
+						} else {
+							new(counter).respond(200)(w, r)
+						}
+					})
+				}
+				start := time.Now()
+				get(t, s.client(), c.status, fmt.Sprintf("%d ", c.status))
+				if d := time.Since(start); d < c.min || d > c.max {
+					t.Errorf("it took %v", d)
+				}
+			})
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -28,10 +29,12 @@ import (
 
 // TestMisbehavingInstance has a second instance that works.
 func TestMisbehavingInstance(t *testing.T) {
-	block := make(chan struct{})
-	defer close(block)
+	t.Run("does not respond", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			checkMisbehavingInstance(t, newServiceInMemory(t), func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
+		})
+	})
 	for name, serve := range map[string]func(net.Conn){
-		"does not respond":     func(net.Conn) { <-block },
 		"closes at once":       func(net.Conn) {},
 		"closes after request": func(c net.Conn) { readRequest(c) },
 		"resets":               func(c net.Conn) { readRequest(c); _ = c.(*net.TCPConn).SetLinger(0) },
@@ -39,31 +42,34 @@ func TestMisbehavingInstance(t *testing.T) {
 		"incomplete headers":   func(c net.Conn) { readRequest(c); fmt.Fprint(c, "HTTP/1.1 200 OK\r\nConte") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newTestService(t)
-			var calls atomic.Int64
-			s.serveConns(func(c net.Conn) { calls.Add(1); serve(c) })
-			s.serve(new(counter).respond(200))
-			tr := s.transport(WithTryTimeout(400 * time.Millisecond))
-			c := &http.Client{Transport: tr}
-			for range 4 {
-				get(t, c, 200, "200 ")
-			}
-			for range 4 { // A POST must not be sent again.
-				r, err := post(t, c, strings.NewReader("ten"))
-				if err == nil {
-					checkResponse(t, r, err, 200, "200 ten")
-					continue
-				}
-				if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 || e.Instance != "p1" {
-					t.Errorf("got %v", err)
-				}
-			}
-			if calls.Load() == 0 {
-				t.Error("the misbehaving instance was never called")
-			}
-			eventually(t, "no call is in flight", func() bool { return inFlight(tr) == 0 })
+			checkMisbehavingInstance(t, newTestService(t), serve)
 		})
 	}
+}
+
+func checkMisbehavingInstance(t *testing.T, s *testService, serve func(net.Conn)) {
+	var calls atomic.Int64
+	s.serveConns(func(c net.Conn) { calls.Add(1); serve(c) })
+	s.serve(new(counter).respond(200))
+	tr := s.transport()
+	c := &http.Client{Transport: tr}
+	for range 4 {
+		get(t, c, 200, "200 ")
+	}
+	for range 4 { // A POST must not be sent again.
+		r, err := post(t, c, strings.NewReader("ten"))
+		if err == nil {
+			checkResponse(t, r, err, 200, "200 ten")
+			continue
+		}
+		if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 || e.Instance != "p1" {
+			t.Errorf("got %v", err)
+		}
+	}
+	if calls.Load() == 0 {
+		t.Error("the misbehaving instance was never called")
+	}
+	eventually(t, "no call is in flight", func() bool { return inFlight(tr) == 0 })
 }
 
 func TestIncompleteResponseBodyIsAFailure(t *testing.T) {

@@ -18,25 +18,29 @@ import (
 // TestBodyMayTakeLongerThanTryTimeout: failsafe-go canceled the context of a try before its body was read (issues #65 and
 // #123).
 func TestBodyMayTakeLongerThanTryTimeout(t *testing.T) {
-	s := newTestService(t)
-	const timeout = 50 * time.Millisecond
-	s.serve(func(w http.ResponseWriter, _ *http.Request) {
-		w.(http.Flusher).Flush()
-		time.Sleep(3 * timeout)
-		fmt.Fprint(w, "late")
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		const timeout = 50 * time.Millisecond
+		s.serve(func(w http.ResponseWriter, _ *http.Request) {
+			w.(http.Flusher).Flush()
+			time.Sleep(3 * timeout)
+			fmt.Fprint(w, "late")
+		})
+		get(t, s.client(WithTryTimeout(timeout)), 200, "late")
+		get(t, s.client(WithTryTimeout(timeout), WithHedging(Hedging{After: time.Second})), 200, "late")
 	})
-	get(t, s.client(WithTryTimeout(timeout)), 200, "late")
-	get(t, s.client(WithTryTimeout(timeout), WithHedging(Hedging{After: time.Second})), 200, "late")
 }
 
 func TestTryTimeout(t *testing.T) {
-	s := newTestService(t)
-	s.serve(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body); <-r.Context().Done() })
-	_, err := post(t, s.client(WithTryTimeout(20*time.Millisecond)), strings.NewReader("ten"))
-	var timeout interface{ Timeout() bool }
-	if !errors.As(err, &timeout) || !timeout.Timeout() || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		s.serve(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body); <-r.Context().Done() })
+		_, err := post(t, s.client(WithTryTimeout(20*time.Millisecond)), strings.NewReader("ten"))
+		var timeout interface{ Timeout() bool }
+		if !errors.As(err, &timeout) || !timeout.Timeout() || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 // respondAfter returns a handler that responds after d, without reading the body.

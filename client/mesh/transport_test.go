@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/lb"
@@ -164,39 +165,43 @@ func TestCancelBeforeInstancesAreKnown(t *testing.T) {
 }
 
 func TestServerLoadReachesBalancer(t *testing.T) {
-	s := newTestService(t)
-	var busy, idle counter
-	s.serve(busy.respond(200, lb.LoadHeader, lb.Load{InFlight: 70, Latency: time.Second}.String()))
-	s.serve(idle.respond(200, lb.LoadHeader, lb.Load{InFlight: 1, Latency: time.Millisecond}.String()))
-	c := s.client(WithStrategy("adaptive"))
-	for range 50 {
-		get(t, c, 200, "200 ")
-	}
-	if busy.Load() > 5 {
-		t.Errorf("the busy instance got %d of 50 calls", busy.Load())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		var busy, idle counter
+		s.serve(busy.respond(200, lb.LoadHeader, lb.Load{InFlight: 70, Latency: time.Second}.String()))
+		s.serve(idle.respond(200, lb.LoadHeader, lb.Load{InFlight: 1, Latency: time.Millisecond}.String()))
+		c := s.client(WithStrategy("adaptive"))
+		for range 50 {
+			get(t, c, 200, "200 ")
+		}
+		if busy.Load() > 5 {
+			t.Errorf("the busy instance got %d of 50 calls", busy.Load())
+		}
+	})
 }
 
 // TestLatencyEndsWithHeaders compares an instance with slow bodies to one with slow headers.
 func TestLatencyEndsWithHeaders(t *testing.T) {
-	s := newTestService(t)
-	var slowBody, slowHeaders atomic.Int64
-	s.serve(func(w http.ResponseWriter, _ *http.Request) {
-		slowBody.Add(1)
-		w.(http.Flusher).Flush()
-		time.Sleep(40 * time.Millisecond)
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		var slowBody, slowHeaders atomic.Int64
+		s.serve(func(w http.ResponseWriter, _ *http.Request) {
+			slowBody.Add(1)
+			w.(http.Flusher).Flush()
+			time.Sleep(40 * time.Millisecond)
+		})
+		s.serve(func(http.ResponseWriter, *http.Request) {
+			slowHeaders.Add(1)
+			time.Sleep(20 * time.Millisecond)
+		})
+		c := s.client(WithStrategy("adaptive"))
+		for range 20 {
+			get(t, c, 200, "")
+		}
+		if slowBody.Load() < slowHeaders.Load() {
+			t.Errorf("%d calls with slow bodies, %d with slow headers", slowBody.Load(), slowHeaders.Load())
+		}
 	})
-	s.serve(func(http.ResponseWriter, *http.Request) {
-		slowHeaders.Add(1)
-		time.Sleep(20 * time.Millisecond)
-	})
-	c := s.client(WithStrategy("adaptive"))
-	for range 20 {
-		get(t, c, 200, "")
-	}
-	if slowBody.Load() < slowHeaders.Load() {
-		t.Errorf("%d calls with slow bodies, %d with slow headers", slowBody.Load(), slowHeaders.Load())
-	}
 }
 
 func TestCallsWithTheSameKeyUseOneInstance(t *testing.T) {

@@ -58,11 +58,7 @@ func TestTokenIsSent(t *testing.T) {
 		token = r.Header.Get("Authorization")
 		answering(w, r)
 	})
-	c, err := NewWith(Options{Addresses: []string{node.url}, Token: "secret"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := clientWith(t, Options{Addresses: []string{node.url}, Token: "secret"})
 	do(t, c, ListServices(Query{}))
 	if token != "Bearer secret" {
 		t.Errorf("%q", token)
@@ -76,11 +72,7 @@ func TestUserAgentNamesProgramAndUser(t *testing.T) {
 		agent = r.UserAgent()
 		answering(w, r)
 	})
-	c, err := New(node.url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := client(t, node.url)
 	do(t, c, ListServices(Query{}))
 	if !strings.HasPrefix(agent, "api.test") || !strings.Contains(agent, "(anna@") {
 		t.Errorf("%q", agent)

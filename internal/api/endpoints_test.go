@@ -28,31 +28,35 @@ func do[T any](t *testing.T, c *Client, call Call[T]) {
 }
 
 func TestWritesGoToTheLeader(t *testing.T) {
-	hint := ""
-	first, leader := serve(t, pointing(&hint)), serve(t, pointing(&hint))
-	hint = leader.url
-	c := client(t, first.url)
-	do(t, c, ListServices(Query{}))
-	for range 5 {
-		do(t, c, Deregister("payments", "p1", 0))
+	synctest.Test(t, func(t *testing.T) {
+		hint := ""
+		first, leader := serve(t, pointing(&hint)), serve(t, pointing(&hint))
+		hint = leader.url
+		c := client(t, first.url)
 		do(t, c, ListServices(Query{}))
-	}
-	if first.asked.Load() != 6 || leader.asked.Load() != 5 {
-		t.Errorf("the first node was asked %d times, the leader %d times", first.asked.Load(), leader.asked.Load())
-	}
+		for range 5 {
+			do(t, c, Deregister("payments", "p1", 0))
+			do(t, c, ListServices(Query{}))
+		}
+		if first.asked.Load() != 6 || leader.asked.Load() != 5 {
+			t.Errorf("the first node was asked %d times, the leader %d times", first.asked.Load(), leader.asked.Load())
+		}
+	})
 }
 
 func TestUnreachableLeaderIsNotTriedForEveryWrite(t *testing.T) {
-	hint := unreachable(t)
-	first := serve(t, pointing(&hint))
-	c := client(t, first.url)
-	do(t, c, ListServices(Query{}))
-	for range 5 {
-		do(t, c, Deregister("payments", "p1", 0))
-	}
-	if c.endpoints.leader != "" || first.asked.Load() != 6 {
-		t.Errorf("leader %q; the node was asked %d times", c.endpoints.leader, first.asked.Load())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		hint := unreachable(t)
+		first := serve(t, pointing(&hint))
+		c := client(t, first.url)
+		do(t, c, ListServices(Query{}))
+		for range 5 {
+			do(t, c, Deregister("payments", "p1", 0))
+		}
+		if c.endpoints.leader != "" || first.asked.Load() != 6 {
+			t.Errorf("leader %q; the node was asked %d times", c.endpoints.leader, first.asked.Load())
+		}
+	})
 }
 
 func TestInvalidLeaderAddressIsIgnored(t *testing.T) {

@@ -7,39 +7,38 @@ import (
 	"io"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
 )
 
 func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
-	silent := serve(t, func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
-		<-r.Context().Done()
-	})
-	broken := serve(t, hangingUp)
-	leaderless := serve(t, failing(CodeNoLeader, NotApplied))
-	good := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != PathHeartbeats || r.Header.Get(HeaderIdempotencyKey) != "" {
-			t.Errorf("request for %s with the key %q", r.URL.Path, r.Header.Get(HeaderIdempotencyKey))
+	synctest.Test(t, func(t *testing.T) {
+		silent := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
+			<-r.Context().Done()
+		})
+		broken := serve(t, hangingUp)
+		leaderless := serve(t, failing(CodeNoLeader, NotApplied))
+		good := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != PathHeartbeats || r.Header.Get(HeaderIdempotencyKey) != "" {
+				t.Errorf("request for %s with the key %q", r.URL.Path, r.Header.Get(HeaderIdempotencyKey))
+			}
+			_, _ = io.WriteString(w, `{"renewed": 1}`)
+		})
+		c := client(t, silent.url, broken.url, leaderless.url, good.url)
+		began := time.Now()
+		if _, err := Do(t.Context(), c, SendHeartbeats(200*time.Millisecond, Heartbeat{Service: "payments", ID: "p1"})); err != nil {
+			t.Fatal(err)
 		}
-		_, _ = io.WriteString(w, `{"renewed": 1}`)
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("it took %s, and the silent node had 200 ms", took)
+		}
+		if good.asked.Load() != 1 {
+			t.Errorf("the last node was asked %d times", good.asked.Load())
+		}
 	})
-	client, err := New(silent.url, broken.url, leaderless.url, good.url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	began := time.Now()
-	if _, err := Do(t.Context(), client, SendHeartbeats(200*time.Millisecond, Heartbeat{Service: "payments", ID: "p1"})); err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("it took %s, and the silent node had 200 ms", took)
-	}
-	if good.asked.Load() != 1 {
-		t.Errorf("the last node was asked %d times", good.asked.Load())
-	}
 }
 
 func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
@@ -64,28 +63,27 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 		"a redirect":                 {redirecting, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first, second := serve(t, c.first), serve(t, answering)
-			asks := func(what string, call request, want bool) {
-				first.asked.Store(0)
-				second.asked.Store(0)
-				if name == "silent" {
-					call.timeout = time.Second // enough for a busy machine
+			synctest.Test(t, func(t *testing.T) {
+				first, second := serve(t, c.first), serve(t, answering)
+				asks := func(what string, call request, want bool) {
+					first.asked.Store(0)
+					second.asked.Store(0)
+					_, err := Do(t.Context(), client(t, first.url, second.url), Call[DeregisterResponse]{call})
+					if went := second.asked.Load() == 1; went != want || (err == nil) != want || first.asked.Load() != 1 {
+						t.Errorf(
+							"%s: continued: %v (%v), want %v; the first node was asked %d times",
+							what,
+							went,
+							err,
+							want,
+							first.asked.Load(),
+						)
+					}
 				}
-				_, err := Do(t.Context(), client(t, first.url, second.url), Call[DeregisterResponse]{call})
-				if went := second.asked.Load() == 1; went != want || (err == nil) != want || first.asked.Load() != 1 {
-					t.Errorf(
-						"%s: continued: %v (%v), want %v; the first node was asked %d times",
-						what,
-						went,
-						err,
-						want,
-						first.asked.Load(),
-					)
-				}
-			}
-			asks("read", ListServices(Query{}).request, c.repeatable)
-			asks("write", Deregister("payments", "p1", 0).request, c.repeatable)
-			asks("command", RemoveNode("n2", false).request, c.command)
+				asks("read", ListServices(Query{}).request, c.repeatable)
+				asks("write", Deregister("payments", "p1", 0).request, c.repeatable)
+				asks("command", RemoveNode("n2", false).request, c.command)
+			})
 		})
 	}
 }
@@ -149,25 +147,27 @@ func TestUnknownOutcomeOfWrites(t *testing.T) {
 		"refused":         {failing(CodeInvalidRequest, NotApplied), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			call := Deregister("payments", "p1", 0)
-			call.timeout = 100 * time.Millisecond
-			_, err := Do(t.Context(), client(t, serve(t, c.node).url), call)
-			if err == nil || fault.IsUnknown(err) != c.want {
-				t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.want)
-			}
-			read := ListServices(Query{})
-			read.timeout = call.timeout
-			if _, err := Do(t.Context(), client(t, serve(t, c.node).url), read); c.want && name != "unknown" &&
-				fault.IsUnknown(err) {
-				t.Errorf("a read's outcome is not unknown: %v", err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				call := Deregister("payments", "p1", 0)
+				call.timeout = 100 * time.Millisecond
+				_, err := Do(t.Context(), client(t, serve(t, c.node).url), call)
+				if err == nil || fault.IsUnknown(err) != c.want {
+					t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.want)
+				}
+				read := ListServices(Query{})
+				read.timeout = call.timeout
+				if _, err := Do(t.Context(), client(t, serve(t, c.node).url), read); c.want && name != "unknown" &&
+					fault.IsUnknown(err) {
+					t.Errorf("a read's outcome is not unknown: %v", err)
+				}
+			})
 		})
 	}
 }
 
 func TestUnreachableNodesAreSkipped(t *testing.T) {
 	alive := serve(t, answering)
-	c := client(t, unreachable(t), "http://no.such.host.invalid:7300", alive.url)
+	c := client(t, unreachable(t), unreachable(t), alive.url)
 	answer, err := Do(t.Context(), c, Deregister("payments", "p1", 0))
 	if err != nil || answer.Body.Index != 7 || answer.Index != 7 {
 		t.Errorf("%+v, %v", answer, err)
@@ -204,11 +204,13 @@ func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
 }
 
 func TestContextDeadlineIsKept(t *testing.T) {
-	first, second := serve(t, silent), serve(t, answering)
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
-	if !errors.Is(err, fault.ErrTimeout) || second.asked.Load() != 0 {
-		t.Errorf("%v; the second node was asked %d times", err, second.asked.Load())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		first, second := serve(t, silent), serve(t, answering)
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
+		if !errors.Is(err, fault.ErrTimeout) || second.asked.Load() != 0 {
+			t.Errorf("%v; the second node was asked %d times", err, second.asked.Load())
+		}
+	})
 }

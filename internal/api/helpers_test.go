@@ -3,12 +3,14 @@ package api
 import (
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/memnet"
 )
+
+var network memnet.Network
 
 // testNode is a server with a fixed behaviour that counts its requests.
 type testNode struct {
@@ -19,7 +21,7 @@ type testNode struct {
 func serve(t *testing.T, handle http.HandlerFunc) *testNode {
 	t.Helper()
 	n := &testNode{}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := network.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n.asked.Add(1)
 		handle(w, r)
 	}))
@@ -70,20 +72,23 @@ func redirecting(w http.ResponseWriter, r *http.Request) {
 // unreachable returns an address where no server listens.
 func unreachable(t *testing.T) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	listener := network.Listen()
 	defer listener.Close()
 	return "http://" + listener.Addr().String()
 }
 
 func client(t *testing.T, addresses ...string) *Client {
 	t.Helper()
-	c, err := New(addresses...)
+	return clientWith(t, Options{Addresses: addresses})
+}
+
+func clientWith(t *testing.T, o Options) *Client {
+	t.Helper()
+	c, err := NewWith(o)
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.http.Transport.(*http.Transport).DialContext = network.DialContext
 	t.Cleanup(c.Close)
 	return c
 }

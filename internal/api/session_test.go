@@ -40,11 +40,7 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 		}
 		answering(w, r)
 	})
-	c, err := NewWith(Options{Addresses: []string{node.url}, Session: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
 	if err := RefreshEndpoints(t.Context(), c); !errors.Is(err, ErrClusterMismatch) {
 		t.Errorf("a read returns %v", err)
@@ -67,11 +63,7 @@ func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 		}
 		fmt.Fprint(w, `{"index": 7}`)
 	})
-	c, err := NewWith(Options{Addresses: []string{node.url}, Session: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
 	for range 2 {
 		if answer, err := Retry(t.Context(), c, ListServices(Query{})); err != nil || answer.Index != 7 {

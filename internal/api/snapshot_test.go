@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -47,46 +48,54 @@ func restoring(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestSaveSnapshotFromFirstAvailableNode(t *testing.T) {
-	none, one := serve(t, failing(CodeNoLeader, "")), serve(t, sending)
-	got, err := save(t, stall, unreachable(t), none.url, one.url)
-	if err != nil || got != "the snapshot" || none.asked.Load() != 1 {
-		t.Errorf("got %q, error %v; the one without was asked %d times", got, err, none.asked.Load())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		none, one := serve(t, failing(CodeNoLeader, "")), serve(t, sending)
+		got, err := save(t, stall, unreachable(t), none.url, one.url)
+		if err != nil || got != "the snapshot" || none.asked.Load() != 1 {
+			t.Errorf("got %q, error %v; the one without was asked %d times", got, err, none.asked.Load())
+		}
+	})
 }
 
 func TestSaveSnapshotFailsIfTheConnectionIsClosed(t *testing.T) {
-	cut, whole := serve(t, cuttingOff), serve(t, sending)
-	got, err := save(t, stall, cut.url, whole.url)
-	if err == nil || !strings.Contains(err.Error(), cut.url) {
-		t.Errorf("got %q, error %v", got, err)
-	}
-	if whole.asked.Load() != 0 {
-		t.Error("the next node's snapshot was appended to an incomplete one")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		cut, whole := serve(t, cuttingOff), serve(t, sending)
+		got, err := save(t, stall, cut.url, whole.url)
+		if err == nil || !strings.Contains(err.Error(), cut.url) {
+			t.Errorf("got %q, error %v", got, err)
+		}
+		if whole.asked.Load() != 0 {
+			t.Error("the next node's snapshot was appended to an incomplete one")
+		}
+	})
 }
 
 func TestSaveSnapshotAcceptsSlowProgress(t *testing.T) {
-	slow := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		for range 6 {
-			time.Sleep(stall / 2)
-			fmt.Fprint(w, "part ")
-			_ = http.NewResponseController(w).Flush()
+	synctest.Test(t, func(t *testing.T) {
+		slow := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			for range 6 {
+				time.Sleep(stall / 2)
+				fmt.Fprint(w, "part ")
+				_ = http.NewResponseController(w).Flush()
+			}
+		})
+		if got, err := save(t, stall, slow.url); err != nil || got != strings.Repeat("part ", 6) {
+			t.Errorf("got %q, error %v", got, err)
 		}
 	})
-	if got, err := save(t, stall, slow.url); err != nil || got != strings.Repeat("part ", 6) {
-		t.Errorf("got %q, error %v", got, err)
-	}
 }
 
 func TestSaveSnapshotFailsWithoutProgress(t *testing.T) {
-	stuck := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprint(w, "part")
-		_ = http.NewResponseController(w).Flush()
-		silent(w, r)
+	synctest.Test(t, func(t *testing.T) {
+		stuck := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, "part")
+			_ = http.NewResponseController(w).Flush()
+			silent(w, r)
+		})
+		if got, err := save(t, stall, stuck.url); !errors.Is(err, fault.ErrTimeout) {
+			t.Errorf("got %q, error %v", got, err)
+		}
 	})
-	if got, err := save(t, stall, stuck.url); !errors.Is(err, fault.ErrTimeout) {
-		t.Errorf("got %q, error %v", got, err)
-	}
 }
 
 func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
@@ -103,30 +112,34 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 		"a hang-up":                 {hangingUp, false, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first, next := serve(t, c.first), serve(t, restoring)
-			answer, err := restore(t, first.url, next.url)
-			if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
-				t.Fatalf("the next one was asked %d times, error %v", next.asked.Load(), err)
-			}
-			if want := (RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
-				(answer.Body != want || answer.Index != 42) {
-				t.Errorf("answered %+v", answer)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				first, next := serve(t, c.first), serve(t, restoring)
+				answer, err := restore(t, first.url, next.url)
+				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
+					t.Fatalf("the next one was asked %d times, error %v", next.asked.Load(), err)
+				}
+				if want := (RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
+					(answer.Body != want || answer.Index != 42) {
+					t.Errorf("answered %+v", answer)
+				}
+			})
 		})
 	}
 }
 
 func TestRefusedRestoreSendsNoBody(t *testing.T) {
-	refusing := serve(t, failing(CodeConflict, NotApplied))
-	sent := 0
-	size := int64(64 << 20)
-	_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), stall, readerAt(func(b []byte) { sent += len(b) }), size)
-	if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
-		t.Errorf("error %v", err)
-	}
-	if sent > 1<<20 {
-		t.Errorf("%d bytes were sent to a node that refused", sent)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		refusing := serve(t, failing(CodeConflict, NotApplied))
+		sent := 0
+		size := int64(64 << 20)
+		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), stall, readerAt(func(b []byte) { sent += len(b) }), size)
+		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
+			t.Errorf("error %v", err)
+		}
+		if sent > 1<<20 {
+			t.Errorf("%d bytes were sent to a node that refused", sent)
+		}
+	})
 }
 
 type readerAt func(b []byte)
@@ -137,28 +150,32 @@ func (r readerAt) ReadAt(b []byte, _ int64) (int, error) {
 }
 
 func TestRestoreMayTakeLongerThanTheIdleTimeout(t *testing.T) {
-	slow := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		time.Sleep(3 * stall)
-		fmt.Fprint(w, `{"index": 42}`)
+	synctest.Test(t, func(t *testing.T) {
+		slow := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			time.Sleep(3 * stall)
+			fmt.Fprint(w, `{"index": 42}`)
+		})
+		if answer, err := restore(t, slow.url); err != nil || answer.Body.Index != 42 {
+			t.Errorf("answered %+v, error %v", answer, err)
+		}
 	})
-	if answer, err := restore(t, slow.url); err != nil || answer.Body.Index != 42 {
-		t.Errorf("answered %+v, error %v", answer, err)
-	}
 }
 
 func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
-	given := make(chan struct{})
-	stuck := serve(t, func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.CopyN(io.Discard, r.Body, 1)
-		<-given // a server that does not read the body does not notice that the client has gone
+	synctest.Test(t, func(t *testing.T) {
+		given := make(chan struct{})
+		stuck := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.CopyN(io.Discard, r.Body, 1)
+			<-given // a server that does not read the body does not notice that the client has gone
+		})
+		defer close(given)
+		snapshot := make([]byte, 1<<20) // more than the buffers of client and server hold
+		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), stall, bytes.NewReader(snapshot), int64(len(snapshot)))
+		if !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
+			t.Errorf("error %v", err)
+		}
 	})
-	defer close(given)
-	snapshot := make([]byte, 64<<20) // more than the socket buffers hold
-	_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), stall, bytes.NewReader(snapshot), int64(len(snapshot)))
-	if !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
-		t.Errorf("error %v", err)
-	}
 }
 
 func TestCurlForSnapshots(t *testing.T) {
