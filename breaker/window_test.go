@@ -59,7 +59,7 @@ func TestStripesAreUsedEvenly(t *testing.T) {
 	wg.Wait()
 	for i, n := range used {
 		if n < goroutines/numStripes/3 {
-			t.Errorf("stripe %d has %d of %d goroutines: %v", i, n, goroutines, used)
+			t.Errorf("stripe %d has %d of %d goroutines: %v, want at least %v", i, n, goroutines, used, goroutines/numStripes/3)
 		}
 	}
 }

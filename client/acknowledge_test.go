@@ -39,7 +39,7 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if ended() != 1 || c.cache.currentSubscription().names != nil {
-			t.Errorf("%d watches ended; still subscribed: %v", ended(), c.cache.currentSubscription().names)
+			t.Errorf("%d watches ended; still subscribed: %v, want 1 and none", ended(), c.cache.currentSubscription().names)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestFailedAcknowledgementIsRepeated(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		if acks := n.acknowledged(); !slices.Contains(acks, index) || refused.Load() > 5 {
-			t.Errorf("acknowledged after 1 s: %v, after %d refusals", acks, refused.Load())
+			t.Errorf("acknowledged after 1 s: %v, after %d refusals, want the last index after at most 5", acks, refused.Load())
 		}
 		_ = c.Close()
 	})
@@ -127,7 +127,7 @@ func TestAcknowledgementsBackOff(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		if tries := refused.Load(); tries < 10 || tries > 60 {
-			t.Errorf("%d attempts within a minute", tries)
+			t.Errorf("%d attempts within a minute, want 10 to 60", tries)
 		}
 		_ = c.Close()
 	})
@@ -149,7 +149,7 @@ func TestCloseEndsTheWatchOnTheNode(t *testing.T) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if len(n.ended) != 1 {
-			t.Errorf("watches %v were ended", n.ended)
+			t.Errorf("watches %v were ended, want 1", n.ended)
 		}
 	})
 }

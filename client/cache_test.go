@@ -51,11 +51,11 @@ func TestOlderDataDoesNotReplaceNewerData(t *testing.T) {
 	e, _ := cache.use("payments")
 	cache.store(e, knownOf(5, "gone"), version{index: 8, cluster: "C1"})
 	if ids := idsOf(cache.latest(e).snapshot.Instances); len(ids) > 0 || e.version.index != 9 {
-		t.Errorf("older data replaced newer data: %v at %d", ids, e.version.index)
+		t.Errorf("older data replaced newer data: %v at %d, want nothing at 9", ids, e.version.index)
 	}
 	cache.store(e, knownOf(10, "new"), version{index: 10, cluster: "C1"})
 	if ids := idsOf(cache.latest(e).snapshot.Instances); !slices.Equal(ids, []string{"new"}) || e.version.index != 10 {
-		t.Errorf("%v as of %d", ids, e.version.index)
+		t.Errorf("%v as of %d, want [new] as of 10", ids, e.version.index)
 	}
 }
 
@@ -94,10 +94,10 @@ func TestReplacedSubscriptionChangesNothing(t *testing.T) {
 	}
 	late := []event{{kind: api.EventSnapshot, service: "payments", index: 3}}
 	if _, err := cache.apply(old, 3, "C1", late); !errors.Is(err, errReplaced) || e.data != nil || e.streamed {
-		t.Errorf("%v; known: %v, covered: %v", err, e.data, e.streamed)
+		t.Errorf("%v; known: %v, covered: %v, want errReplaced and no data", err, e.data, e.streamed)
 	}
 	if _, err := cache.apply(cache.currentSubscription(), 3, "C1", late); err != nil || e.data == nil {
-		t.Errorf("the new stream: %v; known: %v", err, e.data)
+		t.Errorf("the new stream: %v; known: %v, want data", err, e.data)
 	}
 	cache.currentSubscription().cancel()
 }
@@ -134,7 +134,7 @@ func TestCallersGetTheirOwnSlices(t *testing.T) {
 	again, _ := k.discover()
 	for _, ids := range [][]string{idsOf(again), idsOf(k.copySnapshot().Instances)} {
 		if !slices.Equal(ids, []string{"p1", "p2"}) {
-			t.Errorf("the next caller got %v", ids)
+			t.Errorf("the next caller got %v, want [p1 p2]", ids)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestIncompleteEventsAreDiscarded(t *testing.T) {
 				continue
 			}
 			if ids := fmt.Sprint(idsOf(s.Instances)); ids != "[p1 p2]" || !broken.Load() {
-				t.Errorf("%s; the first stream failed: %v", ids, broken.Load())
+				t.Errorf("%s; the first stream failed: %v, want [p1 p2] after a failure", ids, broken.Load())
 			}
 			break
 		}

@@ -39,32 +39,32 @@ func TestCacheFileAnswersWhileNoNodeDoes(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "cache")
 		keep(t, n, file)
 		if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
-			t.Fatalf("%v, %v", info.Mode(), err)
+			t.Fatalf("got %v, %v, want mode 0600", info.Mode(), err)
 		}
 		n.Close()
 		c := newClient(t, func(c *Config) { c.CacheFile, c.Timeout = file, 300*time.Millisecond }, n)
 		began := time.Now()
 		found, err := c.Discover(limited(t), "payments")
 		if err != nil || len(found) != 1 || time.Since(began) > 2*refreshTimeout {
-			t.Fatalf("%v, %v, after %s", found, err, time.Since(began))
+			t.Fatalf("%v, %v, after %s, want one instance within 2 s", found, err, time.Since(began))
 		}
 		if age, ok := c.Age("payments"); !ok || age <= 0 || age > time.Minute {
-			t.Errorf("age %v, known: %v", age, ok)
+			t.Errorf("age %v, known: %v, want an age of up to a minute", age, ok)
 		}
 		told := 0
 		for s, err := range c.Watch(limited(t), "payments") {
 			if told++; told == 1 && (err != nil || len(s.Instances) != 1) {
-				t.Errorf("first element: %+v, %v", s, err)
+				t.Errorf("first element: %+v, %v, want one instance", s, err)
 			}
 			if told == 2 {
 				if !errors.Is(err, ErrLost) {
-					t.Errorf("second element: %+v, %v", s, err)
+					t.Errorf("second element: %+v, %v, want %v", s, err, ErrLost)
 				}
 				break
 			}
 		}
 		if told != 2 {
-			t.Errorf("%d elements", told)
+			t.Errorf("%d elements, want 2", told)
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 		c := &Client{config: Config{CacheFile: file, Logger: slog.New(slog.DiscardHandler)}, cache: cache}
 		c.saveCacheFile(closed)
 		if kept, err := readCacheFile(file); err != nil || len(kept) != 1 || kept[0].StateIndex != 5 {
-			t.Fatalf("%+v, %v", kept, err)
+			t.Fatalf("got %+v, %v, want one service at index 5", kept, err)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestStreamContinuesFromCacheFile(t *testing.T) {
 			}
 		}
 		if all := streams(n); !strings.Contains(all[len(all)-1], "index=") {
-			t.Errorf("%v", all)
+			t.Errorf("got %v, want the last stream to continue from an index", all)
 		}
 	})
 }
@@ -128,7 +128,7 @@ func TestCacheFileOfAnotherClusterIsReplaced(t *testing.T) {
 		_ = c.Close()
 		kept, err := readCacheFile(file)
 		if err != nil || len(kept) != 1 || kept[0].Cluster != "C2" || kept[0].Instances[0].ID != "q1" {
-			t.Errorf("%+v, %v", kept, err)
+			t.Errorf("got %+v, %v, want q1 of cluster C2", kept, err)
 		}
 	})
 }
@@ -172,7 +172,7 @@ func TestDamagedCacheFileIsIgnored(t *testing.T) {
 			}
 			_ = c.Close()
 			if !strings.Contains(log.String(), "cache file ignored") {
-				t.Errorf("%s: the log says %q", name, log.String())
+				t.Errorf("%s: the log says %q, want a warning that the file is ignored", name, log.String())
 			}
 		}
 	})
@@ -189,7 +189,7 @@ func TestUnsuitableCacheFileIsNotRead(t *testing.T) {
 	}
 	for file, want := range map[string]string{huge: "too large", t.TempDir(): "not a regular file", os.DevNull: "not a regular file"} {
 		if _, err := readCacheFile(file); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", file, err)
+			t.Errorf("%s: %v, want an error that says why the file is unsuitable", file, err)
 		}
 	}
 }

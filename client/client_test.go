@@ -31,7 +31,7 @@ func TestConfigErrorsAreReportedTogether(t *testing.T) {
 		}
 	}
 	if strings.Contains(err.Error(), "Addrs[0]") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want no error about the valid address", err)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestTLSConfig(t *testing.T) {
 	}
 	config.Transport = http.DefaultTransport
 	if err := config.Validate(); err == nil || !strings.Contains(err.Error(), "TLSClientConfig") {
-		t.Errorf("with a transport: %v", err)
+		t.Errorf("with a transport: %v, want a hint at TLSClientConfig", err)
 	}
 }
 
@@ -88,10 +88,10 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 			}
 		}
 		if err := <-watched; !errors.Is(err, ErrClosed) {
-			t.Errorf("the watch ends with %v", err)
+			t.Errorf("the watch ends with %v, want %v", err, ErrClosed)
 		}
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("closed after %s", took)
+			t.Errorf("closed after %s, want at most %v", took, time.Second)
 		}
 		_, discovered := c.Discover(t.Context(), "payments")
 		_, asked := c.DiscoverWith(t.Context(), "payments")
@@ -102,7 +102,7 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 		}
 		for what, err := range map[string]error{"Discover": discovered, "DiscoverWith": asked, "Register": registered, "Watch": watching} {
 			if !errors.Is(err, ErrClosed) {
-				t.Errorf("%s after Close: %v", what, err)
+				t.Errorf("%s after Close: %v, want %v", what, err, ErrClosed)
 			}
 		}
 	})
@@ -126,11 +126,11 @@ func TestTooManyServices(t *testing.T) {
 		c.cache.mu.Unlock()
 		for _, err := range c.Watch(limited(t), "payments") {
 			if !errors.Is(err, ErrTooMany) {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want %v", err, ErrTooMany)
 			}
 		}
 		if found, err := c.Discover(limited(t), "payments"); err != nil || len(found) != 1 {
-			t.Errorf("%v, %v", found, err)
+			t.Errorf("got %v, %v, want one instance", found, err)
 		}
 		c.cache.mu.Lock()
 		c.cache.services["s1ns"].subscribed, c.cache.services["s1ns"].lastUsed = false, time.Time{}
@@ -165,7 +165,7 @@ func TestClosedClientKeepsNoConnections(t *testing.T) {
 		}
 		synctest.Wait()
 		if still := open.Load(); still != 0 {
-			t.Errorf("%d connections are open", still)
+			t.Errorf("%d connections are open, want 0", still)
 			network.CloseIdleConnections()
 		}
 	})

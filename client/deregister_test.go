@@ -21,7 +21,7 @@ func TestFailedRegisterIsTakenBack(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.Register(ctx, payments("p1")); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want %v", err, context.DeadlineExceeded)
 		}
 		f.set(func() { f.onApplied = nil })
 		time.Sleep(closeTimeout)
@@ -76,7 +76,7 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.Register(ctx, payments("p1")); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want %v", err, context.DeadlineExceeded)
 		}
 		time.Sleep(2 * closeTimeout)
 		f.down(false)
@@ -97,7 +97,7 @@ func TestRegisterFailsIfTheClientIsClosedMeanwhile(t *testing.T) {
 			f.onApplied = func(*http.Request, string) error { return c.Close() }
 		})
 		if _, err := c.Register(t.Context(), payments("p1")); !errors.Is(err, ErrClosed) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want %v", err, ErrClosed)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestCloseOfMissingInstanceSucceeds(t *testing.T) {
 		r := mustRegister(t, c, payments("p1"))
 		f.forget("p1")
 		if err := r.Close(t.Context()); err != nil || r.Status().State != Deregistered {
-			t.Errorf("%v, %+v", err, r.Status())
+			t.Errorf("got %v, %+v, want a deregistered instance", err, r.Status())
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestClientCloseDoesNotDeregister(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		if err := c.Close(); err != nil || !f.has("p1") || r.Status().State != Abandoned {
-			t.Errorf("%v %+v", err, r.Status())
+			t.Errorf("got %v %+v, want an abandoned instance that is still registered", err, r.Status())
 		}
 		time.Sleep(time.Nanosecond)
 		began := time.Now()
@@ -125,10 +125,10 @@ func TestClientCloseDoesNotDeregister(t *testing.T) {
 			t.Error("it goes on")
 		}
 		if _, err := c.Register(t.Context(), payments("p2")); !errors.Is(err, ErrClosed) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want %v", err, ErrClosed)
 		}
 		if err := r.Close(t.Context()); err != nil || f.has("p1") {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a deregistered instance", err)
 		}
 	})
 }

@@ -48,13 +48,13 @@ func TestDiscoverUsesTheCacheAfterTheFirstCall(t *testing.T) {
 		c := newClient(t, nil, n)
 		found, err := c.Discover(limited(t), "payments")
 		if err != nil || !slices.Equal(idsOf(found), []string{"p1"}) {
-			t.Fatalf("%v, %v", found, err)
+			t.Fatalf("got %v, %v, want [p1]", found, err)
 		}
 		awaitCovered(t, c, "payments")
 		asked := discovers(n)
 		for range 100 {
 			if found, err = c.Discover(limited(t), "payments"); err != nil || len(found) != 1 {
-				t.Fatalf("%v, %v", found, err)
+				t.Fatalf("got %v, %v, want one instance", found, err)
 			}
 		}
 		if discovers(n) != asked {
@@ -108,13 +108,13 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 			})
 			for range 20 {
 				if found, err := c.Discover(limited(t), "payments"); err != nil || len(found) != 1 {
-					t.Fatalf("%s: %v, %v", code, found, err)
+					t.Fatalf("%s: %v, %v, want one instance", code, found, err)
 				}
 				time.Sleep(5 * time.Millisecond) // until the stream is open again
 			}
 		}
 		if age, ok := c.Age("payments"); !ok || age < 300*time.Millisecond {
-			t.Errorf("age %v, known: %v", age, ok)
+			t.Errorf("age %v, known: %v, want an age of at least 300 ms", age, ok)
 		}
 		w.remove("payments", "p1")
 		n.answers(nil)
@@ -145,7 +145,7 @@ func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if found, err := c.Discover(ctx, "payments"); err != nil || len(found) != 2 {
-			t.Errorf("%v, %v", idsOf(found), err)
+			t.Errorf("got %v, %v, want two instances", idsOf(found), err)
 		}
 	})
 }
@@ -166,11 +166,11 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 				return true
 			})
 			if found, err := c.Discover(limited(t), "payments"); err != nil || len(found) != 1 {
-				t.Errorf("%q: %v, %v", body, found, err)
+				t.Errorf("%q: %v, %v, want one instance", body, found, err)
 			}
 			if found, err := c.DiscoverWith(limited(t), "payments"); err == nil ||
 				errors.Is(err, registry.ErrNoHealthyInstances) {
-				t.Errorf("%q: %v, %v", body, found, err)
+				t.Errorf("%q: %v, %v, want an error about the response", body, found, err)
 			}
 		}
 	})
@@ -197,7 +197,7 @@ func TestFrozenNodeDoesNotDelayEveryCall(t *testing.T) {
 			}
 		}
 		if slow > 1 {
-			t.Errorf("%d of 50 calls waited for the frozen node", slow)
+			t.Errorf("%d of 50 calls waited for the frozen node, want at most 1", slow)
 		}
 	})
 }
@@ -217,7 +217,7 @@ func TestReadsNeverGoBack(t *testing.T) {
 		for range 10 {
 			found, err := c.DiscoverWith(limited(t), "payments")
 			if err != nil || len(found) != 3 {
-				t.Fatalf("%v, %v", idsOf(found), err)
+				t.Fatalf("got %v, %v, want three instances", idsOf(found), err)
 			}
 		}
 	})
@@ -264,7 +264,7 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 		w.put("payments", "p2", registry.Healthy)
 		c := newClient(t, func(c *Config) { c.InOrder = true }, ahead, lags)
 		if found, err := c.DiscoverWith(limited(t), "payments"); err != nil || len(found) != 2 {
-			t.Fatalf("%v, %v", found, err)
+			t.Fatalf("got %v, %v, want two instances", found, err)
 		}
 		ahead.answers(
 			func(to http.ResponseWriter, r *http.Request) bool { return r.URL.Path == "/v1/watch" && refuse(to, r) },
@@ -275,7 +275,7 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 				continue // until the node has caught up
 			}
 			if err != nil || len(s.Instances) != 2 {
-				t.Errorf("%v, %v", idsOf(s.Instances), err)
+				t.Errorf("got %v, %v, want two instances", idsOf(s.Instances), err)
 			}
 			break
 		}
@@ -309,10 +309,10 @@ func TestReadsMoveToARecoveredCluster(t *testing.T) {
 			}
 		}
 		if len(seen) != 2 || !fresh || !slices.Equal(seen[1], []string{"q1"}) {
-			t.Errorf("snapshots %v; new history: %v", seen, fresh)
+			t.Errorf("snapshots %v; new history: %v, want a new history and its snapshot", seen, fresh)
 		}
 		if found, err := c.DiscoverWith(ctx, "payments"); err != nil || !slices.Equal(idsOf(found), []string{"q1"}) {
-			t.Errorf("%v, %v", found, err)
+			t.Errorf("got %v, %v, want [q1]", found, err)
 		}
 	})
 }

@@ -17,10 +17,10 @@ func TestDrain(t *testing.T) {
 		f.drained = func(*http.Request) *api.DrainResult { return &api.DrainResult{Confirmed: 3} }
 		r := mustRegister(t, c, payments("p1"))
 		if err := r.Drain(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a deregistered instance", err)
 		}
 		if err := r.Close(t.Context()); err != nil || f.count("DELETE", time.Time{}) != 1 {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want no error and no further request", err)
 		}
 	})
 }
@@ -42,10 +42,10 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 		d, ok := errors.AsType[*DrainError](err)
 		if !ok || d.Confirmed != 3 || !slices.Equal(d.Unconfirmed, []string{"w1", "node:n2"}) || d.Index == 0 ||
 			f.has("p1") {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a DrainError with an index and all watches", err)
 		}
 		if took := time.Since(began); took < 18*time.Second || took > 20*time.Second {
-			t.Errorf("given up after %s", took)
+			t.Errorf("given up after %s, want %v to %v", took, 18*time.Second, 20*time.Second)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestDrainContinuesOnAnotherNode(t *testing.T) {
 		}
 		r := mustRegister(t, c, payments("p1"))
 		if err := r.Drain(t.Context()); err != nil || asked < 4 {
-			t.Errorf("%v after %d", err, asked)
+			t.Errorf("%v after %d, want success after at least 4 requests", err, asked)
 		}
 		keys := map[string]bool{}
 		f.set(func() {
@@ -80,7 +80,7 @@ func TestDrainContinuesOnAnotherNode(t *testing.T) {
 			}
 		})
 		if len(keys) != 1 {
-			t.Errorf("%d keys for one deregistration", len(keys))
+			t.Errorf("%d keys for one deregistration, want 1", len(keys))
 		}
 	})
 }
@@ -92,7 +92,7 @@ func TestDrainOfMissingInstanceIsAnError(t *testing.T) {
 		f.forget("p1")
 		err := r.Drain(t.Context())
 		if d, ok := errors.AsType[*DrainError](err); !ok || !errors.Is(d, registry.ErrInstanceNotFound) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a DrainError with ErrInstanceNotFound", err)
 		}
 	})
 }
@@ -106,15 +106,15 @@ func TestFailedDrainCanBeRepeated(t *testing.T) {
 		defer cancel()
 		err := r.Drain(ctx)
 		if _, ok := errors.AsType[*DrainError](err); ok || err == nil {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want an error other than DrainError", err)
 		}
 		f.down(false)
 		time.Sleep(time.Minute)
 		if n := f.count("PUT", time.Time{}); n != 1 {
-			t.Errorf("%d registrations", n)
+			t.Errorf("%d registrations, want 1", n)
 		}
 		if err := r.Drain(t.Context()); err != nil || f.has("p1") {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a deregistered instance", err)
 		}
 	})
 }

@@ -17,7 +17,7 @@ func TestHeartbeatTimeoutDoublesAfterFailure(t *testing.T) {
 		first := l.timeout()
 		l.failures = 3
 		if then := l.timeout(); first != c.first || then != c.then {
-			t.Errorf("with a lease of %s: %s, then %s", c.ttl, first, then)
+			t.Errorf("with a lease of %s: %s, then %s, want %s, then %s", c.ttl, first, then, c.first, c.then)
 		}
 	}
 }
@@ -30,19 +30,19 @@ func TestThreeHeartbeatsPerTTL(t *testing.T) {
 		began := time.Now()
 		time.Sleep(20 * DefaultTTL)
 		if n := f.count("heartbeats", began); n < 54 || n > 68 {
-			t.Errorf("%d heartbeats in 20 TTLs", n)
+			t.Errorf("%d heartbeats in 20 TTLs, want 54 to 68", n)
 		}
 		if s := r.Status(); s.State != Registered || time.Since(s.LastHeartbeat) > 2*beat || !s.Created || s.Err != nil {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want a created instance with a recent heartbeat", s)
 		}
 		if err := r.Close(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {
-			t.Errorf("%v, %+v", err, r.Status())
+			t.Errorf("got %v, %+v, want a deregistered instance", err, r.Status())
 		}
 		time.Sleep(time.Nanosecond)
 		began = time.Now()
 		time.Sleep(DefaultTTL)
 		if err := r.Close(t.Context()); err != nil || f.count("", began) != 0 {
-			t.Errorf("calls after Close: %v", err)
+			t.Errorf("calls after Close: %v, want no error and no further request", err)
 		}
 	})
 }
@@ -64,7 +64,7 @@ func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
 		})
 		time.Sleep(3 * beat)
 		if s := r.Status(); s.Reregistered != 0 || s.State != Registered || r.Instance().Weight != 200 {
-			t.Errorf("%+v, %+v", s, r.Instance())
+			t.Errorf("got %+v, %+v, want weight 200 without another registration", s, r.Instance())
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
 		for range 100 {
 			time.Sleep(time.Second)
 			if s := r.Status(); time.Since(s.LastHeartbeat) > DefaultTTL*2/3 {
-				t.Fatalf("no heartbeat for %s", time.Since(s.LastHeartbeat))
+				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), DefaultTTL*2/3)
 			}
 		}
 	})

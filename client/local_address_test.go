@@ -25,7 +25,7 @@ func TestLocalAddress(t *testing.T) {
 		// A machine without a route to the node gets an error instead of an address.
 		address, err := c.LocalAddress(t.Context())
 		if ip := net.ParseIP(address); ip.IsLoopback() != wantLoopback || (ip == nil) != (err != nil) {
-			t.Errorf("%s: got %q, %v", nodes, address, err)
+			t.Errorf("%s: got %q, %v, want a loopback address: %t", nodes, address, err, wantLoopback)
 		}
 		_ = c.Close()
 		node.Close()

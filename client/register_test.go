@@ -29,12 +29,12 @@ func TestRegisterInBackgroundWithoutRegistry(t *testing.T) {
 		r := mustRegister(t, c, payments("p1"), InBackground())
 		time.Sleep(time.Hour)
 		if s := r.Status(); s.State != Retrying || s.Err == nil {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want Retrying with an error", s)
 		}
 		f.down(false)
 		time.Sleep(2 * beat)
 		if r.Status().State != Registered || !f.has("p1") {
-			t.Errorf("%+v", r.Status())
+			t.Errorf("got %+v, want Registered", r.Status())
 		}
 	})
 }
@@ -50,10 +50,10 @@ func TestRegisterAgainReplacesTheDocument(t *testing.T) {
 		began := time.Now()
 		time.Sleep(30 * time.Second)
 		if n := f.count("heartbeats", began); n < 26 || n > 36 {
-			t.Errorf("%d heartbeats", n)
+			t.Errorf("%d heartbeats, want 26 to 36", n)
 		}
 		if i := r.Instance(); i.Weight != 200 || r.Status().Reregistered != 0 {
-			t.Errorf("%+v", i)
+			t.Errorf("got %+v, want weight 200 without another registration", i)
 		}
 		heavier.Zone = "forbidden"
 		if _, err := c.Register(t.Context(), heavier); err == nil {
@@ -61,7 +61,7 @@ func TestRegisterAgainReplacesTheDocument(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if s := r.Status(); s.State != Registered || r.Instance().Zone != "" {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want Registered with the previous document", s)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestChanges(t *testing.T) {
 		}
 		<-done
 		if fmt.Sprint(seen) != "[registered retrying registered deregistered]" {
-			t.Errorf("%v", seen)
+			t.Errorf("got %v, want %q", seen, "[registered retrying registered deregistered]")
 		}
 	})
 }
@@ -177,7 +177,7 @@ func TestWritesMoveToARecoveredCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(down); took < 25*time.Second || took > 40*time.Second {
-			t.Errorf("the client wrote to the new cluster after %s", took)
+			t.Errorf("the client wrote to the new cluster after %s, want %v to %v", took, 25*time.Second, 40*time.Second)
 		}
 		time.Sleep(15 * time.Second)
 		if !c["two"].has("p1") {

@@ -21,7 +21,7 @@ func TestLostInstanceIsRegisteredAgain(t *testing.T) {
 		time.Sleep(beat * 12 / 10)
 		if s := r.Status(); !f.has("p1") || s.Reregistered != 1 || !errors.Is(s.Reason, ErrForgotten) ||
 			s.State != Registered {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want Registered again because of ErrForgotten", s)
 		}
 		wantReport := func(change func(*registry.Instance)) {
 			t.Helper()
@@ -38,7 +38,7 @@ func TestLostInstanceIsRegisteredAgain(t *testing.T) {
 		wantReport(func(i *registry.Instance) { i.Port = 1 })
 		time.Sleep(beat * 12 / 10)
 		if s := r.Status(); s.Reregistered != 2 || !errors.Is(s.Reason, ErrReplaced) || r.Instance().Port != 8080 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want port 8080 again because of ErrReplaced", s)
 		}
 		wantReport(func(*registry.Instance) {})
 	})
@@ -64,7 +64,7 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			// The interval varies by a tenth, and registrations can take another half.
 			if s := kept.Status(); time.Since(s.LastHeartbeat) > ttl/3*7/4 {
-				t.Fatalf("no heartbeat for %s", time.Since(s.LastHeartbeat))
+				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), ttl/3*7/4)
 			}
 		}
 		f.set(func() {
@@ -83,13 +83,13 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		}
 		time.Sleep(beat)
 		if n := f.count("batch", began); n < 10 || n > 11 {
-			t.Errorf("%d batches", n)
+			t.Errorf("%d batches, want 10 to 11", n)
 		}
 		time.Sleep(beat)
 		began = time.Now()
 		time.Sleep(10 * beat)
 		if n := f.count("", began); n < 9 || n > 12 {
-			t.Errorf("%d calls in ten heartbeat intervals", n)
+			t.Errorf("%d calls in ten heartbeat intervals, want 9 to 12", n)
 		}
 		// All instances are lost, and no node answers for a while.
 		f.set(func() { clear(f.instances) })
@@ -97,7 +97,7 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		began = time.Now()
 		time.Sleep(40 * beat)
 		if n := f.count("", began); n > 4*60 { // one per interval, and a few more at the start
-			t.Errorf("%d attempts at three nodes in 40 heartbeat intervals", n)
+			t.Errorf("%d attempts at three nodes in 40 heartbeat intervals, want at most 240", n)
 		}
 		f.down(false)
 		began = time.Now()
@@ -109,7 +109,7 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		})
 		calls, batches := f.count("", began), f.count("batch", began)
 		if calls > 14 {
-			t.Errorf("%d calls", calls)
+			t.Errorf("%d calls, want at most 14", calls)
 		}
 		first, last := time.Time{}, time.Time{}
 		f.set(func() {
@@ -124,7 +124,7 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		})
 		t.Logf("back after %s: %d calls, %d of them batches, over %s", last.Sub(began), calls, batches, last.Sub(first))
 		if last.Sub(first) < 9*batchDelay*9/10 {
-			t.Errorf("1,000 registrations within %s", last.Sub(first))
+			t.Errorf("1,000 registrations within %s, want at least %v", last.Sub(first), 9*batchDelay*9/10)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 		time.Sleep(2 * beat)
 		most, _ := peak(began)
 		if most > 100 {
-			t.Errorf("%d calls in 100 ms at the start", most)
+			t.Errorf("%d calls in 100 ms at the start, want at most 100", most)
 		}
 		f.down(true)
 		time.Sleep(20 * beat)
@@ -173,7 +173,7 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 			}
 		})
 		if most > 150 {
-			t.Errorf("%d calls in 100 ms", most)
+			t.Errorf("%d calls in 100 ms, want at most 150", most)
 		}
 	})
 }

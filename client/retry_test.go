@@ -61,7 +61,7 @@ func TestDelaysAreRandom(t *testing.T) {
 			least, most = min(least, d), max(most, d)
 		}
 		if least < c.least || most > c.most || most-least < (c.most-c.least)*9/10 {
-			t.Errorf("%s: 1,000 delays are between %s and %s", name, least, most)
+			t.Errorf("%s: 1,000 delays are between %s and %s, want them spread from %s to %s", name, least, most, c.least, c.most)
 		}
 	}
 }
@@ -71,23 +71,23 @@ func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
 		bad := payments("p1")
 		bad.Zone = "forbidden"
 		if _, err := c.Register(t.Context(), bad); err == nil || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("in the foreground: %v", err)
+			t.Errorf("in the foreground: %v, want a refusal", err)
 		}
 		began := time.Now()
 		r := mustRegister(t, c, bad, InBackground())
 		good := mustRegister(t, c, payments("p2"), InBackground())
 		time.Sleep(10 * time.Minute)
 		if s := r.Status(); s.State != Refused || s.Err == nil {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want Refused with an error", s)
 		}
 		if s := good.Status(); s.State != Registered {
 			t.Errorf("other registration of the batch: %+v", s)
 		}
 		if n := f.count("instances", began) + f.count("batch", began); n > 24 {
-			t.Errorf("%d tries in ten minutes", n)
+			t.Errorf("%d tries in ten minutes, want at most 24", n)
 		}
 		if _, err := c.Register(t.Context(), payments("p1")); err != nil || r.Status().State != Registered {
-			t.Errorf("valid document: %v, %+v", err, r.Status())
+			t.Errorf("valid document: %v, %+v, want Registered", err, r.Status())
 		}
 	})
 }

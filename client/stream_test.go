@@ -50,7 +50,7 @@ func TestWatchAfterRestoreFromOlderData(t *testing.T) {
 			}
 		}
 		if !fresh || snapshots < 2 {
-			t.Errorf("new history: %v, after %d snapshots", fresh, snapshots)
+			t.Errorf("new history: %v, after %d snapshots, want a new history and at least 2", fresh, snapshots)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 			}
 			if told++; told > 1 {
 				if ids := idsOf(s.Instances); !fresh || !slices.Equal(ids, []string{"p1"}) {
-					t.Errorf("%v; new history: %v", ids, fresh)
+					t.Errorf("%v; new history: %v, want a new history and its snapshot", ids, fresh)
 				}
 				break
 			}
@@ -124,10 +124,10 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 			})
 		}
 		if told != 2 {
-			t.Errorf("%d elements", told)
+			t.Errorf("%d elements, want 2", told)
 		}
 		if found, err := c.DiscoverWith(limited(t), "payments"); err != nil || len(found) != 1 {
-			t.Errorf("a node is asked: %v, %v", found, err)
+			t.Errorf("a node is asked: %v, %v, want one instance", found, err)
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestWatchLeavesNodeWithAnOldState(t *testing.T) {
 		w.put("payments", "p2", registry.Healthy)
 		time.Sleep(20 * time.Second)
 		if found, err := c.Discover(t.Context(), "payments"); err != nil || len(found) != 2 {
-			t.Errorf("the client knows %v, %v", found, err)
+			t.Errorf("the client knows %v, %v, want two instances", found, err)
 		}
 	})
 }
@@ -250,7 +250,7 @@ func TestWatchLeavesFrozenNodeWithin20Seconds(t *testing.T) {
 			froze = time.Now()
 		}
 		if took := time.Since(froze); took > 21*time.Second || ctx.Err() == nil && took < time.Second {
-			t.Errorf("p2 was seen after %s", took)
+			t.Errorf("p2 was seen after %s, want 1 to 21 s", took)
 		}
 	})
 }

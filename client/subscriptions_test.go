@@ -26,7 +26,7 @@ func TestOneStreamForAllServices(t *testing.T) {
 			t.Helper()
 			for s, err := range c.Watch(limited(t), service) {
 				if err != nil || len(s.Instances) != 1 {
-					t.Fatalf("%+v, %v", s, err)
+					t.Fatalf("got %+v, %v, want one instance", s, err)
 				}
 				return
 			}
@@ -46,10 +46,10 @@ func TestOneStreamForAllServices(t *testing.T) {
 		}
 		awaitCovered(t, c, "s29")
 		if opened := streams(n); len(opened) > 8 || !strings.Contains(opened[len(opened)-1], "index=") {
-			t.Errorf("the stream was opened %d times: %v", len(opened), opened)
+			t.Errorf("the stream was opened %d times: %v, want at most 8, the last from an index", len(opened), opened)
 		}
 		if asked := discovers(n); asked > 29 {
-			t.Errorf("services were fetched %d times", asked)
+			t.Errorf("services were fetched %d times, want at most 29", asked)
 		}
 	})
 }
@@ -97,12 +97,12 @@ func TestServiceJoinsTheStreamAfterFailedFetch(t *testing.T) {
 				continue
 			}
 			if err != nil || len(s.Instances) != 1 {
-				t.Errorf("%+v, %v", s, err)
+				t.Errorf("got %+v, %v, want one instance", s, err)
 			}
 			break
 		}
 		if took := time.Since(began); took > 13*time.Second {
-			t.Errorf("it took %s", took)
+			t.Errorf("it took %s, want at most %v", took, 13*time.Second)
 		}
 	})
 }

@@ -30,12 +30,12 @@ func TestWatchYieldsTheNewestSnapshot(t *testing.T) {
 			switch step++; step {
 			case 1:
 				if len(s.Instances) != 1 || s.Instances[0].Status != registry.Unhealthy {
-					t.Fatalf("first %+v", s)
+					t.Fatalf("first %+v, want one unhealthy instance", s)
 				}
 				w.put("payments", "p2", registry.Healthy)
 			case 2:
 				if !slices.Equal(idsOf(s.Instances), []string{"p1", "p2"}) {
-					t.Fatalf("second %+v", s)
+					t.Fatalf("second %+v, want p1 and p2", s)
 				}
 				w.remove("payments", "p1")
 				w.remove("payments", "p2")
@@ -74,7 +74,7 @@ func TestWatchReportsLossOnce(t *testing.T) {
 			}
 		}
 		if lost != 1 || snapshots != 2 {
-			t.Errorf("%d losses reported, %d snapshots", lost, snapshots)
+			t.Errorf("%d losses reported, %d snapshots, want 1 and 2", lost, snapshots)
 		}
 	})
 }
@@ -121,13 +121,13 @@ func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 		c := newClient(t, nil, a, b)
 		for _, err := range c.Watch(limited(t), "payments") {
 			if !errors.Is(err, ErrLost) {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want %v", err, ErrLost)
 			}
 			break
 		}
 		time.Sleep(time.Minute)
 		if asked := len(streams(a)) + len(streams(b)); asked < 10 || asked > 60 {
-			t.Errorf("within a minute the nodes were asked %d times", asked)
+			t.Errorf("within a minute the nodes were asked %d times, want 10 to 60", asked)
 		}
 	})
 }
@@ -143,10 +143,10 @@ func TestCloseEndsWatches(t *testing.T) {
 			}
 		}
 		if !errors.Is(last, ErrClosed) {
-			t.Errorf("%v", last)
+			t.Errorf("got %v, want %v", last, ErrClosed)
 		}
 		if _, err := c.Discover(t.Context(), "payments"); !errors.Is(err, ErrClosed) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want %v", err, ErrClosed)
 		}
 	})
 }

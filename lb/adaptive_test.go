@@ -42,7 +42,7 @@ func TestAdaptiveAvoidsInstanceThatFailsAtOnce(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newService(t, "adaptive", instances(5))
 				if n := callWithBadInstance(t, s, 20000, "i0003", outcome); n < 3 || n > 100 {
-					t.Errorf("%d of 20,000 calls went to the failing instance", n)
+					t.Errorf("%d of 20,000 calls went to the failing instance, want 3 to 100", n)
 				}
 				callUntil(t, s, time.Now().Add(100*time.Second), always(10*time.Millisecond))
 				n := 0
@@ -69,13 +69,13 @@ func TestFailuresReduceSuccessRate(t *testing.T) {
 			s := newService(t, "adaptive", instances(5))
 			callUntil(t, s, time.Now().Add(2*time.Second), always(10*time.Millisecond))
 			if e := endpoints(s)["i0003"]; e.Latency < 9*time.Millisecond || e.Latency > 11*time.Millisecond || e.SuccessRate != 1 {
-				t.Fatalf("%s: before, %+v", name, e)
+				t.Fatalf("%s: before, %+v, want a latency of 10 ms and no failures", name, e)
 			}
 			if n := callWithBadInstance(t, s, 1000, "i0003", failure); n < 2 || n > 20 {
-				t.Errorf("%s: %d of 1,000 calls went to the failing instance", name, n)
+				t.Errorf("%s: %d of 1,000 calls went to the failing instance, want 2 to 20", name, n)
 			}
 			if e := endpoints(s)["i0003"]; e.SuccessRate > 0.9 {
-				t.Errorf("%s: its success rate is %v", name, e.SuccessRate)
+				t.Errorf("%s: its success rate is %v, want at most 0.9", name, e.SuccessRate)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestManyFailuresInShortTimeAreNoticed(t *testing.T) {
 			call.Done(lb.Outcome{Err: errDown})
 		}
 		if e := endpoints(s)["i0000"]; e.SuccessRate > 0.4 {
-			t.Errorf("after ten failures, the success rate is %v", e.SuccessRate)
+			t.Errorf("after ten failures, the success rate is %v, want at most 0.4", e.SuccessRate)
 		}
 	})
 }
@@ -102,7 +102,7 @@ func TestRejectionIsNotAFailure(t *testing.T) {
 		c := breaker.Config{ConsecutiveFailures: 3}
 		s := newService(t, "adaptive", instances(5), lb.WithEjection(lb.Ejection{}), lb.WithBreaker(c))
 		if n := callWithBadInstance(t, s, 5000, "i0001", lb.Outcome{Err: errDown, Result: lb.Rejected}); n > 250 {
-			t.Errorf("the overloaded instance got %d of 5,000 calls", n)
+			t.Errorf("the overloaded instance got %d of 5,000 calls, want at most 250", n)
 		}
 		synctest.Wait()
 		if e := endpoints(s)["i0001"]; e.State != lb.Ready || e.ConsecutiveFailures != 0 {
@@ -124,7 +124,7 @@ func TestCanceledCallsHaveNoEffect(t *testing.T) {
 		synctest.Wait()
 		for id, e := range endpoints(s) {
 			if e.State != lb.Ready || e.SuccessRate != 1 || e.ConsecutiveFailures != 0 {
-				t.Errorf("%s: %+v", id, e)
+				t.Errorf("%s: %+v, want a ready instance without failures", id, e)
 			}
 		}
 	})
@@ -182,7 +182,7 @@ func TestHangingInstanceDoesNotAttractCalls(t *testing.T) {
 				}
 				time.Sleep(time.Until(end))
 				if n := endpoints(s)["i0002"].InFlight; n > 8 {
-					t.Errorf("%d of 50 clients hang", n)
+					t.Errorf("%d of 50 clients hang, want at most 8", n)
 				}
 				clients.Wait()
 			})
@@ -250,7 +250,7 @@ func TestSimilarInstancesShareCalls(t *testing.T) {
 		}
 		for _, i := range instances(3) {
 			if calls[i.ID] < 50 {
-				t.Errorf("%s got %d of 300 calls", i.ID, calls[i.ID])
+				t.Errorf("%s got %d of 300 calls, want at least 50", i.ID, calls[i.ID])
 			}
 		}
 	})
@@ -269,7 +269,7 @@ func TestLatencyEndsWithStartOfResponse(t *testing.T) {
 		call.Done(lb.Outcome{})
 		checkInFlight(t, s, 0)
 		if e := endpoints(s)["i0000"]; e.Latency != time.Second {
-			t.Errorf("latency is %v", e.Latency)
+			t.Errorf("latency is %v, want %v", e.Latency, time.Second)
 		}
 	})
 }
@@ -315,11 +315,11 @@ func TestOpenStreamsAndDownloadsAreNotStalled(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 			if calls := countCalls(t, s, 200); calls["i0000"] < 20 || calls["i0001"] < 20 {
-				t.Errorf("%s: after an hour with open streams, 200 calls went to %v", strategy, calls)
+				t.Errorf("%s: after an hour with open streams, 200 calls went to %v, want at least 20 for each", strategy, calls)
 			}
 			for id, e := range endpoints(s) {
 				if e.Latency > 11*time.Millisecond {
-					t.Errorf("%s: latency of %s is %v", strategy, id, e.Latency)
+					t.Errorf("%s: latency of %s is %v, want at most %v", strategy, id, e.Latency, 11*time.Millisecond)
 				}
 			}
 		})

@@ -29,7 +29,7 @@ func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 			}
 			synctest.Wait()
 			if n, state := countCalls(t, s, 1000)["i0002"], endpoints(s)["i0002"].State; n != 0 || state != lb.Open {
-				t.Errorf("%s: %d calls in state %q", strategy, n, state)
+				t.Errorf("%s: %d calls in state %q, want 0 and open", strategy, n, state)
 			}
 			time.Sleep(time.Minute)
 			synctest.Wait()
@@ -38,12 +38,12 @@ func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 				t.Errorf("%s: the half-open breaker was not probed first", strategy)
 			}
 			if n := countCalls(t, s, 100)["i0002"]; n != 0 {
-				t.Errorf("%s: %d calls during the probe", strategy, n)
+				t.Errorf("%s: %d calls during the probe, want 0", strategy, n)
 			}
 			probe.Done(lb.Outcome{})
 			synctest.Wait()
 			if state := endpoints(s)["i0002"].State; state != lb.Ready {
-				t.Errorf("%s: state %q after the probe", strategy, state)
+				t.Errorf("%s: state %q after the probe, want %v", strategy, state, lb.Ready)
 			}
 		}
 	})
@@ -86,12 +86,12 @@ func TestAllBreakersOpen(t *testing.T) {
 			_, err := s.Acquire(t.Context(), lb.Query{})
 			open, ok := errors.AsType[*breaker.OpenError](err)
 			if !errors.Is(err, breaker.ErrOpen) || !ok || open.RetryAfter() != time.Minute {
-				t.Errorf("Acquire: %v", err)
+				t.Errorf("Acquire: %v, want ErrOpen for a minute", err)
 			}
 			synctest.Wait()
 		}
 		if _, err := b.SelectInstance(t.Context(), "payments"); !errors.Is(err, breaker.ErrOpen) {
-			t.Errorf("SelectInstance: %v", err)
+			t.Errorf("SelectInstance: %v, want %v", err, breaker.ErrOpen)
 		}
 	})
 }

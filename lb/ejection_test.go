@@ -50,7 +50,7 @@ func TestConsecutiveFailuresEjectForGrowingTime(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			synctest.Wait()
 			if n := countCalls(t, s, 100)["i0004"]; n != 10 {
-				t.Fatalf("%d of 100 calls after %v", n, duration)
+				t.Fatalf("%d of 100 calls after %v, want 10", n, duration)
 			}
 		}
 		if want := strings.Repeat("ejected i0004, returned i0004, ", 3); log.String()+", " != want {
@@ -106,7 +106,7 @@ func TestLowSuccessRateEjects(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if log.String() != "ejected i0002" {
-			t.Errorf("events: %s", &log)
+			t.Errorf("events: %s, want %q", &log, "ejected i0002")
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestPanicThresholdIgnoresEjections(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if !strings.Contains(log.String(), "panic began") || !strings.HasSuffix(log.String(), "panic ended") {
-			t.Errorf("events: %s", &log)
+			t.Errorf("events: %s, want a panic that begins and ends", &log)
 		}
 	})
 }

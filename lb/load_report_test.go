@@ -28,7 +28,7 @@ func TestParseLoad(t *testing.T) {
 	}
 	for _, header := range []string{"JSON {}", "TEXT", "TEXT cpu_utilization", "TEXT cpu_utilization=much", "TEXT cpu_utilization=-1", "TEXT x=NaN"} {
 		if _, err := lb.ParseLoad(header); !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("%q: %v", header, err)
+			t.Errorf("%q: %v, want %v", header, err, lb.ErrInvalid)
 		}
 	}
 }
@@ -45,11 +45,11 @@ func FuzzParseLoad(f *testing.F) {
 			t.Fatalf("%q is written as %q, which is invalid: %v", header, l, err)
 		}
 		if again.Latency-l.Latency > 1 || l.Latency-again.Latency > 1 {
-			t.Fatalf("latency %v became %v", l.Latency, again.Latency)
+			t.Fatalf("latency %v became %v, want no change", l.Latency, again.Latency)
 		}
 		again.Latency = l.Latency
 		if again != l {
-			t.Fatalf("%+v became %+v", l, again)
+			t.Fatalf("%+v became %+v, want no change", l, again)
 		}
 	})
 }

@@ -31,7 +31,7 @@ func TestServerErrorsOpenNoBreaker(t *testing.T) {
 		}
 		synctest.Wait()
 		if e := endpoints(s)["i0000"]; e.State != lb.Open || !errors.Is(e.LastFailure, errDown) {
-			t.Fatalf("after failures: %+v", e)
+			t.Fatalf("after failures: %+v, want an open breaker with errDown", e)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -50,7 +50,7 @@ func TestBadInstanceGetsFewerCalls(t *testing.T) {
 			s := newService(t, strategy, instances(3), lb.WithEjection(lb.Ejection{}))
 			bad := callWithBadInstance(t, s, 3000, "i0001", lb.Outcome{Err: errStatus500, Result: lb.ServerError})
 			if bad > 100 {
-				t.Errorf("%s: %d of 3,000 calls went to the bad instance", strategy, bad)
+				t.Errorf("%s: %d of 3,000 calls went to the bad instance, want at most 100", strategy, bad)
 			}
 		})
 	}
@@ -74,11 +74,11 @@ func TestErrorsEverywhereEjectNothing(t *testing.T) {
 				}
 			}
 			if ejected := strings.Count(log.String(), "ejected"); ejected > 1 { // Chance can eject one before much is known.
-				t.Errorf("%s: %s", strategy, &log)
+				t.Errorf("%s: %s, want at most one ejection", strategy, &log)
 			}
 			for _, i := range instances(3) {
 				if calls[i.ID] < 600 && strategy != "peak-ewma" { // which prefers the instance that it knows to be fast
-					t.Errorf("%s: calls went to %v", strategy, calls)
+					t.Errorf("%s: calls went to %v, want at least 600 for each", strategy, calls)
 				}
 			}
 		})
@@ -124,7 +124,7 @@ func TestCallsWithoutResponse(t *testing.T) {
 					synctest.Wait()
 					e := endpoints(s)["i0000"]
 					if e.State != c.state || strategy == "adaptive" && (e.SuccessRate == 1) != c.good {
-						t.Errorf("%+v", e)
+						t.Errorf("got %+v, want the state %s; without failures: %t", e, c.state, c.good)
 					}
 				})
 			})
@@ -179,7 +179,7 @@ func TestStartOfResponseClosesBreaker(t *testing.T) {
 				}
 				synctest.Wait()
 				if e := endpoints(s)["i0000"]; e.State != lb.Ready {
-					t.Errorf("%s, stream %v: %+v", strategy, stream, e)
+					t.Errorf("%s, stream %v: %+v, want %v", strategy, stream, e, lb.Ready)
 				}
 			}
 		}
@@ -215,7 +215,7 @@ func TestIdleStreamsAreNoLoad(t *testing.T) {
 				call.Done(lb.Outcome{})
 			}
 			if calls["i0002"] > 350 || calls["i0002"] < 60 {
-				t.Errorf("%s: calls went to %v", strategy, calls)
+				t.Errorf("%s: calls went to %v, want 60 to 350 for i0002", strategy, calls)
 			}
 			if strategy != "least-connections" && strategy != "adaptive" {
 				return
@@ -227,7 +227,7 @@ func TestIdleStreamsAreNoLoad(t *testing.T) {
 				}
 			}
 			if streams < 25 { // An even share would be 13.
-				t.Errorf("%s: only %d of 40 streams went to the instance that had none", strategy, streams)
+				t.Errorf("%s: only %d of 40 streams went to the instance that had none, want at least 25", strategy, streams)
 			}
 		})
 	}
@@ -246,7 +246,7 @@ func TestErrorsNameTheLastFailure(t *testing.T) {
 		}
 		synctest.Wait()
 		if len(log.events) < 2 {
-			t.Errorf("events: %s", &log)
+			t.Errorf("events: %s, want at least 2", &log)
 		}
 		for _, e := range log.events {
 			if e.Kind != lb.EventPanicBegan && !errors.Is(e.Cause, errDown) {
@@ -257,7 +257,7 @@ func TestErrorsNameTheLastFailure(t *testing.T) {
 		_, selectErr := b.SelectInstance(t.Context(), "payments")
 		for _, err := range []error{acquireErr, selectErr} {
 			if !errors.Is(err, breaker.ErrOpen) || !strings.HasSuffix(err.Error(), "last failure: down") {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want ErrOpen with the last failure", err)
 			}
 		}
 	})
@@ -281,7 +281,7 @@ func TestHungInstanceIsAvoidedDespiteItsLoadReport(t *testing.T) {
 			}
 		}
 		if lost > 2 {
-			t.Errorf("%d calls went to the hung instance", lost)
+			t.Errorf("%d calls went to the hung instance, want at most 2", lost)
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 func TestEndpointsShareNoCacheLine(t *testing.T) {
 	const line = 64
 	if size := unsafe.Sizeof(endpoint{}); size%line != 0 {
-		t.Errorf("an endpoint has %d bytes", size)
+		t.Errorf("an endpoint has %d bytes, want a multiple of %d", size, line)
 	}
 	if offset := unsafe.Offsetof(endpoint{}.id); offset != line {
 		t.Errorf("the fields that strategies read have %d bytes", offset)

@@ -47,7 +47,7 @@ func TestRendezvousLimitsLoadOfOneKey(t *testing.T) {
 	}
 	for _, e := range s.Endpoints() {
 		if e.InFlight > 126 { // a quarter more than the average
-			t.Errorf("%s has %d of 1,000 calls", e.ID, e.InFlight)
+			t.Errorf("%s has %d of 1,000 calls, want at most 126", e.ID, e.InFlight)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestRoundRobinIsFairWhileInstancesChange(t *testing.T) {
 		}
 		for _, id := range []string{"a", "b", "c", "d", "e"} {
 			if total[id] < 700 || total[id] > 1300 {
-				t.Errorf("%s got %d of 5,000 calls: %v", id, total[id], total)
+				t.Errorf("%s got %d of 5,000 calls: %v, want 700 to 1300", id, total[id], total)
 			}
 		}
 	})
@@ -142,7 +142,7 @@ func TestWeightedIsSmooth(t *testing.T) {
 			last, consecutive = id, 0
 		}
 		if consecutive++; consecutive > 2 {
-			t.Fatalf("%s was chosen %d times in a row", last, consecutive)
+			t.Fatalf("%s was chosen %d times in a row, want at most 2", last, consecutive)
 		}
 	}
 }

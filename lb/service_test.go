@@ -24,7 +24,7 @@ import (
 func TestInvalidOptions(t *testing.T) {
 	_, err := lb.New("fastest", fixedSource{})
 	if !errors.Is(err, lb.ErrInvalid) || !strings.Contains(err.Error(), "adaptive, round-robin") {
-		t.Errorf("unknown strategy: %v", err)
+		t.Errorf("unknown strategy: %v, want ErrInvalid with the list of strategies", err)
 	}
 	for n, o := range []lb.Option{
 		lb.WithSubset(-1, "me"), lb.WithSubset(1, ""), lb.WithSlowStart(-1, 1), lb.WithSlowStart(1, 0),
@@ -33,7 +33,7 @@ func TestInvalidOptions(t *testing.T) {
 		lb.WithEjection(lb.Ejection{MinCalls: -1}), lb.WithEjection(lb.Ejection{Deviations: math.NaN()}),
 	} {
 		if _, err := lb.New("random", fixedSource{}, o); !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("option %d: %v", n, err)
+			t.Errorf("option %d: %v, want %v", n, err, lb.ErrInvalid)
 		}
 	}
 }
@@ -44,19 +44,19 @@ func TestFirstCallWaitsForSource(t *testing.T) {
 		source := &polledSource{err: refused}
 		b := newBalancer(t, "random", source)
 		if _, err := b.SelectInstance(context.Background(), "payments"); !errors.Is(err, refused) {
-			t.Errorf("without a deadline: %v", err)
+			t.Errorf("without a deadline: %v, want %v", err, refused)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, err := b.SelectInstance(ctx, "payments"); !errors.Is(err, refused) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("with a deadline: %v", err)
+			t.Errorf("with a deadline: %v, want the deadline and the error of the source", err)
 		}
 		ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		time.AfterFunc(3*time.Second, func() { source.set(instances(1), nil) })
 		start := time.Now()
 		if _, err := b.SelectInstance(ctx, "payments"); err != nil || time.Since(start) > 5*time.Second {
-			t.Errorf("after the source has recovered: %v after %v", err, time.Since(start))
+			t.Errorf("after the source has recovered: %v after %v, want success within 5 s", err, time.Since(start))
 		}
 	})
 }
@@ -71,7 +71,7 @@ func TestConcurrentFirstCallsStartOneWatch(t *testing.T) {
 		}
 		wg.Wait()
 		if n := source.requests.Load(); n != 1 {
-			t.Errorf("%d requests to the source", n)
+			t.Errorf("%d requests to the source, want 1", n)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestCloseStopsAllGoroutines(t *testing.T) {
 		}
 		call.Done(lb.Outcome{Err: errDown})
 		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, lb.ErrClosed) {
-			t.Errorf("Acquire after Close: %v", err)
+			t.Errorf("Acquire after Close: %v, want %v", err, lb.ErrClosed)
 		}
 		_ = b.Close()
 	}
@@ -165,7 +165,7 @@ func TestOnlyHealthyInstancesAreChosen(t *testing.T) {
 			}
 			synctest.Wait()
 			if calls := countCalls(t, s, 30); len(calls) != 2-n || calls[id] > 0 {
-				t.Errorf("calls with %s unhealthy: %v", id, calls)
+				t.Errorf("calls with %s unhealthy: %v, want calls to all healthy instances and no others", id, calls)
 			}
 		}
 		if err := reg.SetMaintenance("payments", "c", registry.Maintenance{Enabled: true}); err != nil {
@@ -173,7 +173,7 @@ func TestOnlyHealthyInstancesAreChosen(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
-			t.Errorf("without healthy instances: %v", err)
+			t.Errorf("without healthy instances: %v, want %v", err, registry.ErrNoHealthyInstances)
 		}
 		for _, id := range []string{"a", "b", "c"} {
 			if err := reg.Deregister("payments", id); err != nil {
@@ -182,7 +182,7 @@ func TestOnlyHealthyInstancesAreChosen(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrServiceNotFound) {
-			t.Errorf("without instances: %v", err)
+			t.Errorf("without instances: %v, want %v", err, registry.ErrServiceNotFound)
 		}
 	})
 }
@@ -242,7 +242,7 @@ func TestMeasurementsSurviveChanges(t *testing.T) {
 			b, a := before[id], after[id]
 			a.Instance, b.Instance = nil, nil
 			if a.Latency == 0 || a != b {
-				t.Errorf("%s before a change: %+v, after: %+v", id, b, a)
+				t.Errorf("%s before a change: %+v, after: %+v, want no change", id, b, a)
 			}
 		}
 		if len(after) != 3 {
@@ -364,7 +364,7 @@ func TestConcurrentUse(t *testing.T) {
 				wg.Go(func() {
 					for time.Now().Before(end) {
 						if err := useBalancer(t, b, n); err != nil && !errors.Is(err, breaker.ErrOpen) && !errors.Is(err, lb.ErrAllTried) {
-							t.Error(err)
+							t.Errorf("got %v, want nil, ErrOpen or ErrAllTried", err)
 						}
 					}
 				})

@@ -222,6 +222,6 @@ func TestAdaptiveUsesSlowServersLess(t *testing.T) {
 		}
 	})
 	if p := s.p99(); p > 75*time.Millisecond {
-		t.Errorf("p99 is %v", p)
+		t.Errorf("p99 is %v, want at most %v", p, 75*time.Millisecond)
 	}
 }

@@ -35,12 +35,12 @@ func TestSourceThatOverridesOnlyDiscover(t *testing.T) {
 		reg := newRegistry(t, "a", "b")
 		s := newBalancer(t, "round-robin", taggedSource{lb.Local(reg).(watchedSource)}).Service("payments")
 		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
-			t.Errorf("without tagged instances: %v", err)
+			t.Errorf("without tagged instances: %v, want %v", err, registry.ErrNoHealthyInstances)
 		}
 		register(t, reg, "c", withTag("v2"))
 		synctest.Wait()
 		if calls := countCalls(t, s, 10); calls["c"] != 10 {
-			t.Errorf("calls: %v", calls)
+			t.Errorf("calls: %v, want 10 for c", calls)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestFilter(t *testing.T) {
 
 func TestFilterErrors(t *testing.T) {
 	if _, err := lb.New("random", fixedSource(instances(1)), lb.WithFilter("tags ==")); !errors.Is(err, lb.ErrInvalid) {
-		t.Errorf("invalid filter of a balancer: %v", err)
+		t.Errorf("invalid filter of a balancer: %v, want %v", err, lb.ErrInvalid)
 	}
 	s := newService(t, "random", instances(3))
 	for filter, want := range map[string]error{"tags ==": registry.ErrInvalid, `"v2" in tags`: registry.ErrNoHealthyInstances} {
@@ -105,7 +105,7 @@ func TestFilterUsesEjectedInstances(t *testing.T) {
 		s := newService(t, "round-robin", list, lb.WithEjection(lb.Ejection{ConsecutiveFailures: 3}))
 		failCalls(t, s, "v2", 3)
 		if state := endpoints(s)["v2"].State; state != lb.Ejected {
-			t.Fatalf("the instance is %s", state)
+			t.Fatalf("the instance is %s, want %v", state, lb.Ejected)
 		}
 		if _, err := s.Acquire(t.Context(), lb.Query{Filter: `"v2" in tags`}); err != nil {
 			t.Error(err)

@@ -54,7 +54,7 @@ func TestRetryUsesAnotherInstance(t *testing.T) {
 				call.Done(lb.Outcome{})
 			}
 			if _, err := s.Acquire(t.Context(), lb.Query{Tried: &tried}); !errors.Is(err, lb.ErrAllTried) {
-				t.Errorf("%s after all were tried: %v", strategy, err)
+				t.Errorf("%s after all were tried: %v, want %v", strategy, err, lb.ErrAllTried)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func TestNewInstanceIsNotOverloaded(t *testing.T) {
 					acquire(t, s)
 				}
 				if n := endpoints(s)["new"].InFlight; n > 25 {
-					t.Errorf("of 100 concurrent calls, %d went to the new one of 5 instances", n)
+					t.Errorf("of 100 concurrent calls, %d went to the new one of 5 instances, want at most 25", n)
 				}
 			})
 		})
@@ -102,7 +102,7 @@ func TestLoadIsComparedByWeight(t *testing.T) {
 			acquire(t, s)
 		}
 		if n := endpoints(s)["big"].InFlight; n < 295 || n > 305 {
-			t.Errorf("%s: the instance with 3/4 of the weight has %d of 400 calls", strategy, n)
+			t.Errorf("%s: the instance with 3/4 of the weight has %d of 400 calls, want 295 to 305", strategy, n)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestQueryOverridesZone(t *testing.T) {
 		for zone, want := range map[string]string{"": "a", "a": "a", "b": "b"} {
 			call, err := s.Acquire(t.Context(), lb.Query{Zone: zone})
 			if err != nil || call.Instance().ID != want {
-				t.Fatalf("zone %q: %v, %v", zone, call.Instance().ID, err)
+				t.Fatalf("zone %q: %v, %v, want %s", zone, call.Instance().ID, err, want)
 			}
 			call.Done(lb.Outcome{})
 		}

@@ -40,7 +40,7 @@ func TestCallsUseAllInstances(t *testing.T) {
 				callMany(t, client, 16, 800)
 				for _, s := range servers {
 					if n := s.calls.Load(); n < 80 {
-						t.Errorf("%s got only %d calls", s.id, n)
+						t.Errorf("%s got only %d calls, want at least 80", s.id, n)
 					}
 				}
 			})
@@ -61,7 +61,7 @@ func TestFailingInstanceIsAvoided(t *testing.T) {
 				waitForServers(t, client, servers...)
 				servers[0].handle(fail(code))
 				if n := callMany(t, client, 8, 1000); n == 0 || n > 60 {
-					t.Errorf("%d of 1,000 calls failed", n)
+					t.Errorf("%d of 1,000 calls failed, want 1 to 60", n)
 				}
 			})
 		})
@@ -87,7 +87,7 @@ func TestBreakerOpens(t *testing.T) {
 			servers = append(servers, startServers(t, reg, fmt.Sprint("c", n))...)
 			waitForServers(t, client, servers[len(servers)-1])
 			if failed := callMany(t, client, 1, 20); failed > 0 {
-				t.Errorf("%d calls failed after an instance was added", failed)
+				t.Errorf("%d calls failed after an instance was added, want 0", failed)
 			}
 		}
 		for _, s := range servers {
@@ -96,7 +96,7 @@ func TestBreakerOpens(t *testing.T) {
 		callMany(t, client, 1, 50)
 		_, err := call(t.Context(), client)
 		if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "last failure: rpc error: code = Unavailable desc = test") {
-			t.Errorf("with all breakers open: %v", err)
+			t.Errorf("with all breakers open: %v, want Unavailable with the last failure", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
@@ -158,7 +158,7 @@ func TestBadInstanceGetsFewerCalls(t *testing.T) {
 				waitForServers(t, client, servers...)
 				servers[0].handle(fail(codes.Internal))
 				if n := callMany(t, client, 8, 600); n > 150 { // Without avoiding it, 200.
-					t.Errorf("%d of 600 calls went to the bad instance", n)
+					t.Errorf("%d of 600 calls went to the bad instance, want at most 150", n)
 				}
 			})
 		})
@@ -237,7 +237,7 @@ func TestIdleStreamsAreNoLoad(t *testing.T) {
 				before := servers[2].calls.Load()
 				callMany(t, client, 4, 600)
 				if n := servers[2].calls.Load() - before; n > 350 {
-					t.Errorf("%d of 600 calls went to the new instance", n)
+					t.Errorf("%d of 600 calls went to the new instance, want at most 350", n)
 				}
 			})
 		})
@@ -295,7 +295,7 @@ func TestLoadedInstanceGetsFewerCalls(t *testing.T) {
 		before := servers[0].calls.Load()
 		callMany(t, client, 8, 600)
 		if n := servers[0].calls.Load() - before; n > 100 {
-			t.Errorf("the loaded instance got %d of 600 calls", n)
+			t.Errorf("the loaded instance got %d of 600 calls, want at most 100", n)
 		}
 	})
 }
@@ -327,7 +327,7 @@ func TestLoadReportIsForOneHop(t *testing.T) {
 	}
 	for _, trailer := range []metadata.MD{unary, stream.Trailer()} {
 		if len(trailer) != 1 || trailer.Get("sum")[0] != "10" {
-			t.Errorf("the trailer is %v", trailer)
+			t.Errorf("the trailer is %v, want only sum=10", trailer)
 		}
 	}
 }
@@ -394,7 +394,7 @@ func TestRetryUsesAnotherInstance(t *testing.T) {
 		servers[0].handle(fail(codes.Unavailable))
 		servers[1].handle(fail(codes.Unavailable))
 		if n := callMany(t, client, 1, 100); n > 0 {
-			t.Errorf("%d of 100 calls failed, with three tries and one working instance of three", n)
+			t.Errorf("%d of 100 calls failed, with three tries and one working instance of three, want 0", n)
 		}
 		for range 30 {
 			stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
@@ -429,7 +429,7 @@ func TestRetryOnTheOnlyInstance(t *testing.T) {
 		return nil
 	})
 	if _, err := call(t.Context(), client); err != nil || !failed.Load() {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want success after a failure", err)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestParseLoad(t *testing.T) {
 		"no protobuf":  "\xff",
 	} {
 		if got, err := parseLoad(invalid); err == nil || got != (lb.Load{}) {
-			t.Errorf("%s: got %+v, %v", name, got, err)
+			t.Errorf("%s: got %+v, %v, want an error and no load", name, got, err)
 		}
 	}
 }
@@ -45,11 +45,11 @@ func FuzzParseLoad(f *testing.F) {
 	f.Fuzz(func(t *testing.T, report string) {
 		l, err := parseLoad(report)
 		if err != nil && l != (lb.Load{}) {
-			t.Errorf("got an error and %+v", l)
+			t.Errorf("got an error and %+v, want no load", l)
 		}
 		for _, n := range []float64{l.InFlight, l.Latency.Seconds(), l.Utilization, l.CPU} {
 			if !(n >= 0) || math.IsInf(n, 0) {
-				t.Errorf("%q is parsed as %+v", report, l)
+				t.Errorf("%q is parsed as %+v, want finite numbers that are not negative", report, l)
 			}
 		}
 	})

@@ -194,7 +194,7 @@ func TestConnSourceUpdate(t *testing.T) {
 	close(source.closed)
 	source.update([]member{{instances[0], true}}, service) // must not block
 	if _, err := service.Acquire(t.Context(), lb.Query{}); !errors.Is(err, lb.ErrClosed) {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("after Close: %v, want %v", err, lb.ErrClosed)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestStreamMethods(t *testing.T) {
 		}
 	}
 	if known := *s.known.Load(); len(known) != 2 {
-		t.Errorf("the cache has %v", known)
+		t.Errorf("the cache has %v, want 2 methods", known)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestPickAllocatesNothing(t *testing.T) {
 			r.Done(balancer.DoneInfo{BytesSent: true})
 		})
 		if n >= 1 && !testutil.RaceDetector {
-			t.Errorf("%s: %v allocations", strategy, n)
+			t.Errorf("%s: %v allocations, want 0", strategy, n)
 		}
 	}
 }
@@ -245,7 +245,7 @@ func TestDoneCountsOnce(t *testing.T) {
 	r.Done(balancer.DoneInfo{BytesSent: true})
 	for _, e := range p.service.Endpoints() {
 		if e.InFlight != 0 {
-			t.Errorf("%s has %d calls in flight", e.ID, e.InFlight)
+			t.Errorf("%s has %d calls in flight, want 0", e.ID, e.InFlight)
 		}
 	}
 }

@@ -66,7 +66,7 @@ func TestSourceErrorsKeepTheInstances(t *testing.T) {
 	waitForServers(t, client, a)
 	source.send(down)
 	if n := callMany(t, client, 1, 20); n > 0 {
-		t.Errorf("%d of 20 calls failed after an error of the source", n)
+		t.Errorf("%d of 20 calls failed after an error of the source, want 0", n)
 	}
 	source.send(nil) // An empty snapshot does have an effect.
 	checkUnavailable(t, client, "not found", "payments")
@@ -117,7 +117,7 @@ func TestTargetsNameServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		if address, err := call(t.Context(), healthpb.NewHealthClient(conn)); address != s.address {
-			t.Errorf("%s went to %q: %v", target, address, err)
+			t.Errorf("%s went to %q: %v, want %v", target, address, err, s.address)
 		}
 		_ = conn.Close()
 	}
@@ -137,7 +137,7 @@ func TestInvalidTargets(t *testing.T) {
 			_ = conn.Close()
 		}
 		if err == nil || !strings.Contains(err.Error(), "use muster:///SERVICE, without host and query") {
-			t.Errorf("%s: %v", target, err)
+			t.Errorf("%s: %v, want a hint at the form of targets", target, err)
 		}
 	}
 }
@@ -151,10 +151,10 @@ func TestInvalidOptions(t *testing.T) {
 		"other balancer": grpcresolver.WithServiceConfig(`{"loadBalancingConfig":[{"pick_first":{}}]}`),
 	} {
 		if _, err := grpcresolver.New(source, o); !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("New, %s: %v", name, err)
+			t.Errorf("New, %s: %v, want %v", name, err, lb.ErrInvalid)
 		}
 		if err := grpcresolver.Register(source, o); !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("Register, %s: %v", name, err)
+			t.Errorf("Register, %s: %v, want %v", name, err, lb.ErrInvalid)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func TestRemovedInstanceIsNotChosenAfterConfirmation(t *testing.T) {
 		source.send(nil, a)
 		before := b.calls.Load()
 		if failed := callMany(t, client, 1, 20); failed > 0 || b.calls.Load() != before {
-			t.Fatalf("after the removal, %d calls failed and %d went to the instance", failed, b.calls.Load()-before)
+			t.Fatalf("after the removal, %d calls failed and %d went to the instance, want none", failed, b.calls.Load()-before)
 		}
 	}
 }
@@ -256,7 +256,7 @@ func TestChangesAreUsedSoon(t *testing.T) {
 		start := time.Now()
 		waitForServers(t, client, startServers(t, reg, "c")...)
 		if d := time.Since(start); d > 2*time.Second {
-			t.Errorf("a new instance got its first call after %v", d)
+			t.Errorf("a new instance got its first call after %v, want at most %v", d, 2*time.Second)
 		}
 		if err := reg.Deregister("payments", "a"); err != nil {
 			t.Fatal(err)
@@ -264,7 +264,7 @@ func TestChangesAreUsedSoon(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		before := servers[0].calls.Load()
 		if failed := callMany(t, client, 1, 100); failed > 0 || servers[0].calls.Load() != before {
-			t.Errorf("after the removal, %d calls failed and %d went to the instance", failed, servers[0].calls.Load()-before)
+			t.Errorf("after the removal, %d calls failed and %d went to the instance, want none", failed, servers[0].calls.Load()-before)
 		}
 	})
 }
@@ -337,7 +337,7 @@ func TestServiceConfigWithoutEffectIsRefused(t *testing.T) {
 	for _, config := range []string{`null`, `{"loadBalancingPolicy": "round_robin"}`, `{"LoadBalancingConfig": []}`} {
 		_, err := grpcresolver.DialOptions(lb.Local(registry.New()), grpcresolver.WithServiceConfig(config))
 		if !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("%s: %v", config, err)
+			t.Errorf("%s: %v, want %v", config, err, lb.ErrInvalid)
 		}
 	}
 }

@@ -18,13 +18,13 @@ func TestOptionsOfOneCall(t *testing.T) {
 		request, ctx := newRequest(t, "GET", p.url(), nil), NoRetry(t.Context())
 		for range 3 { // These calls open no breaker.
 			if _, err := c.Do(request.WithContext(TryTimeout(ctx, time.Millisecond))); !errors.Is(err, errTryTimeout) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want %v", err, errTryTimeout)
 			}
 		}
 		r, err := c.Do(request.WithContext(TryTimeout(ctx, 0)))
 		checkResponse(t, r, err, 200, "")
 		if n.Load() != 4 {
-			t.Errorf("4 calls made %d tries", n.Load())
+			t.Errorf("4 calls made %d tries, want 4", n.Load())
 		}
 	})
 }

@@ -97,7 +97,7 @@ func TestDeprecatedDialFunctions(t *testing.T) {
 		t.Errorf("%d dials, want 2", dials.Load())
 	}
 	if _, err := New(lb.Local(s.registry), base, WithTLSConfig(insecureTLS())); !errors.Is(err, ErrInvalid) {
-		t.Errorf("WithTLSConfig and DialTLS: %v", err)
+		t.Errorf("WithTLSConfig and DialTLS: %v, want %v", err, ErrInvalid)
 	}
 }
 

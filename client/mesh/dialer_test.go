@@ -61,7 +61,7 @@ func TestDialerBalancesOpenConnections(t *testing.T) {
 		open[id] = append(open[id], c)
 	}
 	if len(open[first]) != 2 || len(open[second]) != 2 {
-		t.Fatalf("%d and %d connections", len(open[first]), len(open[second]))
+		t.Fatalf("%d and %d connections, want 2 each", len(open[first]), len(open[second]))
 	}
 	for _, c := range open[first] {
 		_ = c.Close()
@@ -98,7 +98,7 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 		if e, ok := errors.AsType[*TryError](err); ok && (e.Instance != "p1" || e.Tries != 1) {
-			t.Errorf("%+v", e)
+			t.Errorf("got %+v, want an error of p1 after one try", e)
 		}
 	}
 	works := s.serveName()
@@ -111,7 +111,7 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 		return true
 	})
 	if _, id := dial(t, s.dialer(), "payments"); id != works {
-		t.Errorf("connected to %s", id)
+		t.Errorf("connected to %s, want %v", id, works)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 			}
 			defer c.Close()
 			if waited := time.Since(start); waited != test.waits || c.RemoteAddr().String() == hangs {
-				t.Errorf("connected to %s after %s; %s hangs", c.RemoteAddr(), waited, hangs)
+				t.Errorf("connected to %s after %s; %s hangs, want the other instance after %s", c.RemoteAddr(), waited, hangs, test.waits)
 			}
 			synctest.Wait()
 			for _, e := range d.balancer.Service("payments").Endpoints() {
@@ -170,14 +170,14 @@ func TestDialerErrors(t *testing.T) {
 	s := newTestService(t)
 	d := s.dialer()
 	if _, err := d.DialContext(t.Context(), "tcp", "payments:5432"); !errors.Is(err, registry.ErrServiceNotFound) {
-		t.Errorf("unknown service: %v", err)
+		t.Errorf("unknown service: %v, want %v", err, registry.ErrServiceNotFound)
 	}
 	if _, err := NewDialer(lb.Local(s.registry), lb.WithPanicThreshold(2)); !errors.Is(err, lb.ErrInvalid) {
-		t.Errorf("invalid option: %v", err)
+		t.Errorf("invalid option: %v, want %v", err, lb.ErrInvalid)
 	}
 	_ = d.Close()
 	if _, err := d.DialContext(t.Context(), "tcp", "payments:5432"); !errors.Is(err, lb.ErrClosed) {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("after Close: %v, want %v", err, lb.ErrClosed)
 	}
 }
 

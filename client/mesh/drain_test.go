@@ -97,7 +97,7 @@ func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
 					synctest.Wait()
 				}
 				if d := time.Since(start); d != min(latency, maxDrainTime) {
-					t.Errorf("confirmed after %v", d)
+					t.Errorf("confirmed after %v, want %v", d, min(latency, maxDrainTime))
 				}
 				synctest.Wait()
 				if index := source.confirmed(); index != s.registry.Index() {
@@ -203,7 +203,7 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 				}
 				defer r.Body.Close()
 				if b, err := io.ReadAll(r.Body); err != nil || string(b) != "got ten" || r.ProtoMajor != p.major {
-					t.Errorf("%s %d %q, %v", r.Proto, r.StatusCode, b, err)
+					t.Errorf("got %s %d %q, %v, want the echo of the body over HTTP/%d", r.Proto, r.StatusCode, b, err, p.major)
 				}
 			})
 		}

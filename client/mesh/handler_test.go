@@ -35,7 +35,7 @@ func TestServerSpanContinuesTrace(t *testing.T) {
 	checkResponse(t, r, err, 500, "")
 	got := spans.GetSpans()
 	if len(got) != 2 {
-		t.Fatalf("%d spans", len(got))
+		t.Fatalf("%d spans, want 2", len(got))
 	}
 	serverSpan, clientSpan := got[0], got[1]
 	if serverSpan.SpanKind != trace.SpanKindServer {
@@ -43,7 +43,7 @@ func TestServerSpanContinuesTrace(t *testing.T) {
 	}
 	if serverSpan.Parent.SpanID() != clientSpan.SpanContext.SpanID() || serverSpan.Name != "GET /charge/{id}" ||
 		serverSpan.Status.Code != codes.Error {
-		t.Errorf("%+v", serverSpan)
+		t.Errorf("got %+v, want a failed child of the client's span, named after the route", serverSpan)
 	}
 	checkAttributes(t, &serverSpan, map[attribute.Key]string{
 		"http.request.method": "GET", "url.path": "/charge/7", "url.query": "of=1", "url.scheme": "http",
@@ -66,7 +66,7 @@ func TestPanicIsRecordedAndContinues(t *testing.T) {
 	func() {
 		defer func() {
 			if r := recover(); r != "oh" {
-				t.Errorf("recovered %v", r)
+				t.Errorf("recovered %v, want %q", r, "oh")
 			}
 		}()
 		h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil))
@@ -97,10 +97,10 @@ func TestUpgradedConnection(t *testing.T) {
 	defer r.Body.Close()
 	fmt.Fprint(r.Body.(io.Writer), "hello\n")
 	if line, err := bufio.NewReader(r.Body).ReadString('\n'); line != "hello\n" {
-		t.Errorf("%q, %v", line, err)
+		t.Errorf("got %q, %v, want %q", line, err, "hello\n")
 	}
 	if _, err := r.Body.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("after the last line: %v", err)
+		t.Errorf("after the last line: %v, want %v", err, io.EOF)
 	}
 	if n := inFlight(tr); n != 1 {
 		t.Errorf("%d calls in flight while the connection can be written", n)
@@ -114,7 +114,7 @@ func TestHandlerKeepsOptionalMethods(t *testing.T) {
 	notified := make(chan struct{})
 	s.serve(Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if err := w.(http.Pusher).Push("/other", nil); !errors.Is(err, http.ErrNotSupported) {
-			t.Errorf("Push over HTTP/1: %v", err)
+			t.Errorf("Push over HTTP/1: %v, want %v", err, http.ErrNotSupported)
 		}
 		closed := w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
 		_, _ = w.(io.StringWriter).WriteString("event")

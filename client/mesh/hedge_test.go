@@ -42,7 +42,7 @@ func TestHedgingAvoidsSlowInstance(t *testing.T) {
 			get(t, &http.Client{Transport: tr}, 200, "200 ")
 		}
 		if slow.Load() == 0 || fast.Load() != 20 {
-			t.Errorf("%d and %d tries", slow.Load(), fast.Load())
+			t.Errorf("%d and %d tries, want some and 20", slow.Load(), fast.Load())
 		}
 		eventually(t, "no call is in flight", func() bool { return inFlight(tr) == 0 })
 		if events.Load() > 0 {
@@ -63,7 +63,7 @@ func TestOnlyRepeatableCallsAreHedged(t *testing.T) {
 		r, err = post(t, c, newStreamBody("ten"), "Idempotency-Key", "1")
 		checkResponse(t, r, err, 200, "200 ten")
 		if n.Load() != 2 {
-			t.Errorf("2 calls made %d tries", n.Load())
+			t.Errorf("2 calls made %d tries, want 2", n.Load())
 		}
 		r, err = post(t, c, strings.NewReader("ten"), "Idempotency-Key", "1")
 		checkResponse(t, r, err, 200, "200 ten")
@@ -89,7 +89,7 @@ func TestUnreadStreamIsNotHedged(t *testing.T) {
 	r, err := post(t, c, newStreamBody("ten"), "Idempotency-Key", "1")
 	checkResponse(t, r, err, 200, "200 ten")
 	if n := dials.Load(); n != 1 {
-		t.Errorf("%d instances were called", n)
+		t.Errorf("%d instances were called, want 1", n)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestHedgeNeedsAnotherInstance(t *testing.T) {
 		tr := s.transport(WithHedging(Hedging{After: time.Millisecond}), WithBudget(Budget{Share: -1, Floor: 0.1}))
 		get(t, &http.Client{Transport: tr}, 200, "200 ")
 		if n.Load() != 1 {
-			t.Errorf("%d tries", n.Load())
+			t.Errorf("%d tries, want 1", n.Load())
 		}
 		if !tr.service("payments").budget.spend() {
 			t.Error("the budget was not refunded")
@@ -204,6 +204,6 @@ func TestHedgingMeasuresResponseTimes(t *testing.T) {
 		get(t, &http.Client{Transport: tr}, 200, "200 ")
 	}
 	if d := time.Duration(tr.service("payments").latencies.value.Load()); d == 0 || d > time.Second {
-		t.Errorf("the 99th percentile is %v", fmt.Sprint(d))
+		t.Errorf("the 99th percentile is %v, want up to 1 s", fmt.Sprint(d))
 	}
 }

@@ -345,7 +345,7 @@ func inFlight(t *Transport) (n int) {
 func checkNothingInFlight(t testing.TB, tr *Transport) {
 	t.Helper()
 	if n := inFlight(tr); n != 0 {
-		t.Errorf("%d calls in flight", n)
+		t.Errorf("%d calls in flight, want 0", n)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestResponsesHaveLoadReport(t *testing.T) {
 			http.DefaultClient.CloseIdleConnections()
 			l, err := lb.ParseLoad(r.Header.Get(lb.LoadHeader))
 			if err != nil || l.InFlight != 1 {
-				t.Errorf("%q: %+v, %v", r.Header.Get(lb.LoadHeader), l, err)
+				t.Errorf("%q: %+v, %v, want one request in flight", r.Header.Get(lb.LoadHeader), l, err)
 			}
 		})
 	}

@@ -94,7 +94,7 @@ func TestGoneServiceIsNoDNSName(t *testing.T) {
 		tr := NewTransport(lb.Local(reg), WithBase(dialed.base()), WithRetries(0))
 		defer tr.Close()
 		if address, err := dialed.get(t, tr, "http://payments.eu/"); address != "payments.eu:80" {
-			t.Errorf("before the registration: %q, %v", address, err)
+			t.Errorf("before the registration: %q, %v, want %q", address, err, "payments.eu:80")
 		}
 		if _, err := reg.Register(registry.Instance{Service: "payments.eu", ID: "p1", Address: "10.0.0.7", Port: 9000}); err != nil {
 			t.Fatal(err)
@@ -136,12 +136,12 @@ func TestUnansweredNameIsNoDNSName(t *testing.T) {
 		defer tr.Close()
 
 		if address, err := dialed.get(t, tr, "http://api.example.com/"); address != "" || !errors.Is(err, errDown) {
-			t.Errorf("without an answer: %q, %v", address, err)
+			t.Errorf("without an answer: %q, %v, want no dial and errDown", address, err)
 		}
 		answer = registry.ErrServiceNotFound
 		for _, next := range []error{errDown, nil} {
 			if address, err := dialed.get(t, tr, "http://api.example.com/"); address != "api.example.com:80" {
-				t.Errorf("with an answer: %q, %v", address, err)
+				t.Errorf("with an answer: %q, %v, want %q", address, err, "api.example.com:80")
 			}
 			answer = next
 		}

@@ -74,7 +74,7 @@ func TestBadInstance(t *testing.T) {
 				}
 				callers.Wait()
 				if n := bad.Load(); n > 150 { // Without avoiding it, 200.
-					t.Errorf("%d of 600 calls went to the bad instance", n)
+					t.Errorf("%d of 600 calls went to the bad instance, want at most 150", n)
 				}
 			})
 		})
@@ -148,7 +148,7 @@ func TestRestartBreaksStreams(t *testing.T) {
 		get(t, c, 200, "")
 		tr.endpoints(func(_ string, e *lb.Endpoint) {
 			if e.State != lb.Ready || e.SuccessRate != 1 {
-				t.Errorf("%+v", e)
+				t.Errorf("got %+v, want a ready instance without failures", e)
 			}
 		})
 	})
@@ -202,7 +202,7 @@ func TestLongPollsAreNoLoad(t *testing.T) {
 		}
 		callers.Wait()
 		if n := calls[2].Load(); n > 300 {
-			t.Errorf("%d of 400 calls went to the new instance", n)
+			t.Errorf("%d of 400 calls went to the new instance, want at most 300", n)
 		}
 	})
 }

@@ -161,7 +161,7 @@ func TestDeregisteredServerCanShutDown(t *testing.T) {
 	waitForState(t, states, http.StateNew)
 	cancel()
 	if err := <-failed; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("got %v, want Canceled", err)
 	}
 	done := make(chan error)
 	go func() {

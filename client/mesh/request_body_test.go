@@ -31,7 +31,7 @@ func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
 		t.Errorf("the first try can still read: %v", err)
 	}
 	if got, err := io.ReadAll(second); string(got) != "ten" || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v, want the body ten", got, err)
 	}
 	if b.available() {
 		t.Error("a used body is available")
@@ -86,7 +86,7 @@ func TestGetBodyError(t *testing.T) {
 	b := newTestBody(newStreamBody("ten"), func() (io.ReadCloser, error) { return nil, io.ErrUnexpectedEOF })
 	_, _ = b.next()
 	if _, err := b.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want %v", err, io.ErrUnexpectedEOF)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestFailingBodyDoesNotCountAgainstInstance(t *testing.T) {
 	broken := errors.New("disk error")
 	for range 3 {
 		if _, err := post(t, c, io.MultiReader(strings.NewReader("ten"), errorReader{broken})); !errors.Is(err, broken) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want %v", err, broken)
 		}
 	}
 	r, err := post(t, c, strings.NewReader("ten"))
@@ -118,7 +118,7 @@ func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 	_, _ = feed.Write([]byte("t"))
 	_ = borrowed.Close()
 	if err := <-read; err == nil || b.failed() {
-		t.Errorf("%v; counts as failure: %v", err, b.failed())
+		t.Errorf("%v; counts as failure: %v, want an error that does not count", err, b.failed())
 	}
 }
 
@@ -160,10 +160,10 @@ func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 				close(returned)
 				if err == nil {
 					r.Body.Close()
-					t.Fatal(r.Status)
+					t.Fatalf("got %v, want an error", r.Status)
 				}
 				if !serverCloses && !errors.Is(err, context.DeadlineExceeded) {
-					t.Error(err)
+					t.Errorf("got %v, want DeadlineExceeded", err)
 				}
 				checkNothingInFlight(t, tr)
 				if err := <-written; !errors.Is(err, io.ErrClosedPipe) {

@@ -37,7 +37,7 @@ func TestOtherResponsesAreNotRetried(t *testing.T) {
 		s.serve(n.respond(status))
 		get(t, s.client(), status, fmt.Sprintf("%d ", status))
 		if n.Load() != 1 {
-			t.Errorf("%d tries after status %d", n.Load(), status)
+			t.Errorf("%d tries after status %d, want 1", n.Load(), status)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestRequestWithUsedBodyIsNotRetried(t *testing.T) {
 	r, err := post(t, s.client(), body, "Idempotency-Key", "1")
 	checkResponse(t, r, err, 503, "503 ten")
 	if n.Load() != 1 {
-		t.Errorf("%d tries", n.Load())
+		t.Errorf("%d tries, want 1", n.Load())
 	}
 	eventually(t, "the body is closed", body.closed.Load)
 }
@@ -160,7 +160,7 @@ func TestRetryAfterHeader(t *testing.T) {
 				start := time.Now()
 				get(t, s.client(), c.status, fmt.Sprintf("%d ", c.status))
 				if d := time.Since(start); d < c.min || d > c.max {
-					t.Errorf("it took %v", d)
+					t.Errorf("it took %v, want %v to %v", d, c.min, c.max)
 				}
 			})
 		})
@@ -177,7 +177,7 @@ func TestRetryAfterFormats(t *testing.T) {
 	} {
 		got := retryAfter(&http.Response{Header: http.Header{"Retry-After": {value}}})
 		if got < want[0] || got > want[1] {
-			t.Errorf("%q is parsed as %v", value, got)
+			t.Errorf("%q is parsed as %v, want %v to %v", value, got, want[0], want[1])
 		}
 	}
 }

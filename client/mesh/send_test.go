@@ -63,7 +63,7 @@ func checkMisbehavingInstance(t *testing.T, s *testService, serve func(net.Conn)
 			continue
 		}
 		if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 || e.Instance != "p1" {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want an error of p1 after one try", err)
 		}
 	}
 	if calls.Load() == 0 {
@@ -82,7 +82,7 @@ func TestIncompleteResponseBodyIsAFailure(t *testing.T) {
 	}
 	defer r.Body.Close()
 	if b, err := io.ReadAll(r.Body); string(b) != "four" || !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("got %q, %v, want the body four and an unexpected EOF", b, err)
 	}
 	checkNothingInFlight(t, tr)
 	tr.endpoints(func(_ string, e *lb.Endpoint) {
@@ -171,7 +171,7 @@ func TestPostIsDeliveredAtMostOnce(t *testing.T) {
 			r.Body.Close()
 		}
 		if n := call.deliveries.Load(); n > 1 {
-			rt.Errorf("%d deliveries", n)
+			rt.Errorf("%d deliveries, want at most 1", n)
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 					t.Error("a request that may have been handled was sent again")
 				}
 				if d := time.Since(start); d > 4*time.Second {
-					t.Errorf("it took %v", d)
+					t.Errorf("it took %v, want at most %v", d, 4*time.Second)
 				}
 			})
 		}
@@ -339,7 +339,7 @@ func TestCancel(t *testing.T) {
 				}
 				// Over HTTP/2, net/http does not return the cause while the body is read.
 				if !errors.Is(err, cause) && !(p.major == 2 && point == reading && errors.Is(err, context.Canceled)) {
-					t.Error(err)
+					t.Errorf("got %v, want the cause of the cancellation", err)
 				}
 				checkNothingInFlight(t, tr)
 				r, err = (&http.Client{Transport: tr}).Get(p.url())
@@ -408,7 +408,7 @@ func TestTrailers(t *testing.T) {
 		r, err := s.transport(WithBase(p.base())).RoundTrip(req)
 		checkResponse(t, r, err, 200, "ten")
 		if got := r.Trailer.Get("Sum"); got != "10 again" {
-			t.Errorf("the trailer is %q", got)
+			t.Errorf("the trailer is %q, want %q", got, "10 again")
 		}
 	})
 }
@@ -465,7 +465,7 @@ func TestInformationalResponses(t *testing.T) {
 				Got1xxResponse: func(status int, header textproto.MIMEHeader) error {
 					got = append(got, status)
 					if header.Get("Link") == "" || header.Get(lb.LoadHeader) != "" {
-						t.Errorf("%d with headers %v", status, header)
+						t.Errorf("%d with headers %v, want Link and no load report", status, header)
 					}
 					return nil
 				},
@@ -474,7 +474,7 @@ func TestInformationalResponses(t *testing.T) {
 			r, err := tr.RoundTrip(newRequest(t, method, p.url(), nil).WithContext(ctx))
 			checkResponse(t, r, err, 200, "ten")
 			if !slices.Equal(got, []int{103, 102}) {
-				t.Errorf("%s: informational responses %v", method, got)
+				t.Errorf("%s: informational responses %v, want [103 102]", method, got)
 			}
 			checkNothingInFlight(t, tr)
 		}

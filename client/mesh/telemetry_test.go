@@ -86,7 +86,7 @@ func (m testMeter) read(t *testing.T) map[string]int64 {
 				for _, p := range d.DataPoints {
 					add(m.Name, p.Attributes, int64(p.Count))
 					if !slices.Equal(p.Bounds, durationBuckets) || m.Unit != "s" {
-						t.Errorf("%s in %s has the buckets %v", m.Name, m.Unit, p.Bounds)
+						t.Errorf("%s in %s has the buckets %v, want %v in seconds", m.Name, m.Unit, p.Bounds, durationBuckets)
 					}
 				}
 			}
@@ -151,7 +151,7 @@ func TestRejectionMetrics(t *testing.T) {
 	}
 	got := m.read(t)
 	if got["retry.budget.exhausted{muster.service=payments}"] == 0 || got["throttle.rejected{muster.service=payments}"] == 0 {
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want counts for the budget and the throttle", got)
 	}
 	for _, e := range []lb.Event{
 		{Kind: lb.EventEjected, Service: "payments", Reason: "low success rate"}, {Kind: lb.EventPanicBegan, Service: "payments"},
@@ -197,12 +197,12 @@ func TestEachTryHasASpan(t *testing.T) {
 	}
 	got := spans.GetSpans()
 	if len(got) != 3 {
-		t.Fatalf("%d spans", len(got))
+		t.Fatalf("%d spans, want 3", len(got))
 	}
 	for n, span := range got[:2] {
 		if span.SpanKind != trace.SpanKindClient || span.Name != "GET" || span.Status.Code != codes.Error ||
 			span.Parent.SpanID() != outer.SpanContext().SpanID() {
-			t.Errorf("%+v", span)
+			t.Errorf("got %+v, want a failed client span GET below the outer span", span)
 		}
 		checkAttributes(t, &span, map[attribute.Key]string{
 			"http.request.method": "GET", "server.address": "payments", "server.port": "80",
@@ -234,7 +234,7 @@ func TestSpanEndsWithBody(t *testing.T) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	r.Body.Close()
 	if got := spans.GetSpans(); len(got) != 1 || got[0].Status.Code != codes.Unset {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one span without an error", got)
 	}
 }
 
@@ -267,7 +267,7 @@ func TestUnknownMethod(t *testing.T) {
 		"http.request.method": "_OTHER", "http.request.method_original": "CHARGE",
 	})
 	if span.Name != "HTTP" {
-		t.Errorf("the span is named %s", span.Name)
+		t.Errorf("the span is named %s, want %q", span.Name, "HTTP")
 	}
 }
 

@@ -27,7 +27,7 @@ func TestThrottleProbability(t *testing.T) {
 			}
 			time.Sleep(step.wait)
 			if p := th.dropProbability(); math.Abs(p-step.want) > 0.002 {
-				t.Errorf("after %+v: probability %v", step, p)
+				t.Errorf("after %+v: probability %v, want %v", step, p, step.want)
 			}
 		}
 	})
@@ -85,7 +85,7 @@ func TestThrottling(t *testing.T) {
 		}
 	}
 	if throttled < 200 || int(n.Load()) != 300-throttled {
-		t.Errorf("%d of 300 calls were throttled, %d arrived", throttled, n.Load())
+		t.Errorf("%d of 300 calls were throttled, %d arrived, want at least 200 throttled and the rest to arrive", throttled, n.Load())
 	}
 }
 

@@ -38,7 +38,7 @@ func TestTryTimeout(t *testing.T) {
 		_, err := post(t, s.client(WithTryTimeout(20*time.Millisecond)), strings.NewReader("ten"))
 		var timeout interface{ Timeout() bool }
 		if !errors.As(err, &timeout) || !timeout.Timeout() || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want a timeout", err)
 		}
 	})
 }
@@ -85,7 +85,7 @@ func TestUploads(t *testing.T) {
 	inVirtualTime(t, "instance does not read", func(t *testing.T, s *testService, p *protocol) {
 		c := s.client(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Minute))))
 		if _, err := post(t, c, bytes.NewReader(large)); !errors.Is(err, errTryTimeout) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want %v", err, errTryTimeout)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestTriesShareTheDeadline(t *testing.T) {
 			r, err := post(t, c, newStreamBody("ten"))
 			checkResponse(t, r, err, 200, "200 ten")
 			if n.Load() != 1 {
-				t.Errorf("the POST arrived %d times", n.Load())
+				t.Errorf("the POST arrived %d times, want 1", n.Load())
 			}
 		})
 	}

@@ -32,11 +32,11 @@ func TestCallsUseAllInstancesAndKeepTheServiceName(t *testing.T) {
 			t.Errorf("the URL in the response is %s", u)
 		}
 		if host := <-hosts; host != "payments" {
-			t.Errorf("the Host header is %q", host)
+			t.Errorf("the Host header is %q, want %q", host, "payments")
 		}
 	}
 	if calls[0].Load() != 3 || calls[1].Load() != 3 {
-		t.Errorf("%d and %d calls", calls[0].Load(), calls[1].Load())
+		t.Errorf("%d and %d calls, want 3 each", calls[0].Load(), calls[1].Load())
 	}
 }
 
@@ -65,7 +65,7 @@ func TestRedirects(t *testing.T) {
 		if ok {
 			checkResponse(t, r, err, 200, "200 ")
 		} else if !errors.Is(err, registry.ErrServiceNotFound) {
-			t.Errorf("redirect to %s: %v", target, err)
+			t.Errorf("redirect to %s: %v, want %v", target, err, registry.ErrServiceNotFound)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestRedirects(t *testing.T) {
 func TestUnknownServiceClosesTheBody(t *testing.T) {
 	body := newStreamBody("")
 	if _, err := post(t, newTestService(t).client(), body); !errors.Is(err, registry.ErrServiceNotFound) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want %v", err, registry.ErrServiceNotFound)
 	}
 	if !body.closed.Load() {
 		t.Error("the body was not closed")
@@ -89,7 +89,7 @@ func TestInvalidOptions(t *testing.T) {
 		"max":        WithHedging(Hedging{After: 1, Max: -1}),
 	} {
 		if _, err := New(lb.Local(registry.New()), opt); !errors.Is(err, ErrInvalid) && !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want ErrInvalid", name, err)
 		}
 	}
 	defer func() {
@@ -110,7 +110,7 @@ func TestCallsFailAfterClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.Get("http://payments/"); !errors.Is(err, ErrClosed) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want %v", err, ErrClosed)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestCancelBeforeInstancesAreKnown(t *testing.T) {
 		r.Body.Close()
 	}
 	if !errors.Is(err, context.Canceled) || !body.closed.Load() {
-		t.Errorf("%v; body closed: %v", err, body.closed.Load())
+		t.Errorf("%v; body closed: %v, want Canceled and a closed body", err, body.closed.Load())
 	}
 }
 
@@ -175,7 +175,7 @@ func TestServerLoadReachesBalancer(t *testing.T) {
 			get(t, c, 200, "200 ")
 		}
 		if busy.Load() > 5 {
-			t.Errorf("the busy instance got %d of 50 calls", busy.Load())
+			t.Errorf("the busy instance got %d of 50 calls, want at most 5", busy.Load())
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestLatencyEndsWithHeaders(t *testing.T) {
 			get(t, c, 200, "")
 		}
 		if slowBody.Load() < slowHeaders.Load() {
-			t.Errorf("%d calls with slow bodies, %d with slow headers", slowBody.Load(), slowHeaders.Load())
+			t.Errorf("%d calls with slow bodies, %d with slow headers, want more with slow bodies", slowBody.Load(), slowHeaders.Load())
 		}
 	})
 }

@@ -48,7 +48,7 @@ func TestDuplicateAddressesAreIgnored(t *testing.T) {
 	}
 	c.endpoints.setDiscovered([]string{"http://N2:7300"})
 	if c.endpoints.count() != 2 || c.endpoints.first().String() != "http://n1:7300" {
-		t.Errorf("%d nodes are known, first %s", c.endpoints.count(), c.endpoints.first())
+		t.Errorf("%d nodes are known, first %s, want 2, first n1", c.endpoints.count(), c.endpoints.first())
 	}
 }
 
@@ -61,7 +61,7 @@ func TestTokenIsSent(t *testing.T) {
 	c := clientWith(t, Options{Addresses: []string{node.url}, Token: "secret"})
 	do(t, c, ListServices(Query{}))
 	if token != "Bearer secret" {
-		t.Errorf("%q", token)
+		t.Errorf("got %q, want %q", token, "Bearer secret")
 	}
 }
 
@@ -75,6 +75,6 @@ func TestUserAgentNamesProgramAndUser(t *testing.T) {
 	c := client(t, node.url)
 	do(t, c, ListServices(Query{}))
 	if !strings.HasPrefix(agent, "api.test") || !strings.Contains(agent, "(anna@") {
-		t.Errorf("%q", agent)
+		t.Errorf("got %q, want the program and the user anna", agent)
 	}
 }

@@ -92,7 +92,7 @@ func TestRefreshReplacesDiscoveredEndpoints(t *testing.T) {
 			}
 		}
 		if c.endpoints.count() != want || c.endpoints.first().String() != node.url {
-			t.Errorf("after %v %d nodes are known", now, c.endpoints.count())
+			t.Errorf("after %v %d nodes are known, want %d", now, c.endpoints.count(), want)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestRefreshFromNodeWithoutClusterChangesNothing(t *testing.T) {
 	}
 	for _, answers = range []string{`{"id": "", "nodes": []}`, `{}`, ""} {
 		if err := RefreshEndpoints(t.Context(), c); err == nil || c.endpoints.count() != 2 {
-			t.Errorf("after %q %d nodes are known, %v", answers, c.endpoints.count(), err)
+			t.Errorf("after %q %d nodes are known, %v, want an error and 2", answers, c.endpoints.count(), err)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 			c.endpoints.failed(n1)
 			behind := time.Until(n1.penaltyUntil)
 			if firstAsked() != "n2" || behind > most || behind < most/4 || behind <= before/8 {
-				t.Fatalf("%s is asked; the penalty of n1 is %s", firstAsked(), behind)
+				t.Fatalf("%s is asked; the penalty of n1 is %s, want n2 and a growing penalty of at most %s", firstAsked(), behind, most)
 			}
 			before = behind
 			time.Sleep(behind)
@@ -132,7 +132,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 			c.endpoints.failed(n1)
 		}
 		if behind := time.Until(n1.penaltyUntil); behind > 2*maxPenalty {
-			t.Errorf("the penalty is %s", behind)
+			t.Errorf("the penalty is %s, want at most %v", behind, 2*maxPenalty)
 		}
 		c.endpoints.answered(n1.url, "")
 		if firstAsked() != "n1" {
@@ -171,7 +171,7 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 		cancel()
 		<-done
 		if asked < 5 || asked > 40 {
-			t.Errorf("asked %d times in ten minutes", asked)
+			t.Errorf("asked %d times in ten minutes, want 5 to 40", asked)
 		}
 	})
 }

@@ -59,7 +59,7 @@ func TestRetryableCodes(t *testing.T) {
 	for code, status := range contract {
 		passing := status == 429 || status == 503 || status == 504
 		if code.Retryable() != passing {
-			t.Errorf("%s (%d): retryable is %t", code, status, code.Retryable())
+			t.Errorf("%s (%d): retryable is %t, want %v", code, status, code.Retryable(), passing)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestUnknownErrorIsInternal(t *testing.T) {
 func TestUnknownCodeIsKept(t *testing.T) {
 	const code = Code("quota_exceeded")
 	if code.Err() != nil || code.Retryable() || code.Status() != 500 || code.Title() != string(code) {
-		t.Errorf("unknown code: %v, %d, %q", code.Err(), code.Status(), code.Title())
+		t.Errorf("unknown code: %v, %d, %q, want no sentinel, 500 and the code as title", code.Err(), code.Status(), code.Title())
 	}
 }
 
@@ -142,14 +142,14 @@ func TestBatchProblemHasAPosition(t *testing.T) {
 		t.Errorf("the position is %v, want 0", p.Position)
 	}
 	if p.Code != CodeInvalidRequest || !strings.Contains(p.Detail, "operation 0: port") {
-		t.Errorf("got %s: %s", p.Code, p.Detail)
+		t.Errorf("got %s: %s, want invalid_request with position and field", p.Code, p.Detail)
 	}
 }
 
 func TestInternalErrorHidesDetails(t *testing.T) {
 	p := ProblemFromError(errors.New("open /var/lib/muster/raft.db: input/output error"))
 	if p.Code != CodeInternal || strings.Contains(p.Detail, "raft.db") {
-		t.Errorf("got %s: %s", p.Code, p.Detail)
+		t.Errorf("got %s: %s, want internal without the path", p.Code, p.Detail)
 	}
 }
 
@@ -159,20 +159,20 @@ func TestParseProblemOfAProxy(t *testing.T) {
 		t.Errorf("a proxy's 404 is taken for an answer of the registry: %v", p)
 	}
 	if p.Status != 404 || p.Detail != "<html> <body>no such page</body></html>" {
-		t.Errorf("got status %d, detail %q", p.Status, p.Detail)
+		t.Errorf("got status %d, detail %q, want 404 and the body on one line", p.Status, p.Detail)
 	}
 	if !fault.IsUnknown(p) {
 		t.Error("the outcome must be unknown")
 	}
 	if long := ParseProblem(502, []byte(strings.Repeat("é", 1000))); len(long.Detail) > 210 {
-		t.Errorf("an excerpt of %d bytes", len(long.Detail))
+		t.Errorf("an excerpt of %d bytes, want at most 210", len(long.Detail))
 	}
 }
 
 func TestParsedProblemHasTheStatusOfTheResponse(t *testing.T) {
 	p := ParseProblem(503, []byte(`{"code": "no_leader"}`))
 	if p.Status != 503 || p.Error() != "No leader" {
-		t.Errorf("got status %d, %q", p.Status, p.Error())
+		t.Errorf("got status %d, %q, want 503 and the title of the code", p.Status, p.Error())
 	}
 }
 
@@ -182,11 +182,11 @@ func FuzzReadProblem(f *testing.F) {
 	f.Fuzz(func(t *testing.T, status int, body []byte) {
 		p := ParseProblem(status, body)
 		if p.Status != status {
-			t.Errorf("status %d became %d", status, p.Status)
+			t.Errorf("status %d became %d, want no change", status, p.Status)
 		}
 		_ = p.Error()
 		if p.Code != "" && ErrorCode(p) != p.Code {
-			t.Errorf("code %q became %q", p.Code, ErrorCode(p))
+			t.Errorf("code %q became %q, want no change", p.Code, ErrorCode(p))
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("it took %s, and the silent node had 200 ms", took)
+			t.Errorf("it took %s, and the silent node had 200 ms, want at most %v", took, 5*time.Second)
 		}
 		if good.asked.Load() != 1 {
 			t.Errorf("the last node was asked %d times", good.asked.Load())
@@ -104,7 +104,7 @@ func TestRetriedWriteKeepsItsIdempotencyKey(t *testing.T) {
 	}
 	one, again, another := <-keys, <-keys, <-keys
 	if one == "" || one != again || one == another {
-		t.Errorf("the keys are %q, %q and %q", one, again, another)
+		t.Errorf("the keys are %q, %q and %q, want only the first two to be equal", one, again, another)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestUnreachableNodesAreSkipped(t *testing.T) {
 	c := client(t, unreachable(t), unreachable(t), alive.url)
 	answer, err := Do(t.Context(), c, Deregister("payments", "p1", 0))
 	if err != nil || answer.Body.Index != 7 || answer.Index != 7 {
-		t.Errorf("%+v, %v", answer, err)
+		t.Errorf("got %+v, %v, want index 7", answer, err)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestNoNodeReachable(t *testing.T) {
 	_, err := Do(t.Context(), client(t, a, b), Deregister("payments", "p1", 0))
 	e, ok := errors.AsType[*UnreachableError](err)
 	if !ok || len(e.Attempts) != 2 || e.Attempts[0].Node != a || e.Attempts[1].Node != b {
-		t.Fatalf("%#v", err)
+		t.Fatalf("got %#v, want an UnreachableError with both nodes", err)
 	}
 	if want := "no node reachable (" + a + ": connection refused; " + b + ": connection refused)"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)

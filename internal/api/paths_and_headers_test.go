@@ -25,10 +25,10 @@ func TestNamesAreEscapedInPaths(t *testing.T) {
 		}
 		steps := strings.Split(u.EscapedPath(), "/")
 		if len(steps) != 7 {
-			t.Fatalf("%q makes %d steps of %s", name, len(steps), path)
+			t.Fatalf("%q makes %d steps of %s, want 7", name, len(steps), path)
 		}
 		if got, err := url.PathUnescape(steps[3]); err != nil || got != name {
-			t.Errorf("%q arrives as %q (%v)", name, got, err)
+			t.Errorf("%q arrives as %q (%v), want no change", name, got, err)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 		} {
 			if err == nil || !strings.Contains(err.Error(), "is it a Muster node?") ||
 				fault.IsUnknown(err) == (what == "discovery") {
-				t.Errorf("%s, answered %q: %v", what, body, err)
+				t.Errorf("%s, answered %q: %v, want an error that asks whether this is a Muster node", what, body, err)
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 			for what, err := range errs {
 				if err == nil || !strings.Contains(err.Error(), fmt.Sprint(status)) ||
 					!strings.Contains(err.Error(), "is it one?") {
-					t.Errorf("%s: %v", what, err)
+					t.Errorf("%s: %v, want an error that asks whether this is a Muster node", what, err)
 				}
 			}
 			if !fault.IsUnknown(errs["write"]) {
@@ -103,6 +103,6 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 		})
 	}
 	if n := elsewhere.asked.Load(); n > 0 {
-		t.Errorf("%d redirects were followed", n)
+		t.Errorf("%d redirects were followed, want 0", n)
 	}
 }

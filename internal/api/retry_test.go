@@ -25,7 +25,7 @@ func TestRetryUntilANodeAnswers(t *testing.T) {
 			answering(w, r)
 		})
 		if _, err := Retry(t.Context(), client(t, node.url), Deregister("payments", "p1", 0)); err != nil || asked != 4 {
-			t.Errorf("%v after %d tries", err, asked)
+			t.Errorf("%v after %d tries, want success after 4", err, asked)
 		}
 		for _, key := range keys {
 			if key == "" || key != keys[0] {
@@ -45,7 +45,7 @@ func TestRetryStopsIfUselessOrUnsafe(t *testing.T) {
 			node := serve(t, handle)
 			_, err := Retry(t.Context(), client(t, node.url), RemoveNode("n2", false))
 			if err == nil || node.asked.Load() != 1 {
-				t.Errorf("%s: %v after %d tries", name, err, node.asked.Load())
+				t.Errorf("%s: %v after %d tries, want an error after 1", name, err, node.asked.Load())
 			}
 		}
 	})
@@ -63,7 +63,8 @@ func TestRetriedWriteDoesNotBecomeLinearizable(t *testing.T) {
 		defer cancel()
 		_, err := Retry(ctx, client(t, node.url), Deregister("payments", "p1", 0))
 		if ErrorCode(err) != CodeIndexNotReached || query != "" || node.asked.Load() < 2 {
-			t.Errorf("%v after %d tries, the last with %q", err, node.asked.Load(), query)
+			t.Errorf("%v after %d tries, the last with %q, want index_not_reached after several tries without parameters",
+				err, node.asked.Load(), query)
 		}
 	})
 }
@@ -76,7 +77,7 @@ func TestRetryStopsAtTheDeadline(t *testing.T) {
 		began := time.Now()
 		_, err := Retry(ctx, client(t, node.url), ListServices(Query{}))
 		if ErrorCode(err) != CodeNotReady || time.Since(began) > time.Second || node.asked.Load() < 2 {
-			t.Errorf("%v after %s and %d tries", err, time.Since(began), node.asked.Load())
+			t.Errorf("%v after %s and %d tries, want not_ready within 1 s and several tries", err, time.Since(began), node.asked.Load())
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestWriteStaysInTheClusterThatAnsweredFirst(t *testing.T) {
 	for _, call := range []request{Deregister("payments", "p1", 0).request, RemoveNode("n2", false).request} {
 		_, err := Do(t.Context(), client(t, one.url, two.url), Call[DeregisterResponse]{call})
 		if ErrorCode(err) != CodeNoLeader || fault.IsUnknown(err) || two.asked.Load() == 0 {
-			t.Errorf("%s %s: %v", call.method, call.path, err)
+			t.Errorf("%s %s: %v, want no_leader, not applied", call.method, call.path, err)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
 	if err := RefreshEndpoints(t.Context(), c); !errors.Is(err, ErrClusterMismatch) {
-		t.Errorf("a read returns %v", err)
+		t.Errorf("a read returns %v, want %v", err, ErrClusterMismatch)
 	}
 	if _, err := Do(t.Context(), c, Deregister("payments", "p1", 0)); err != nil {
 		t.Error(err)
@@ -67,10 +67,10 @@ func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 	c.Observe("C1", 100)
 	for range 2 {
 		if answer, err := Retry(t.Context(), c, ListServices(Query{})); err != nil || answer.Index != 7 {
-			t.Fatalf("%+v, %v", answer, err)
+			t.Fatalf("got %+v, %v, want index 7", answer, err)
 		}
 	}
 	if node.asked.Load() != 3 {
-		t.Errorf("asked %d times", node.asked.Load())
+		t.Errorf("asked %d times, want 3", node.asked.Load())
 	}
 }

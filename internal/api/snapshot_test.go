@@ -62,7 +62,7 @@ func TestSaveSnapshotFailsIfTheConnectionIsClosed(t *testing.T) {
 		cut, whole := serve(t, cuttingOff), serve(t, sending)
 		got, err := save(t, stall, cut.url, whole.url)
 		if err == nil || !strings.Contains(err.Error(), cut.url) {
-			t.Errorf("got %q, error %v", got, err)
+			t.Errorf("got %q, error %v, want an error that names the node", got, err)
 		}
 		if whole.asked.Load() != 0 {
 			t.Error("the next node's snapshot was appended to an incomplete one")
@@ -80,7 +80,7 @@ func TestSaveSnapshotAcceptsSlowProgress(t *testing.T) {
 			}
 		})
 		if got, err := save(t, stall, slow.url); err != nil || got != strings.Repeat("part ", 6) {
-			t.Errorf("got %q, error %v", got, err)
+			t.Errorf("got %q, error %v, want six parts", got, err)
 		}
 	})
 }
@@ -93,7 +93,7 @@ func TestSaveSnapshotFailsWithoutProgress(t *testing.T) {
 			silent(w, r)
 		})
 		if got, err := save(t, stall, stuck.url); !errors.Is(err, fault.ErrTimeout) {
-			t.Errorf("got %q, error %v", got, err)
+			t.Errorf("got %q, error %v, want %v", got, err, fault.ErrTimeout)
 		}
 	})
 }
@@ -116,11 +116,11 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 				first, next := serve(t, c.first), serve(t, restoring)
 				answer, err := restore(t, first.url, next.url)
 				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
-					t.Fatalf("the next one was asked %d times, error %v", next.asked.Load(), err)
+					t.Fatalf("the next one was asked %d times, error %v, want it asked: %t", next.asked.Load(), err, c.next)
 				}
 				if want := (RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
 					(answer.Body != want || answer.Index != 42) {
-					t.Errorf("answered %+v", answer)
+					t.Errorf("answered %+v, want %+v", answer, want)
 				}
 			})
 		})
@@ -134,10 +134,10 @@ func TestRefusedRestoreSendsNoBody(t *testing.T) {
 		size := int64(64 << 20)
 		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), stall, readerAt(func(b []byte) { sent += len(b) }), size)
 		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want a conflict, not applied", err)
 		}
 		if sent > 1<<20 {
-			t.Errorf("%d bytes were sent to a node that refused", sent)
+			t.Errorf("%d bytes were sent to a node that refused, want at most %v", sent, 1<<20)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestRestoreMayTakeLongerThanTheIdleTimeout(t *testing.T) {
 			fmt.Fprint(w, `{"index": 42}`)
 		})
 		if answer, err := restore(t, slow.url); err != nil || answer.Body.Index != 42 {
-			t.Errorf("answered %+v, error %v", answer, err)
+			t.Errorf("answered %+v, error %v, want index 42", answer, err)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
 		snapshot := make([]byte, 1<<20) // more than the buffers of client and server hold
 		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), stall, bytes.NewReader(snapshot), int64(len(snapshot)))
 		if !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want a timeout with an unknown outcome", err)
 		}
 	})
 }

@@ -153,21 +153,21 @@ func TestWatchContinuesOnTheNextNodeAfterTheLastID(t *testing.T) {
 	}
 	if len(f.lost) != 2 || f.lost[0].Next != "http://n2" || !strings.Contains(f.lost[0].Err.Error(), "n1") ||
 		!strings.Contains(f.lost[1].Err.Error(), "ended the watch") {
-		t.Errorf("interruptions %+v", f.lost)
+		t.Errorf("interruptions %+v, want two, with their nodes and reasons", f.lost)
 	}
 }
 
 func TestWatchStartsOnTheFirstNodeThatAnswers(t *testing.T) {
 	f := follow(t, 1, refuses(CodeNotReady), sends(nil, snapshot4))
 	if len(f.events) != 1 || f.err != nil || len(f.lost) != 0 {
-		t.Errorf("events %v, error %v, interruptions %v", f.events, f.err, f.lost)
+		t.Errorf("events %v, error %v, interruptions %v, want only one event", f.events, f.err, f.lost)
 	}
 }
 
 func TestWatchFailsOnlyIfItNeverStarted(t *testing.T) {
 	none := refuses(CodeNotReady)
 	if f := follow(t, 1, none, none, none, sends(nil, snapshot4)); !errors.Is(f.err, fault.ErrNotReady) {
-		t.Errorf("error %v", f.err)
+		t.Errorf("error %v, want %v", f.err, fault.ErrNotReady)
 	}
 	tries := slices.Concat(
 		[]func() (*http.Response, error){sends(nil, snapshot4)},
@@ -175,16 +175,16 @@ func TestWatchFailsOnlyIfItNeverStarted(t *testing.T) {
 	)
 	f := follow(t, 3, append(tries, sends(nil, delta5), sends(nil, delta5))...)
 	if len(f.events) != 3 || f.err != nil {
-		t.Fatalf("events %v, error %v", f.events, f.err)
+		t.Fatalf("events %v, error %v, want 3 events", f.events, f.err)
 	}
 	if took := f.at[4].Sub(f.at[0]); took > 5*minWatchDelay {
-		t.Errorf("it took %s to ask all nodes once", took)
+		t.Errorf("it took %s to ask all nodes once, want at most %v", took, 5*minWatchDelay)
 	}
 	if last := f.at[61].Sub(f.at[41]); last < 5*time.Second || last > 20*maxWatchDelay {
-		t.Errorf("the last twenty tries took %s", last)
+		t.Errorf("the last twenty tries took %s, want %v to %v", last, 5*time.Second, 20*maxWatchDelay)
 	}
 	if pause := f.at[62].Sub(f.at[61]); pause > minWatchDelay {
-		t.Errorf("reconnected only after %s", pause)
+		t.Errorf("reconnected only after %s, want at most %v", pause, minWatchDelay)
 	}
 }
 
@@ -194,26 +194,26 @@ func TestUnstableWatchesBackOff(t *testing.T) {
 	long := drips(stableAfter, slices.Values([]string{delta5 + "\n", delta5 + "\n", "<html>\n"}))
 	f := follow(t, 64, append(brief, long, sends(nil, delta5), sends(nil, delta5))...)
 	if len(f.events) != 64 || f.err != nil {
-		t.Fatalf("events %v, error %v", f.events, f.err)
+		t.Fatalf("events %v, error %v, want 64 events", f.events, f.err)
 	}
 	if took := f.at[3].Sub(f.at[0]); took > 4*minWatchDelay {
-		t.Errorf("it took %s to ask all nodes once", took)
+		t.Errorf("it took %s to ask all nodes once, want at most %v", took, 4*minWatchDelay)
 	}
 	if last := f.at[60].Sub(f.at[40]); last < 5*time.Second || last > 20*maxWatchDelay {
-		t.Errorf("the last twenty took %s", last)
+		t.Errorf("the last twenty took %s, want %v to %v", last, 5*time.Second, 20*maxWatchDelay)
 	}
 	if pause := f.at[61].Sub(f.at[60]); pause > 3*stableAfter+minWatchDelay {
-		t.Errorf("after a stable watch, the next one started %s later", pause)
+		t.Errorf("after a stable watch, the next one started %s later, want at most %v", pause, 3*stableAfter+minWatchDelay)
 	}
 }
 
 func TestInvalidWatchEnds(t *testing.T) {
 	if f := follow(t, 1, refuses(CodeInvalidRequest)); len(f.asked) != 1 || ErrorCode(f.err) != CodeInvalidRequest {
-		t.Errorf("asked %v, error %v", f.asked, f.err)
+		t.Errorf("asked %v, error %v, want one request and invalid_request", f.asked, f.err)
 	}
 	f := follow(t, 2, sends(nil, snapshot4), refuses(CodeConflict))
 	if len(f.asked) != 2 || !errors.Is(f.err, fault.ErrConflict) {
-		t.Errorf("asked %v, error %v", f.asked, f.err)
+		t.Errorf("asked %v, error %v, want two requests and a conflict", f.asked, f.err)
 	}
 }
 
@@ -221,10 +221,10 @@ func TestWatchLeavesSilentNode(t *testing.T) {
 	for _, said := range [][]string{{snapshot4}, {}} {
 		f := follow(t, len(said)+1, goesSilent(said...), sends(nil, delta5))
 		if len(f.events) != len(said)+1 || f.err != nil {
-			t.Fatalf("events %v, error %v", f.events, f.err)
+			t.Fatalf("events %v, error %v, want %d events", f.events, f.err, len(said)+1)
 		}
 		if waited := f.at[1].Sub(f.at[0]); waited < watchIdleTimeout || waited > watchIdleTimeout+2*time.Second {
-			t.Errorf("the client waited for %s", waited)
+			t.Errorf("the client waited for %s, want %v to %v", waited, watchIdleTimeout, watchIdleTimeout+2*time.Second)
 		}
 	}
 }
@@ -241,10 +241,10 @@ func TestWatchLeavesNodeThatNeverCompletesAnEvent(t *testing.T) {
 	}
 	f := follow(t, 2, drips(time.Second, endless), sends(nil, delta5))
 	if len(f.events) != 2 || f.err != nil || len(f.asked) != 2 {
-		t.Fatalf("events %v, error %v, asked %v", f.events, f.err, f.asked)
+		t.Fatalf("events %v, error %v, asked %v, want 2 events from 2 requests", f.events, f.err, f.asked)
 	}
 	if waited := f.at[1].Sub(f.at[0]); waited < watchIdleTimeout || waited > watchIdleTimeout+3*time.Second {
-		t.Errorf("the client waited for %s", waited)
+		t.Errorf("the client waited for %s, want %v to %v", waited, watchIdleTimeout, watchIdleTimeout+3*time.Second)
 	}
 }
 
@@ -263,7 +263,7 @@ func TestWatchAcceptsSlowProgress(t *testing.T) {
 	}
 	f := follow(t, 5, drips(15*time.Second, parts))
 	if len(f.events) != 5 || f.err != nil || len(f.asked) != 1 {
-		t.Errorf("events %v, error %v, asked %v, interruptions %v", f.events, f.err, f.asked, f.lost)
+		t.Errorf("events %v, error %v, asked %v, interruptions %v, want 5 events from one request", f.events, f.err, f.asked, f.lost)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestSlowConsumerDoesNotEndTheWatch(t *testing.T) {
 			time.Sleep(time.Hour)
 		}
 		if taken != 2 {
-			t.Errorf("%d events were taken", taken)
+			t.Errorf("%d events were taken, want 2", taken)
 		}
 	})
 }
@@ -304,7 +304,7 @@ func TestInvalidEventsAreRejected(t *testing.T) {
 	for _, line := range []string{"<html>", "{}", `{"event": 7}`, ""} {
 		f := follow(t, 1, sends(nil, line), sends(nil, line), sends(nil, line))
 		if f.err == nil || !strings.Contains(f.err.Error(), "is it a Muster node?") || len(f.asked) != 3 {
-			t.Errorf("%q: asked %v, error %v", line, f.asked, f.err)
+			t.Errorf("%q: asked %v, error %v, want an error that asks whether this is a Muster node", line, f.asked, f.err)
 		}
 	}
 }
@@ -317,7 +317,7 @@ func TestCanceledWatchEndsWithoutError(t *testing.T) {
 		defer interrupt()
 		for e, err := range Watch(ctx, c, WatchRequest{All: true}, func(Interruption) {}) {
 			if err != nil || *e.ID != 4 {
-				t.Errorf("event %+v, error %v", e, err)
+				t.Errorf("event %+v, error %v, want the id 4", e, err)
 			}
 		}
 	})
