@@ -117,9 +117,9 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 
 // TestDialerLeavesTimeForAnotherInstance: one of two instances does not answer. Its breaker opens if it had a second.
 func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
-	s := newTestService(t)
-	s.serveName()
-	s.serveName()
+	first, second := listen(t), listen(t)
+	defer first.Close()
+	defer second.Close()
 	for _, test := range []struct {
 		timeout, waits time.Duration
 		state          lb.State
@@ -129,6 +129,9 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 		{time.Second, time.Second / 2, lb.Ready},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			s := newTestService(t)
+			s.register(first.Addr().String())
+			s.register(second.Addr().String())
 			d, err := NewDialer(lb.Local(s.registry), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}))
 			if err != nil {
 				t.Fatal(err)
