@@ -2,7 +2,7 @@
 //
 // A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory and starts within
 // milliseconds. It runs no health checks: the checks of an instance have the status that is reported for them. Calls that
-// change the cluster or restore a snapshot fail.
+// change the cluster fail.
 //
 // The package contains most of the server, so import it only in tests. Its functions panic after an error, like those of
 // [net/http/httptest].
@@ -10,6 +10,7 @@ package clienttest
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net"
 	"sync"
@@ -18,6 +19,8 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -31,7 +34,7 @@ const maxWait = time.Second
 type Server struct {
 	URL string // http://127.0.0.1:PORT, for [client.Config] and the flag --addr of the command line
 
-	node *node
+	node *node.Node
 	stop func()
 
 	mu      sync.Mutex
@@ -43,17 +46,18 @@ func NewServer() *Server {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	must(err)
 	s := &Server{URL: "http://" + listener.Addr().String()}
-	s.node = newNode(s.URL)
+	log := memlog.New(rand.Text())
+	s.node = log.Join("clienttest", s.URL).Node
 	api, err := http.New(http.Config{Node: s.node})
 	must(err)
-	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { s.node.run(ctx) })
 	running.Go(func() { _ = api.Serve(listener) }) // It fails only when the server stops.
 	s.stop = sync.OnceFunc(func() {
+		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = api.Shutdown(ctx) // ctx has ended, so this closes all connections.
 		running.Wait()
+		log.Close()
 	})
 	return s
 }
@@ -101,7 +105,9 @@ func (s *Server) ReportHealth(service, id, check string, status registry.Status)
 // Instances returns the instances of a service in every status, sorted by ID, for example to check what a program has
 // registered.
 func (s *Server) Instances(service string) (instances []registry.Instance) {
-	known := s.node.State().Service(service)
+	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
+	must(err)
+	known := state.Service(service)
 	if known == nil {
 		return nil
 	}
@@ -113,11 +119,9 @@ func (s *Server) Instances(service string) (instances []registry.Instance) {
 
 // apply returns when all clients that watch the service have the change, or after maxWait.
 func (s *Server) apply(op operation.Operation) {
-	must(op.Validate())
-	_, err := s.node.decide(context.Background(), term, []operation.Operation{op})
+	write := node.WriteRequest{Operations: []operation.Operation{op}, Drain: maxWait}
+	_, err := s.node.Write(context.Background(), node.Caller{}, write)
 	must(err)
-	service, _ := op.Target()
-	s.node.Drain(context.Background(), service, s.node.Applied(), maxWait)
 }
 
 func must(err error) {

@@ -2,15 +2,12 @@ package http
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"mime"
 	nethttp "net/http"
 	"os"
-	"reflect"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -19,8 +16,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/registry"
 )
 
 // typeForm is the content type that curl sends by default. [handler.checkRequest] refuses forms of other sites.
@@ -87,135 +82,4 @@ func readBody(r *nethttp.Request) ([]byte, error) {
 		return nil, invalid("body", "is not valid UTF-8")
 	}
 	return body, nil
-}
-
-// strictJSON adds to the defaults of the library, which matches names exactly and refuses duplicates.
-var strictJSON = json.JoinOptions(
-	json.RejectUnknownMembers(true),
-	allowLoneSurrogates,
-	json.WithUnmarshalers(json.JoinUnmarshalers(
-		json.UnmarshalFromFunc(refuseZero[string]),
-		json.UnmarshalFromFunc(refuseZero[int]),
-		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
-	)),
-)
-
-// allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
-// [readBody] refuses invalid bytes.
-var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
-
-// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map of strings. A field
-// that is null is the same as a missing one.
-func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
-	value, err := decoder.ReadValue()
-	if err != nil {
-		return err
-	}
-	var zero T
-	if err := json.Unmarshal(value, v, allowLoneSurrogates); err != nil || *v != zero {
-		return err
-	}
-	at := decoder.StackPointer()
-	hint := zeroHints[at.LastToken()]
-	null, inMap := value.Kind() == 'n', isMap(at.Parent().LastToken())
-	switch {
-	case null && inMap:
-		return errors.New("must be a string, not null")
-	case null, inMap, hint == "", jsontext.Pointer("/calls").Contains(at): // Call reports have no defaults.
-		return nil
-	case value.Kind() == '0':
-		return fmt.Errorf("must not be 0; %s", hint)
-	default:
-		return fmt.Errorf("must not be %s; %s", cmp.Or(strings.Trim(string(value), `"`), "empty"), hint)
-	}
-}
-
-// isMap reports whether clients choose the keys within a field.
-func isMap(field string) bool { return field == "metadata" || field == "headers" }
-
-const omitForDefault = "omit it to get the default"
-
-// zeroHints has the fields whose zero value stands for a missing field, and tells what to send instead.
-var zeroHints = map[string]string{
-	"id":               "only registrations can omit it, to get the default",
-	"port":             "use 1 to 65535",
-	"weight":           "to take the instance out of the traffic, start a maintenance",
-	"deregister_after": "omit it to keep the instance after its lease has expired",
-
-	// Of health checks.
-	"name":          omitForDefault,
-	"interval":      omitForDefault,
-	"timeout":       omitForDefault,
-	"rise":          omitForDefault,
-	"fall":          omitForDefault,
-	"path":          omitForDefault,
-	"method":        omitForDefault,
-	"expect_status": "omit it to accept 200 to 299",
-
-	"check": "omit it to report the health of the instance itself",
-	"to":    "omit it to let the leader choose a node",
-}
-
-// explainJSON turns an error of the library into one that names the field and what is expected.
-func explainJSON(err error) error {
-	if e, ok := errors.AsType[*json.SemanticError](err); ok {
-		switch {
-		case errors.Is(e.Err, json.ErrUnknownName):
-			return invalidAt(e.JSONPointer, "is not a known field")
-		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):
-			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), cmp.Or(string(e.JSONValue), kindNames[e.JSONKind]))
-		default:
-			return invalidAt(e.JSONPointer, "%v", e.Err)
-		}
-	}
-	e, ok := errors.AsType[*jsontext.SyntacticError](err)
-	switch {
-	case !ok, errors.Is(err, io.ErrUnexpectedEOF):
-		return invalid("body", "is incomplete JSON")
-	case errors.Is(err, jsontext.ErrDuplicateName):
-		return invalidAt(e.JSONPointer.Parent(), "has the key %q twice", e.JSONPointer.LastToken())
-	default:
-		return invalid("body", "is not valid JSON: %v at byte %d", e.Err, e.ByteOffset)
-	}
-}
-
-// invalidAt returns an error for a field such as "checks[0].port". An error in a batch has the position of the operation.
-func invalidAt(at jsontext.Pointer, format string, args ...any) error {
-	field, previous, position := "", "", -1
-	for token := range at.Tokens() {
-		switch n, err := strconv.Atoi(token); {
-		case field == "":
-			field = token
-		case err != nil || isMap(previous):
-			field += "." + token
-		case field == "operations":
-			field, position = "", n
-		default:
-			field += "[" + token + "]"
-		}
-		previous = token
-	}
-	if position >= 0 {
-		return &operation.Error{Position: position, Err: invalid(cmp.Or(field, "operations"), format, args...)}
-	}
-	return invalid(cmp.Or(field, "body"), format, args...)
-}
-
-func describeType(t reflect.Type) string {
-	switch t.Kind() {
-	case reflect.String:
-		return "a string"
-	case reflect.Bool:
-		return "true or false"
-	case reflect.Int, reflect.Int64, reflect.Uint64:
-		return "a whole number in range"
-	case reflect.Slice:
-		return "an array"
-	default:
-		return "an object"
-	}
-}
-
-var kindNames = map[jsontext.Kind]string{
-	'"': "a string", '0': "a number", 't': "true or false", 'f': "true or false", '[': "an array", '{': "an object",
 }

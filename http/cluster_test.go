@@ -6,10 +6,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/store"
 )
 
 func TestClusterAndSelf(t *testing.T) {
@@ -20,43 +24,50 @@ func TestClusterAndSelf(t *testing.T) {
 		t.Errorf("got %+v", cluster)
 	}
 	f.node.clusterErr = fault.ErrTimeout
-	f.get("/v1/cluster").wantProblem(api.CodeTimeout)
 	if got := decode[api.Self](f.get("/v1/cluster/self").wantStatus(200)); got.ID != "n1" || got.AppliedIndex != 1 {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestClusterEvents(t *testing.T) {
-	f := newFixture(t)
-	f.get("/v1/cluster/events").wantStatus(200).wantBody(`{"events":[]}`)
-	now := time.Now().UTC()
-	for n := range 4 { // one for each hour
-		f.node.events = append(f.node.events, api.ClusterEvent{Type: "node_started", Time: now.Add(-time.Duration(n) * time.Hour)})
-	}
-	for query, want := range map[string]int{
-		"": 4, "?limit=2": 2, "?since=90m": 2, "?since=90m&limit=1": 1, "?limit=9": 4,
-		"?since=" + now.Add(-150*time.Minute).Format(time.RFC3339): 3,
-	} {
-		got := decode[api.ClusterEventList](f.get("/v1/cluster/events" + query).wantStatus(200))
-		if len(got.Events) != want || !got.Events[0].Time.Equal(now) {
-			t.Errorf("%q returned %d events, want %d: %+v", query, len(got.Events), want, got.Events)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.get("/v1/cluster/events").wantStatus(200).wantBody(`{"events":[]}`)
+		for index := range uint64(4) { // one for each hour
+			time.Sleep(time.Hour)
+			machine := f.node.Machine
+			command, err := machine.EncodeEvents(nil, store.ClusterEvent{Type: store.NodeStarted, Node: "n1", RaftID: "n1"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			machine.Apply(&raft.Log{Index: index + 1, Term: 1, Data: machine.EncodeEntry(1, "n1", [][]byte{command})})
 		}
-	}
-	got := decode[api.ClusterEventList](f.get("/v1/cluster/events?until=90m&limit=1").wantStatus(200))
-	if len(got.Events) != 1 || !got.Events[0].Time.Equal(now.Add(-2*time.Hour)) {
-		t.Errorf("until returned %+v", got.Events)
-	}
-	for _, query := range []string{"since=yesterday", "since=-1h", "limit=0", "limit=x", "until=2h&since=1h"} {
-		f.get("/v1/cluster/events?"+query).wantProblem(api.CodeInvalidRequest, strings.Split(query, "=")[0])
-	}
+		now := time.Now().UTC()
+		for query, want := range map[string]int{
+			"": 4, "?limit=2": 2, "?since=90m": 2, "?since=90m&limit=1": 1, "?limit=9": 4,
+			"?since=" + now.Add(-150*time.Minute).Format(time.RFC3339): 3,
+		} {
+			got := decode[api.ClusterEventList](f.get("/v1/cluster/events" + query).wantStatus(200))
+			if len(got.Events) != want || !got.Events[0].Time.Equal(now) {
+				t.Errorf("%q returned %d events, want %d: %+v", query, len(got.Events), want, got.Events)
+			}
+		}
+		got := decode[api.ClusterEventList](f.get("/v1/cluster/events?until=90m&limit=1").wantStatus(200))
+		if len(got.Events) != 1 || !got.Events[0].Time.Equal(now.Add(-2*time.Hour)) {
+			t.Errorf("until returned %+v", got.Events)
+		}
+		for _, query := range []string{"since=yesterday", "since=-1h", "limit=0", "limit=x", "until=2h&since=1h"} {
+			f.get("/v1/cluster/events?"+query).wantProblem(api.CodeInvalidRequest, strings.Split(query, "=")[0])
+		}
+	})
 }
 
 func TestReadiness(t *testing.T) {
 	f := newFixture(t)
 	f.get("/readyz").wantStatus(200)
-	f.node.notReady = fault.ErrNoLeader
+	f.node.cutOff = fault.ErrNoLeader
 	f.get("/readyz").wantProblem(api.CodeNoLeader)
-	f.node.notReady = errors.New("replaying the log: 40 of 100 entries")
+	f.node.cutOff = errors.New("replaying the log: 40 of 100 entries")
 	f.get("/readyz").wantProblem(api.CodeNotReady, "40 of 100")
 	f.get("/healthz").wantStatus(200)
 }

@@ -47,9 +47,10 @@ func TestReadsFailUntilNodeHasCaughtUp(t *testing.T) {
 			f.get(path + query).wantProblem(api.CodeNotReady)
 		}
 	}
-	for _, path := range []string{"/v1/cluster", "/v1/cluster/self", "/healthz", "/readyz", "/metrics"} {
+	for _, path := range []string{"/v1/cluster", "/v1/cluster/self", "/healthz", "/metrics"} {
 		f.get(path).wantStatus(200)
 	}
+	f.get("/readyz").wantProblem(api.CodeNotReady, "catching up")
 	f.call("PUT", instance1, minimalInstance).wantStatus(200)
 	// A linearizable read does not depend on what the node has known before.
 	r := f.get(instance1 + "?consistency=linearizable&max_stale=1m").wantStatus(200)
@@ -61,7 +62,7 @@ func TestReadsFailUntilNodeHasCaughtUp(t *testing.T) {
 func TestReadsFailIfStateIsCorrupted(t *testing.T) {
 	corrupted := fmt.Errorf("%w: the state is being replaced", fault.ErrNotReady)
 	f := newReadFixture(t)
-	f.node.corrupted = corrupted
+	f.node.Machine.Stop(corrupted)
 	for _, path := range readPaths {
 		for _, query := range []string{
 			"", "?consistency=linearizable", "?min_index=1", "?min_index=99&wait=10m", "?max_stale=1h",
@@ -72,8 +73,8 @@ func TestReadsFailIfStateIsCorrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReadFixture(t)
 		time.AfterFunc(time.Second, func() {
-			f.node.set(func() { f.node.corrupted = corrupted })
-			f.node.advance(9)
+			f.node.Machine.Stop(corrupted)
+			f.node.replaceState(9)
 		})
 		f.get(instance1+"?min_index=9").wantProblem(api.CodeNotReady, "being replaced")
 	})

@@ -1,9 +1,9 @@
 // Package http serves the HTTP API of a node: JSON requests and responses, watch streams, probes and metrics.
 //
-// The package decodes requests strictly, checks the consistency that a read asks for, and limits what one client can cost.
-// It does not know the rules for instances or what a write does: it passes operations to its [Node] and waits for the
-// result.
+// The package only translates: it decodes requests strictly, limits their size and time, and calls package node, which decides.
 //
 // routes.go lists all routes. A handler returns an error if it fails, and the error becomes a problem document. Package
 // internal/api has the names and types that clients share.
+//
+// This package is part of the Muster server. It is not a stable API.
 package http

@@ -2,6 +2,7 @@ package http
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,269 +12,23 @@ import (
 	"net"
 	nethttp "net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/fsm"
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
 
-// fakeNode is a [Node] that is a cluster by itself. It commits writes in memory, with the real rules of the registry. Tests
-// set the fields before the first request to simulate faults.
-type fakeNode struct {
-	catalog *catalog.Catalog
-	mu      sync.Mutex // protects writes, keys, subscriptions, and the fields that set changes
-
-	id, clusterID, leader string
-	age                   time.Duration // of the state
-	catchingUp            bool
-	notReady              error // returned by Ready
-	corrupted             error // returned by Healthy
-
-	cutOff      error // returned by Following
-	submitErr   error // returned by Submit and Heartbeat
-	submit      func(context.Context) error
-	readIndex   uint64                 // returned by ReadIndex if it is larger than the applied index
-	commitIndex func() (uint64, error) // replaces MaxCommitIndex
-	clusterErr  error                  // returned by ReadIndex, Cluster, Transfer and Remove
-	transitions []*codec.Transition    // returned by History and Transitions
-	events      []api.ClusterEvent     // returned by ClusterEvents
-	restore     func(ctx context.Context, snapshot io.Reader) (fsm.Result, error)
-
-	completeSince time.Time           // returned by Transitions
-	query         fsm.TransitionQuery // the last one
-
-	membershipCalls []string
-	keys            []string       // idempotency keys of all writes
-	clients         []codec.Client // of all writes
-	watchers        *drain.Watchers
-	subscriptions   []*catalog.Subscription
-}
-
-func newFakeNode() *fakeNode {
-	return &fakeNode{
-		catalog: catalog.New(catalog.NewState()),
-		id:      "n1", clusterID: "01CLUSTER", leader: "http://n1.example:7300",
-		age: 7 * time.Millisecond, watchers: drain.NewWatchers(time.Now().Add(-drain.Retention)),
-	}
-}
-
-func (n *fakeNode) ID() string                { return n.id }
-func (n *fakeNode) ClusterID() string         { return n.clusterID }
-func (n *fakeNode) LeaderHTTP() string        { return n.leader }
-func (n *fakeNode) Ready() error              { return n.notReady }
-func (n *fakeNode) State() *catalog.State     { return n.catalog.State() }
-func (n *fakeNode) Watchers() *drain.Watchers { return n.watchers }
-func (n *fakeNode) SubscribeAll() *catalog.Subscription {
-	return n.addSubscription(n.catalog.SubscribeAll())
-}
-func (n *fakeNode) Subscribe(s ...string) *catalog.Subscription {
-	return n.addSubscription(n.catalog.Subscribe(s...))
-}
-
-func (n *fakeNode) addSubscription(s *catalog.Subscription) *catalog.Subscription {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.subscriptions = append(n.subscriptions, s)
-	return s
-}
-
-func (n *fakeNode) WaitForIndex(ctx context.Context, index uint64) error {
-	return n.catalog.WaitForIndex(ctx, index)
-}
-
-func (n *fakeNode) Following() error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.cutOff
-}
-
-func (n *fakeNode) Healthy() error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.corrupted
-}
-
-func (n *fakeNode) Freshness() (time.Duration, bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.age, !n.catchingUp
-}
-
-// set changes fields during a request. This works for age, catchingUp, corrupted and cutOff.
-func (n *fakeNode) set(change func()) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	change()
-}
-
-func (n *fakeNode) ReadIndex(context.Context) (uint64, error) {
-	return max(n.readIndex, n.State().Index()), n.clusterErr
-}
-
-func (n *fakeNode) MaxCommitIndex(ctx context.Context) (uint64, error) {
-	if n.commitIndex != nil {
-		return n.commitIndex()
-	}
-	return n.ReadIndex(ctx)
-}
-
-func (n *fakeNode) History(service, id string, upTo uint64) []*codec.Transition {
-	return slices.DeleteFunc(slices.Clone(n.transitions), func(t *codec.Transition) bool {
-		return t.Service != service || t.ID != id || t.Index > upTo
-	})
-}
-
-// Transitions ignores the times in the query.
-func (n *fakeNode) Transitions(q fsm.TransitionQuery) fsm.TransitionList {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.query = q
-	list := fsm.TransitionList{CompleteSince: n.completeSince}
-	for _, t := range n.transitions {
-		if (q.Service == "" || t.Service == q.Service) && t.Index > q.After && t.Index <= q.UpTo {
-			list.Transitions = append(list.Transitions, t)
-		}
-	}
-	return list
-}
-
-func (n *fakeNode) Submit(ctx context.Context, w fsm.Write) (fsm.Result, error) {
-	if n.submitErr != nil {
-		return fsm.Result{}, n.submitErr
-	}
-	if n.submit != nil {
-		if err := n.submit(ctx); err != nil {
-			return fsm.Result{}, err
-		}
-	}
-	n.mu.Lock()
-	n.keys, n.clients = append(n.keys, w.Key), append(n.clients, w.By)
-	n.mu.Unlock()
-	return n.apply(w.Operations...)
-}
-
-// apply commits operations.
-func (n *fakeNode) apply(ops ...operation.Operation) (fsm.Result, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	txn := n.State().Txn()
-	index := n.State().Index() + 1
-	results, err := txn.Apply(index, ops...)
-	if err != nil {
-		return fsm.Result{Index: index}, err
-	}
-	n.catalog.Publish(txn.Commit(), txn.Changed())
-	return fsm.Result{Index: index, Results: results}, nil
-}
-
-// advance applies an entry that changes nothing, like the entries of Raft itself.
-func (n *fakeNode) advance(index uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	txn := n.State().Txn()
-	txn.SetIndex(index)
-	n.catalog.Publish(txn.Commit(), nil)
-}
-
-// replaceState publishes a state at an index, without the history before it.
-func (n *fakeNode) replaceState(index uint64, instances ...registry.Instance) {
-	txn := catalog.NewState().Txn()
-	var services []string
-	for _, i := range instances {
-		txn.Restore(&i)
-		services = append(services, i.Service)
-	}
-	txn.FinishRestore(index)
-	n.catalog.Publish(txn.Commit(), services)
-}
-
-func (n *fakeNode) Heartbeat(_ context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
-	r := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
-	for _, h := range heartbeats {
-		name := api.InstanceName{Service: h.Service, ID: h.ID}
-		i, err := n.State().Instance(h.Service, h.ID)
-		if err != nil {
-			r.Missing = append(r.Missing, name)
-			continue
-		}
-		r.Renewed++
-		if h.Digest != "" && h.Digest != codec.Digest(i) {
-			r.Differs = append(r.Differs, name)
-		}
-	}
-	return r, n.submitErr
-}
-
-func (n *fakeNode) Drain(ctx context.Context, service string, index uint64, timeout time.Duration) api.DrainResult {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	p := n.watchers.Progress(ctx, service, index, nil)
-	return api.DrainResult{Confirmed: p.Acknowledged, Unconfirmed: append([]string{}, p.Pending...)}
-}
-
-func (n *fakeNode) Backup() (fsm.Backup, error) {
-	state := store.State{Index: n.State().Index(), Term: 1, Registry: n.State()}
-	for service := range n.State().Services() {
-		for i := range service.Instances() {
-			state.Hash.Add(i)
-		}
-	}
-	return fsm.NewMachine(state, n.ClusterID).Backup()
-}
-
-func (n *fakeNode) Restore(ctx context.Context, by codec.Client, snapshot io.Reader) (fsm.Result, error) {
-	n.clients = append(n.clients, by)
-	if n.restore != nil {
-		return n.restore(ctx, snapshot)
-	}
-	summary, err := fsm.Inspect(snapshot)
-	return fsm.Result{Index: 7, Instances: summary.Instances, Services: len(summary.Services)}, err
-}
-
-func (n *fakeNode) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {
-	n.membershipCalls = append(n.membershipCalls, fmt.Sprintf("init, force %t", force))
-	return api.InitClusterResponse{ID: "01CLUSTER", Voters: []string{"n1", "n2"}}, n.clusterErr
-}
-
-func (n *fakeNode) Transfer(_ context.Context, to string) (string, error) {
-	n.membershipCalls = append(n.membershipCalls, fmt.Sprintf("transfer %q", to))
-	return n.id, n.clusterErr
-}
-
-func (n *fakeNode) Remove(_ context.Context, _ codec.Client, node string, force bool) (api.RemoveNodeResponse, error) {
-	n.membershipCalls = append(n.membershipCalls, fmt.Sprintf("remove %q, force %t", node, force))
-	return api.RemoveNodeResponse{ID: node, RaftID: "R-" + node}, n.clusterErr
-}
-
-func (n *fakeNode) ClusterEvents() []api.ClusterEvent { return n.events }
-
-func (n *fakeNode) Cluster(context.Context) (api.Cluster, error) {
-	return api.Cluster{
-		ID: n.clusterID, Leader: n.id, Term: 1, CommitIndex: n.State().Index(), Writes: api.Writes{Available: true},
-	}, n.clusterErr
-}
-
-func (n *fakeNode) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
-
-func (n *fakeNode) Self() api.Self {
-	return api.Self{ID: n.id, ClusterID: n.clusterID, State: "leader", AppliedIndex: n.State().Index()}
-}
-
-// fixture is a server with a fake node. Its requests call the handler directly.
+// fixture is a server with a node in memory. Its requests call the handler directly.
 type fixture struct {
 	testing.TB
-	node   *fakeNode
+	node   *testNode
 	server *Server
 }
 
@@ -282,14 +37,28 @@ func newFixture(t testing.TB) *fixture { return newFixtureWith(t, Config{}) }
 // newFixtureWith sets the node of the configuration.
 func newFixtureWith(t testing.TB, c Config) *fixture {
 	t.Helper()
-	node := newFakeNode()
-	c.Node = node
+	node := newTestNode(t)
+	c.Node, c.Metrics = node.Node, cmp.Or(c.Metrics, prometheus.NewRegistry())
+	c.Metrics.MustRegister(c.Node.Metrics()...)
 	server, err := New(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &fixture{t, node, server}
 }
+
+// Limits of package node that docs/api.md promises, or that decide when a response comes.
+const (
+	writeTimeout        = 15 * time.Second
+	queryTimeout        = 10 * time.Second
+	leaderContactWait   = time.Second
+	commitIndexInterval = 250 * time.Millisecond
+	bookmarkInterval    = 15 * time.Second
+	updateInterval      = 20 * time.Millisecond
+	updateBurst         = 10
+	maxWatchedServices  = 1000
+	maxUserAgent        = 100
+)
 
 const (
 	// instance1 is the path of the instance that most tests use.
@@ -360,13 +129,13 @@ func (f *fixture) apply(ops ...operation.Operation) {
 	}
 }
 
-// wantNoWrite returns a function that fails the test if anything was written since the call of wantNoWrite.
+// wantNoWrite returns a function that fails the test if the state has changed since the call of wantNoWrite.
 func (f *fixture) wantNoWrite() func() {
-	before := f.node.State()
+	before := f.node.Machine.State().Hash
 	return func() {
 		f.Helper()
-		if after := f.node.State(); after != before {
-			f.Errorf("the index changed from %d to %d", before.Index(), after.Index())
+		if after := f.node.Machine.State().Hash; after != before {
+			f.Errorf("the hash of the state changed from %s to %s, want no change", before, after)
 		}
 	}
 }

@@ -1,13 +1,11 @@
 package http
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	nethttp "net/http"
 	"runtime/debug"
-	"strconv"
 	"time"
 
 	"github.com/gorilla/mux"
@@ -15,33 +13,25 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node"
 )
 
 // handler answers all requests.
 type handler struct {
-	node           Node
-	traffic        *traffic.Monitor
+	node           *node.Node
 	log            *slog.Logger
 	router         *mux.Router
 	origins        *nethttp.CrossOriginProtection
 	metrics        *metrics
 	metricsHandler nethttp.Handler
-
-	stopped context.Context // ends when the server stops
-	stop    context.CancelFunc
 }
 
 func newHandler(c Config) (*handler, error) {
-	metrics, err := newMetrics(c.Metrics, c.Node)
+	metrics, err := newMetrics(c.Metrics)
 	if err != nil {
 		return nil, err
 	}
-	if c.Traffic == nil {
-		c.Traffic = traffic.NewMonitor(c.Node.ID(), nil)
-	}
 	h := &handler{
-		traffic: c.Traffic,
 		node:    c.Node,
 		log:     c.Logger,
 		origins: nethttp.NewCrossOriginProtection(),
@@ -49,14 +39,13 @@ func newHandler(c Config) (*handler, error) {
 		// If one metric fails, show the others.
 		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
 	}
-	h.stopped, h.stop = context.WithCancel(context.Background())
 	h.router = h.newRouter()
 	return h, nil
 }
 
 // ServeHTTP answers a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
-	w := &response{ResponseWriter: rw, route: routeUnmatched, closeConnection: h.isStopping}
+	w := &response{ResponseWriter: rw, route: routeUnmatched, closeConnection: h.node.ShuttingDown}
 	h.metrics.inFlight.Inc()
 	defer h.observe(w, r, time.Now())
 	defer h.handlePanic(w, r)
@@ -69,14 +58,14 @@ func (h *handler) setCommonHeaders(w *response) {
 	header := w.Header()
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
-	header.Set(api.HeaderNode, h.node.ID())
+	header.Set(api.HeaderNode, h.node.Name())
 	if cluster := h.node.ClusterID(); cluster != "" {
 		header.Set(api.HeaderCluster, cluster)
 	}
-	if leader := h.node.LeaderHTTP(); leader != "" {
+	if leader := h.node.LeaderURL(); leader != "" {
 		header.Set(api.HeaderLeader, leader)
 	}
-	w.setIndex(h.node.State().Index())
+	w.setIndex(h.node.Applied())
 }
 
 // observe updates the metrics after a response, and logs the request at level debug.
@@ -138,7 +127,7 @@ func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) e
 	if err := h.origins.Check(r); err != nil {
 		return api.NewProblem(api.CodeForbidden, err.Error()+": browsers may write only from pages of this node")
 	}
-	if err := h.checkCluster(r); err != nil {
+	if err := h.node.CheckCluster(r.Header.Get(api.HeaderCluster)); err != nil {
 		return err
 	}
 	if r.ContentLength > maxBody {
@@ -148,120 +137,6 @@ func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) e
 	return nil
 }
 
-// checkCluster refuses a request that names another cluster than this node's. A node without a cluster refuses too: it may
-// join another one before it answers.
-func (h *handler) checkCluster(r *nethttp.Request) error {
-	expected, ours := r.Header.Get(api.HeaderCluster), h.node.ClusterID()
-	switch expected {
-	case "", ours:
-		return nil
-	}
-	if ours == "" {
-		return fmt.Errorf("%w: this node has not joined a cluster yet, and the request is for cluster %q",
-			fault.ErrNotReady, expected)
-	}
-	return fmt.Errorf("%w: the request is for cluster %q, and this node belongs to cluster %q",
-		fault.ErrConflict, expected, ours)
-}
-
 func tooLarge(limit int64) error {
 	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("the body is larger than the limit of %d KiB", limit>>10))
-}
-
-// writeError answers with a problem document.
-func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
-	problem := api.ProblemFromError(err)
-	if isWrite(r) {
-		problem = api.WriteProblemFromError(err)
-	}
-	if problem.Code == api.CodeInternal {
-		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
-			slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()), slog.Any("error", err))
-	}
-	if problem.Code.Retryable() {
-		w.Header().Set("Retry-After", strconv.Itoa(int(api.RetryAfter.Seconds())))
-	}
-	body, err := encode(problem)
-	if err != nil {
-		panic(fmt.Sprintf("encode a problem document: %v", err)) // Strings and numbers can't fail.
-	}
-	w.writeBody(problem.Status, api.TypeProblem, body)
-}
-
-// isWrite reports whether a request may change something. Then an error must say whether it did.
-func isWrite(r *nethttp.Request) bool {
-	switch r.Method {
-	case nethttp.MethodGet, nethttp.MethodHead, nethttp.MethodOptions, nethttp.MethodTrace:
-		return false
-	default:
-		return true
-	}
-}
-
-// response is a response writer that records what was written, for metrics, logs and panics.
-type response struct {
-	nethttp.ResponseWriter
-	route  string
-	status int   // 0 until the response begins
-	bytes  int64 // of the body
-
-	closeConnection func() bool // reports whether the connection must be closed after this response; nil means no
-}
-
-// Unwrap returns the original writer, for [nethttp.ResponseController].
-func (w *response) Unwrap() nethttp.ResponseWriter { return w.ResponseWriter }
-
-func (w *response) WriteHeader(status int) {
-	if w.status == 0 {
-		w.status = status
-		if w.closeConnection != nil && w.closeConnection() {
-			w.Header().Set("Connection", "close")
-		}
-	}
-	w.ResponseWriter.WriteHeader(status)
-}
-
-func (w *response) Write(b []byte) (int, error) {
-	if w.status == 0 {
-		w.WriteHeader(nethttp.StatusOK)
-	}
-	n, err := w.ResponseWriter.Write(b)
-	w.bytes += int64(n)
-	return n, err
-}
-
-// setIndex sets the index of the state that the response shows, or at which the write was committed.
-func (w *response) setIndex(index uint64) {
-	w.Header().Set(api.HeaderIndex, strconv.FormatUint(index, 10))
-}
-
-// extendDeadline allows the response to take d longer than usual.
-func (w *response) extendDeadline(d time.Duration) {
-	// Writers in tests have no deadline, so ignore the error.
-	_ = nethttp.NewResponseController(w).SetWriteDeadline(time.Now().Add(d + responseTimeout))
-}
-
-// writeJSON writes v as the whole response.
-func (w *response) writeJSON(status int, v any) error {
-	body, err := encode(v)
-	if err != nil {
-		return err
-	}
-	w.writeBody(status, api.TypeJSON, body)
-	return nil
-}
-
-// writeBody writes the whole response. It ignores errors: they mean that the client has disconnected.
-func (w *response) writeBody(status int, contentType string, body []byte) {
-	header := w.Header()
-	header.Set("Content-Type", contentType)
-	header.Set("Content-Length", strconv.Itoa(len(body)))
-	w.WriteHeader(status)
-	_, _ = w.Write(body)
-}
-
-// encode returns v as JSON with a line break at the end, for terminals.
-func encode(v any) ([]byte, error) {
-	b, err := api.Encode(v)
-	return append(b, '\n'), err
 }

@@ -19,7 +19,7 @@ type metrics struct {
 	events   *prometheus.CounterVec
 }
 
-func newMetrics(registerer prometheus.Registerer, node Node) (*metrics, error) {
+func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_http_requests_total",
@@ -43,7 +43,7 @@ func newMetrics(registerer prometheus.Registerer, node Node) (*metrics, error) {
 			Help: "Events sent to watches, by type.",
 		}, []string{"event"}),
 	}
-	collectors := append([]prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events}, stateMetrics(node)...)
+	collectors := []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events}
 	var errs []error
 	for _, c := range collectors {
 		errs = append(errs, registerer.Register(c))
@@ -52,36 +52,6 @@ func newMetrics(registerer prometheus.Registerer, node Node) (*metrics, error) {
 		return nil, fmt.Errorf("http: register metrics: %w", err)
 	}
 	return m, nil
-}
-
-// stateMetrics returns metrics that are read from the node when they are collected.
-func stateMetrics(node Node) []prometheus.Collector {
-	gauge := func(name, help string, value func() float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
-	}
-	return []prometheus.Collector{
-		gauge("muster_registry_instances", "Registered instances with any status.",
-			func() float64 { return float64(node.State().Len()) }),
-		gauge("muster_registry_services", "Services with at least one instance.", func() float64 {
-			services := 0
-			for range node.State().Services() {
-				services++
-			}
-			return float64(services)
-		}),
-		gauge("muster_applied_index", "Index of the last log entry that this node has applied.",
-			func() float64 { return float64(node.State().Index()) }),
-		gauge("muster_read_age_seconds", "How old the state of this node may be.", func() float64 {
-			age, _ := node.Freshness()
-			return age.Seconds()
-		}),
-		gauge("muster_ready", "1 if this node knows a leader and has caught up with it.", func() float64 {
-			if node.Ready() != nil {
-				return 0
-			}
-			return 1
-		}),
-	}
 }
 
 func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duration) {
@@ -98,4 +68,13 @@ func methodLabel(method string) string {
 	default:
 		return "other"
 	}
+}
+
+// showMetrics returns the metrics in the format of Prometheus.
+func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
+	if err := noParams(r); err != nil {
+		return err
+	}
+	h.metricsHandler.ServeHTTP(w, r)
+	return nil
 }

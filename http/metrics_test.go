@@ -38,7 +38,7 @@ func TestStateMetrics(t *testing.T) {
 		"muster_registry_instances": "6", "muster_registry_services": "1", "muster_applied_index": "8",
 		"muster_read_age_seconds": "0.25", "muster_ready": "1", "muster_http_requests_in_flight": "1",
 	})
-	f.node.notReady = fault.ErrNoLeader
+	f.node.cutOff = fault.ErrNoLeader
 	f.wantMetrics(map[string]string{"muster_ready": "0"})
 }
 

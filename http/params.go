@@ -3,6 +3,7 @@ package http
 import (
 	"fmt"
 	"maps"
+	"math"
 	nethttp "net/http"
 	"net/url"
 	"slices"
@@ -13,7 +14,6 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -168,6 +168,24 @@ func (p *params) time(name string) time.Time {
 	return at
 }
 
+// period takes the parameters since and until.
+func (p *params) period() (since, until time.Time) {
+	since, until = p.time(api.ParamSince), p.time(api.ParamUntil)
+	if !until.IsZero() && until.Before(since) {
+		p.fail(api.ParamUntil, "is before %s", api.ParamSince)
+	}
+	return since, until
+}
+
+// limit takes the maximum length of a list. It returns 0 if the parameter is missing.
+func (p *params) limit() int {
+	limit, ok := p.index(api.ParamLimit)
+	if ok && limit == 0 {
+		p.fail(api.ParamLimit, "must be at least 1")
+	}
+	return int(min(limit, math.MaxInt32))
+}
+
 // query takes the parameters that select instances, except the status.
 func (p *params) query() registry.Query {
 	q := registry.Query{Tags: p.list(api.ParamTag), Metadata: p.pairs(api.ParamMeta)}
@@ -207,66 +225,4 @@ func pathName(r *nethttp.Request, variable string) (string, error) {
 			registry.MaxNameBytes, raw)
 	}
 	return name, nil
-}
-
-const (
-	ifMatch     = "If-Match"
-	ifNoneMatch = "If-None-Match"
-)
-
-// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that HTTP
-// allows, such as lists, are refused, because a client that sends them expects them to be checked.
-func precondition(r *nethttp.Request) (operation.Precondition, error) {
-	var p operation.Precondition
-	match, none := r.Header.Values(ifMatch), r.Header.Values(ifNoneMatch)
-	switch {
-	case len(match) > 0 && len(none) > 0:
-		return p, invalid(ifMatch, "can't be combined with %s", ifNoneMatch)
-	case len(none) > 0:
-		if len(none) > 1 || none[0] != "*" {
-			return p, invalid(ifNoneMatch, "must be *, not %q", strings.Join(none, ", "))
-		}
-		p.Absent = true
-	case len(match) > 0:
-		index, ok := parseETag(match)
-		if !ok {
-			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`, strings.Join(match, ", "))
-		}
-		p.Match = index
-	}
-	return p, nil
-}
-
-func parseETag(values []string) (uint64, bool) {
-	if len(values) != 1 {
-		return 0, false
-	}
-	text, opened := strings.CutPrefix(values[0], `"`)
-	text, closed := strings.CutSuffix(text, `"`)
-	index, err := strconv.ParseUint(text, 10, 64)
-	return index, opened && closed && err == nil && index > 0
-}
-
-// refuseHeaders returns an error if a request has one of the headers, which would have no effect.
-func refuseHeaders(r *nethttp.Request, headers ...string) error {
-	for _, header := range headers {
-		if len(r.Header.Values(header)) > 0 {
-			return invalid(header, "has no effect on this request; omit it")
-		}
-	}
-	return nil
-}
-
-// idempotencyKey returns the idempotency key of a write, or "".
-func idempotencyKey(r *nethttp.Request) (string, error) {
-	keys := r.Header.Values(api.HeaderIdempotencyKey)
-	if len(keys) == 0 {
-		return "", nil
-	}
-	invisible := func(c rune) bool { return c <= ' ' || c > '~' }
-	if len(keys) > 1 || keys[0] == "" || len(keys[0]) > api.MaxIdempotencyKey || strings.ContainsFunc(keys[0], invisible) {
-		return "", invalid(api.HeaderIdempotencyKey,
-			"must be one key of 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
-	}
-	return keys[0], nil
 }

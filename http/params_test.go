@@ -51,12 +51,12 @@ func TestPreconditions(t *testing.T) {
 		status               int
 	}{
 		{"PUT", minimalInstance, `If-Match: "1"`, 412},
-		{"PUT", minimalInstance, "If-None-Match: *", 201}, // at index 1
+		{"PUT", minimalInstance, "If-None-Match: *", 201}, // at index 2, because a refused write has an entry too
 		{"PUT", minimalInstance, "If-None-Match: *", 412},
 		{"PUT", replacement, `If-Match: "9"`, 412},
-		{"PUT", replacement, `If-Match: "1"`, 200}, // at index 2
-		{"DELETE", "", `If-Match: "1"`, 412},
-		{"DELETE", "", `If-Match: "2"`, 200},
+		{"PUT", replacement, `If-Match: "2"`, 200}, // at index 5
+		{"DELETE", "", `If-Match: "2"`, 412},
+		{"DELETE", "", `If-Match: "5"`, 200},
 	} {
 		r := f.call(test.method, instance1, test.body, test.header).wantStatus(test.status)
 		if test.status == 412 {

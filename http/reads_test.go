@@ -12,9 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -121,7 +119,7 @@ func TestListServices(t *testing.T) {
 			Name: "payments", Instances: instances, Healthy: healthy, Tags: append([]string{}, tags...), ModifyIndex: 8,
 		}
 	}
-	details := cmpopts.IgnoreFields(api.ServiceSummary{}, "Zones", "Unhealthy", "Unknown", "Maintenance")
+	details := cmpopts.IgnoreFields(api.ServiceSummary{}, "ChangedAt", "Zones", "Unhealthy", "Unknown", "Maintenance")
 	for query, want := range map[string][]api.ServiceSummary{
 		"":                                 {orders, payments(6, 3, "canary", "v1", "v2")},
 		"tag=canary":                       {payments(2, 2, "canary", "v1", "v2")},
@@ -162,85 +160,89 @@ func TestGetInstanceNotFound(t *testing.T) {
 	f.get("/v1/services/orders/instances/a").wantProblem(api.CodeServiceNotFound)
 }
 
-// transition returns a transition of payments-1 because of a reported check.
-func transition(index uint64, check, output string) *codec.Transition {
-	return &codec.Transition{
-		Service: "payments", ID: "payments-1", Index: index, Time: 1_790_000_000_123_456_789,
-		From: operation.ConditionHealthy, To: operation.ConditionUnhealthy,
-		Cause: &codec.Cause{Rule: operation.RuleReported, Term: 7, Check: check, Cause: operation.Cause{Evidence: output}},
-	}
-}
-
 func TestHistory(t *testing.T) {
-	f := newFixture(t)
-	path := instance1 + "/history"
-	f.get(path).wantProblem(api.CodeServiceNotFound)
-	f.register("payments", "payments-1")
-	f.get(path).wantStatus(200).wantBody(`{"transitions":[]}`)
-	f.get("/v1/services/payments/instances/other/history").wantProblem(api.CodeInstanceNotFound)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		path := instance1 + "/history"
+		f.get(path).wantProblem(api.CodeServiceNotFound)
+		f.put("payments", "payments-1", `{"address": "127.0.0.1", "port": 80, "lease": {"ttl": "3s"}, "checks": [{"type": "http"}]}`)
+		f.get("/v1/services/payments/instances/other/history").wantProblem(api.CodeInstanceNotFound)
 
-	expiry := transition(1, "", "no heartbeat for 3s")
-	expiry.Cause.Rule, expiry.Cause.SeenBy = operation.RuleLeaseExpired, []string{"n2"}
-	f.node.transitions = []*codec.Transition{
-		transition(2, "http", "after the index of the state"), transition(1, "http", "refused"), transition(1, "http", ""), expiry,
-	}
-	const common = `{"service":"payments","id":"payments-1","index":1,"time":"2026-09-21T14:13:20.123456789Z","from":"healthy","to":"unhealthy","cause":`
-	r := f.get(path).wantStatus(200)
-	r.wantHeader(api.HeaderIndex, "1")
-	r.wantBody(`{"transitions":[` +
-		common + `{"rule":"reported","evidence":"http: refused","seen_by":[],"term":7}},` +
-		common + `{"rule":"reported","evidence":"http","seen_by":[],"term":7}},` +
-		common + `{"rule":"lease_expired","evidence":"no heartbeat for 3s","seen_by":["n2"],"term":7}}]}`)
+		time.Sleep(123_456_789)
+		f.call("PUT", instance1+"/health", `{"check": "http", "status": "unhealthy", "output": "refused"}`).wantStatus(200)
+		f.call("PUT", instance1+"/health", `{"check": "http", "status": "healthy"}`).wantStatus(200)
+		f.apply(operation.ExpireLease{
+			LeaseName: operation.LeaseName{Service: "payments", ID: "payments-1", Index: 1},
+			Cause:     operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n2"}},
+		})
+		const name, at = `{"service":"payments","id":"payments-1","index":`, `,"time":"2000-01-01T00:00:00.123456789Z",`
+		r := f.get(path).wantStatus(200)
+		r.wantHeader(api.HeaderIndex, "4")
+		r.wantBody(`{"transitions":[` +
+			name + `4` + at + `"from":"healthy","to":"unhealthy",` +
+			`"cause":{"rule":"lease_expired","evidence":"no heartbeat for 3s","seen_by":["n2"],"term":1}},` +
+			name + `3` + at + `"from":"unhealthy","to":"healthy","cause":{"rule":"reported","evidence":"http","seen_by":[],"term":1}},` +
+			name + `2` + at + `"from":"unknown","to":"unhealthy","cause":{"rule":"reported","evidence":"http: refused","seen_by":[],"term":1}},` +
+			name + `1,"time":"2000-01-01T00:00:00Z","from":"absent","to":"unknown",` +
+			`"cause":{"rule":"registered","evidence":"","seen_by":[],"term":1}}]}`)
 
-	f.get(path + "?min_index=9&wait=1ms").wantProblem(api.CodeIndexNotReached)
-	f.get(path + "?max_stale=1ms").wantProblem(api.CodeTooStale)
-	f.get(path+"?tag=v2").wantProblem(api.CodeInvalidRequest, "tag")
-	f.get(path + "?consistency=linearizable").wantStatus(200)
+		f.get(path + "?min_index=9&wait=1ms").wantProblem(api.CodeIndexNotReached)
+		f.get(path + "?max_stale=1ms").wantProblem(api.CodeTooStale)
+		f.get(path+"?tag=v2").wantProblem(api.CodeInvalidRequest, "tag")
+		f.get(path + "?consistency=linearizable").wantStatus(200)
 
-	f.deregister("payments", "payments-1")
-	if got := decode[api.History](f.get(path).wantStatus(200)); len(got.Transitions) != 4 {
-		t.Errorf("%d transitions after the instance was removed", len(got.Transitions))
-	}
+		f.deregister("payments", "payments-1")
+		if got := decode[api.History](f.get(path).wantStatus(200)); len(got.Transitions) != 5 {
+			t.Errorf("%d transitions after the instance was removed, want 5", len(got.Transitions))
+		}
+	})
 }
 
 func TestTransitions(t *testing.T) {
-	f := newFixture(t)
-	f.get("/v1/transitions").wantStatus(200).wantBody(`{"index":0,"transitions":[]}`)
-	f.register("payments", "payments-1")
-	update := transition(1, "", "")
-	update.To = operation.ConditionHealthy
-	update.Cause = &codec.Cause{
-		Rule: operation.RuleRegistered, Term: 7, By: codec.Client{Address: "10.0.0.9", UserAgent: "deploy"},
-		Cause: operation.Cause{Changes: []operation.FieldChange{
-			{Field: "port", Old: "80", New: "81"}, {Field: "zone", New: "a"}, {Field: "checks"},
-		}},
-	}
-	f.node.transitions = []*codec.Transition{update}
-	f.node.completeSince = time.Unix(1_790_000_000, 0)
-	f.get("/v1/transitions?consistency=linearizable").wantStatus(200).wantBody(
-		`{"index":1,"transitions":[{"service":"payments","id":"payments-1","index":1,"time":"2026-09-21T14:13:20.123456789Z",` +
-			`"from":"healthy","to":"healthy","cause":{"rule":"registered","evidence":"port 80 → 81, zone \"\" → a, checks",` +
-			`"by":{"address":"10.0.0.9","user_agent":"deploy"},"seen_by":[],"term":7}}],"complete_since":"2026-09-21T14:13:20Z"}`)
-	f.get("/v1/transitions?max_stale=1ms").wantProblem(api.CodeTooStale)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.get("/v1/transitions").wantStatus(200).wantBody(`{"index":0,"transitions":[]}`)
+		f.register("payments", "payments-1")
+		r := httptest.NewRequest("PUT", instance1, strings.NewReader(`{"address": "10.0.0.7", "port": 81, "zone": "a", "checks": [{"type": "tcp"}]}`))
+		r.Header.Set("User-Agent", "deploy")
+		f.serve(r).wantStatus(200)
+		f.get("/v1/transitions?consistency=linearizable&limit=1").wantStatus(200).wantBody(
+			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","index":2,"time":"2000-01-01T00:00:00Z",` +
+				`"from":"healthy","to":"unknown","cause":{"rule":"registered","evidence":"port 8080 → 81, zone \"\" → a, checks",` +
+				`"by":{"address":"192.0.2.1","user_agent":"deploy"},"seen_by":[],"term":1}}],"more":true}`)
+		f.get("/v1/transitions?max_stale=1ms").wantProblem(api.CodeTooStale)
+
+		for range 60 { // An instance keeps 100 transitions.
+			time.Sleep(time.Second)
+			f.deregister("payments", "payments-1")
+			f.register("payments", "payments-1")
+		}
+		list := decode[api.TransitionList](f.get("/v1/transitions?service=payments&id=payments-1"))
+		if want := time.Now().Add(-49 * time.Second); list.CompleteSince == nil || !list.CompleteSince.Equal(want) {
+			t.Errorf("the history is complete since %v, want %v", list.CompleteSince, want)
+		}
+	})
 }
 
 func TestTransitionParameters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.node.advance(9)
-		f.get("/v1/transitions").wantStatus(200)
-		if diff := cmp.Diff(fsm.TransitionQuery{UpTo: 9, Limit: 1000}, f.node.query); diff != "" {
-			t.Error(diff)
+		for minute := range 3 { // The virtual time begins at midnight.
+			f.register("a/b", fmt.Sprint("i", minute))
+			time.Sleep(time.Minute)
 		}
-		f.get("/v1/transitions?service=a%2Fb&id=i1&since=2h&until=2000-01-01T02:30:00%2B01:00&limit=7").wantStatus(200)
-		midnight := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // when synctest begins
-		want := fsm.TransitionQuery{
-			Service: "a/b", ID: "i1", Since: midnight.Add(-2 * time.Hour), Until: midnight.Add(90 * time.Minute), UpTo: 9, Limit: 7,
+		for id := range 1000 {
+			f.register("c", fmt.Sprint("i", id))
 		}
-		if diff := cmp.Diff(want, f.node.query); diff != "" {
-			t.Error(diff)
+		for query, want := range map[string]int{
+			"": 1000, "limit=7": 7, "limit=2000": 1003, "service=a%2Fb": 3, "id=i1": 2, "service=a%2Fb&id=i1": 1,
+			"service=a%2Fb&since=150s": 2, "until=2000-01-01T01:00:30%2B01:00": 1,
+			"until=2000-01-01T01:01:30+01:00": 2, // The + is not escaped.
+		} {
+			if got := decode[api.TransitionList](f.get("/v1/transitions?" + query).wantStatus(200)); len(got.Transitions) != want {
+				t.Errorf("%q returned %d transitions, want %d", query, len(got.Transitions), want)
+			}
 		}
-		f.get("/v1/transitions?since=2000-01-01T02:30:00+01:00").wantStatus(200) // the + is not escaped
 		for query, field := range map[string]string{
 			"since=yesterday": "since", "since=-2h": "since", "until=02:50": "until", "since=1h&until=2h": "until",
 			"limit=0": "limit", "limit=-1": "limit", "service=..": "service", "id=%20": "id", "tag=a": "tag",
@@ -252,19 +254,13 @@ func TestTransitionParameters(t *testing.T) {
 }
 
 func TestLongPollOfTransitions(t *testing.T) {
-	add := func(index uint64) func(f *fixture) {
-		return func(f *fixture) {
-			f.node.set(func() { f.node.transitions = []*codec.Transition{transition(index, "", "")} })
-			f.register("payments", "payments-2")
-		}
+	r := pollTest{after: registerSecond, target: "/v1/transitions?service=payments&index=2"}.run(t)
+	if got := decode[api.TransitionList](r); len(got.Transitions) != 2 || got.Index != 3 {
+		t.Errorf("got %+v, want 2 transitions at index 3", got)
 	}
-	r := pollTest{after: add(3), target: "/v1/transitions?service=payments&index=2"}.run(t)
-	if got := decode[api.TransitionList](r); len(got.Transitions) != 1 || got.Index != 3 {
-		t.Errorf("got %+v", got)
-	}
-	pollTest{before: add(3), target: "/v1/transitions?index=2"}.run(t)
-	pollTest{before: add(3), target: "/v1/transitions?index=3&wait=8s", wait: 8 * time.Second}.run(t)
-	pollTest{before: add(3), target: "/v1/transitions?service=orders&index=2&wait=8s", wait: 8 * time.Second}.run(t)
+	pollTest{before: registerSecond, target: "/v1/transitions?index=2"}.run(t)
+	pollTest{before: registerSecond, target: "/v1/transitions?index=3&wait=8s", wait: 8 * time.Second}.run(t)
+	pollTest{before: registerSecond, target: "/v1/transitions?service=orders&index=2&wait=8s", wait: 8 * time.Second}.run(t)
 }
 
 // discardResponse is a ResponseWriter that keeps only the header.

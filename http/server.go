@@ -11,42 +11,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node"
 )
 
-// These limits are the same for every node, so they are not settings.
-const (
-	maxBody      = 64 << 10 // bytes of a body
-	maxBatchBody = 1 << 20  // bytes of a body with many operations
-	maxHeader    = 16 << 10 // bytes of all headers; net/http adds 4 KiB
-
-	headerTimeout  = 5 * time.Second  // to receive the headers
-	requestTimeout = 15 * time.Second // to receive headers and body
-	idleTimeout    = 60 * time.Second // between two requests of a connection
-
-	// responseTimeout is how long a client may take to receive a response. Handlers that wait first add the time of the
-	// wait.
-	responseTimeout = 15 * time.Second
-
-	// writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.
-	writeTimeout = 15 * time.Second
-
-	// queryTimeout is how long a request to other nodes may take, for example to confirm a read index.
-	queryTimeout = 10 * time.Second
-
-	// shutdownDelay is how long a stopping server still accepts requests. It closes each connection after the response. If
-	// it closed them at once, clients could not know whether requests in transit were handled.
-	shutdownDelay = 250 * time.Millisecond
-)
+// shutdownDelay is how long a stopping server still accepts requests. It closes each connection after the response. If
+// it closed them at once, clients could not know whether requests in transit were handled.
+const shutdownDelay = 250 * time.Millisecond
 
 // Config is the configuration of a [Server].
 type Config struct {
 	// Node answers the requests. Required.
-	Node Node
-
-	// Traffic receives call reports and counts watches. Nil means a new monitor that asks no other nodes.
-	Traffic *traffic.Monitor
+	Node *node.Node
 
 	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
 	Logger *slog.Logger
@@ -83,7 +58,6 @@ func New(c Config) (*Server, error) {
 			Handler:           handler,
 			ReadHeaderTimeout: headerTimeout,
 			ReadTimeout:       requestTimeout,
-			WriteTimeout:      requestTimeout + responseTimeout, // counts from the end of the headers
 			IdleTimeout:       idleTimeout,
 			MaxHeaderBytes:    maxHeader,
 			ErrorLog:          slog.NewLogLogger(c.Logger.Handler(), slog.LevelWarn),
@@ -106,10 +80,10 @@ func (s *Server) Serve(l net.Listener) error {
 	return nil
 }
 
-// Shutdown ends watches and waiting reads, makes /readyz fail, accepts requests for another 250 ms, and waits until all are
+// Shutdown calls [node.Node.BeginShutdown], accepts requests for another 250 ms, and waits until all are
 // answered. If ctx ends first, Shutdown closes the connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
-	s.handler.stop()
+	s.handler.node.BeginShutdown()
 	select {
 	case <-time.After(shutdownDelay):
 	case <-ctx.Done():
@@ -119,23 +93,3 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	return nil
 }
-
-var errStopping = fmt.Errorf("%w: the node is stopping; ask another one", fault.ErrNotReady)
-
-// untilStop returns a context that also ends, with the cause errStopping, when the server stops. Call cancel when the
-// context is not needed any more.
-func (h *handler) untilStop(ctx context.Context) (_ context.Context, cancel context.CancelFunc) {
-	ctx, cancelCause := context.WithCancelCause(ctx)
-	unregister := h.afterStop(func() { cancelCause(errStopping) })
-	return ctx, func() {
-		unregister()
-		cancelCause(nil)
-	}
-}
-
-// afterStop calls f in a new goroutine when the server stops, unless the returned function is called before.
-func (h *handler) afterStop(f func()) (unregister func() bool) {
-	return context.AfterFunc(h.stopped, f)
-}
-
-func (h *handler) isStopping() bool { return h.stopped.Err() != nil }

@@ -22,10 +22,10 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		t.Error("a server without a node was created")
 	}
 	metrics := prometheus.NewRegistry()
-	if _, err := New(Config{Node: newFakeNode(), Metrics: metrics}); err != nil {
+	if _, err := New(Config{Node: newTestNode(t).Node, Metrics: metrics}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := New(Config{Node: newFakeNode(), Metrics: metrics}); err == nil {
+	if _, err := New(Config{Node: newTestNode(t).Node, Metrics: metrics}); err == nil {
 		t.Error("two servers share a registry for metrics")
 	}
 }

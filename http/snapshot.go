@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node"
 )
 
 // saveSnapshot streams the state, including every write that was acknowledged before.
@@ -20,10 +21,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if err := noParams(r); err != nil {
 		return err
 	}
-	if err := h.waitForReadIndex(w, r); err != nil {
-		return err
-	}
-	backup, err := h.node.Backup()
+	backup, err := h.node.Backup(r.Context(), callerOf(r))
 	if err != nil {
 		return err
 	}
@@ -49,7 +47,7 @@ const pieceSize = 32 << 10
 
 func (l longResponse) Write(b []byte) (written int, err error) {
 	for piece := range slices.Chunk(b, pieceSize) {
-		l.w.extendDeadline(0)
+		l.w.renewDeadline()
 		n, err := l.w.Write(piece)
 		written += n
 		if err != nil {
@@ -66,19 +64,14 @@ func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := h.untilStop(r.Context())
-	defer cancel()
-	body := &upload{control: nethttp.NewResponseController(w), body: r.Body, isStopping: h.isStopping}
-	defer h.afterStop(body.interrupt)()
-	restored, err := h.node.Restore(ctx, clientOf(r), body)
-	w.extendDeadline(0)
+	body := &upload{control: nethttp.NewResponseController(w), body: r.Body, isStopping: h.node.ShuttingDown}
+	defer h.node.OnShutdown(body.interrupt)()
+	restored, err := h.node.Restore(r.Context(), callerOf(r), body)
 	if err != nil {
 		return err
 	}
 	w.setIndex(restored.Index)
-	return w.writeJSON(nethttp.StatusOK, api.RestoreResponse{
-		Index: restored.Index, Instances: restored.Instances, Services: restored.Services,
-	})
+	return w.writeJSON(nethttp.StatusOK, restored)
 }
 
 // upload reads a large body. It times out if the client sends nothing for [requestTimeout], and ends when the server stops.
@@ -110,7 +103,7 @@ func (u *upload) extendDeadline() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.err == nil && u.isStopping() {
-		u.err = errStopping
+		u.err = node.ErrShuttingDown
 	}
 	if u.err == nil {
 		_ = u.control.SetReadDeadline(time.Now().Add(requestTimeout)) // Writers in tests have no deadline.
@@ -135,7 +128,7 @@ func (u *upload) explain(err error) error {
 	case err == nil, errors.Is(err, io.EOF):
 		return err
 	case u.isStopping():
-		return errStopping
+		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return fmt.Errorf("%w: no more data arrived after %d bytes of the body; nothing was changed", fault.ErrTimeout, u.bytes)
 	default:

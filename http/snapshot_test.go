@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -117,8 +120,10 @@ func TestRestoreSnapshot(t *testing.T) {
 	f := newFixture(t)
 	for _, header := range []string{"X: none", "Content-Type: application/octet-stream", "Content-Type: " + typeForm} {
 		r := f.call("PUT", api.PathSnapshot, snapshot, header).wantStatus(200)
-		r.wantHeader(api.HeaderIndex, "7")
-		if got, want := decode[api.RestoreResponse](r), (api.RestoreResponse{Index: 7, Instances: 2, Services: 2}); got != want {
+		index := f.node.State().Index()
+		r.wantHeader(api.HeaderIndex, strconv.FormatUint(index, 10))
+		f.get(instance1).wantStatus(200)
+		if got, want := decode[api.RestoreResponse](r), (api.RestoreResponse{Index: index, Instances: 2, Services: 2}); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
@@ -129,22 +134,28 @@ func TestRestoreSnapshot(t *testing.T) {
 }
 
 func TestFailedRestoreHasOutcome(t *testing.T) {
-	f := newFixture(t)
-	for _, test := range []struct {
-		err     error
-		code    api.Code
-		outcome api.Outcome
-	}{
-		{invalid("body", "the trailer is missing"), api.CodeInvalidRequest, api.NotApplied},
-		{fmt.Errorf("%w: another restore is in progress", fault.ErrConflict), api.CodeConflict, api.NotApplied},
-		{fmt.Errorf("%w: nothing was changed", fault.ErrNoLeader), api.CodeNoLeader, api.NotApplied},
-		{fault.Unknown(fault.ErrTimeout), api.CodeTimeout, api.OutcomeUnknown},
-		{fault.ErrDiskFull, api.CodeDiskFull, api.NotApplied},
-		{errors.New("input/output error"), api.CodeInternal, api.NotApplied},
-	} {
-		f.node.restore = func(context.Context, io.Reader) (fsm.Result, error) { return fsm.Result{}, test.err }
-		f.call("PUT", api.PathSnapshot, "snapshot").wantFailedWrite(test.code, test.outcome)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.call("PUT", api.PathSnapshot, "snapshot").wantFailedWrite(api.CodeInvalidRequest, api.NotApplied)
+		for _, test := range []struct {
+			err     error
+			code    api.Code
+			outcome api.Outcome
+		}{
+			{fmt.Errorf("%w: another restore is in progress", fault.ErrConflict), api.CodeConflict, api.NotApplied},
+			{fmt.Errorf("%w: nothing was changed", fault.ErrNoLeader), api.CodeNoLeader, api.NotApplied},
+			{fault.Unknown(fault.ErrTimeout), api.CodeTimeout, api.OutcomeUnknown},
+			{fault.ErrDiskFull, api.CodeDiskFull, api.NotApplied},
+			{errors.New("input/output error"), api.CodeInternal, api.NotApplied},
+		} {
+			f.node.submitErr = nil
+			f.node.submit = func(context.Context) error { // The only chunk is committed, and the last step fails.
+				f.node.submitErr = test.err
+				return nil
+			}
+			f.call("PUT", api.PathSnapshot, f.snapshot()).wantFailedWrite(test.code, test.outcome)
+		}
+	})
 }
 
 func TestSnapshotSizeIsLimited(t *testing.T) {
@@ -155,30 +166,34 @@ func TestSnapshotSizeIsLimited(t *testing.T) {
 	})
 }
 
-// restoreAfter lets Restore read the whole body, and then take some time. The index of the result is the size of the body.
-func (n *fakeNode) restoreAfter(duration time.Duration) {
-	n.restore = func(ctx context.Context, snapshot io.Reader) (fsm.Result, error) {
-		size, err := io.Copy(io.Discard, snapshot)
-		if err != nil {
-			return fsm.Result{}, err
-		}
-		select {
-		case <-time.After(duration):
-			return fsm.Result{Index: uint64(size)}, nil
-		case <-ctx.Done():
-			return fsm.Result{}, context.Cause(ctx)
-		}
-	}
+func (f *fixture) snapshot() string {
+	f.Helper()
+	return f.get(api.PathSnapshot).wantStatus(200).Body.String()
 }
 
-// upload sends up to 50 bytes of a body of 50 bytes, with a pause before each.
+// delayNextWrite lets the next write take some time, unless its context ends. The channel then receives the cause, or nil.
+func (n *testNode) delayNextWrite(d time.Duration) <-chan error {
+	ended := make(chan error, 1)
+	n.submit = func(ctx context.Context) error {
+		n.submit = nil
+		pause.For(ctx, d)
+		ended <- context.Cause(ctx)
+		return context.Cause(ctx)
+	}
+	return ended
+}
+
+const uploadHeader = "PUT " + api.PathSnapshot + " HTTP/1.1\r\nHost: n\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
+
+// upload sends up to a number of bytes of a snapshot, with a pause before each.
 func (n *network) upload(bytes int, pause time.Duration) result {
 	n.Helper()
-	conn := n.dial("PUT " + api.PathSnapshot + " HTTP/1.1\r\nHost: n\r\nConnection: close\r\nContent-Length: 50\r\n\r\n")
+	snapshot := n.snapshot()
+	conn := n.dial(fmt.Sprintf(uploadHeader, len(snapshot)))
 	go func() {
-		for range bytes {
+		for i := range min(bytes, len(snapshot)) {
 			time.Sleep(pause)
-			if _, err := conn.Write([]byte("x")); err != nil {
+			if _, err := conn.Write([]byte{snapshot[i]}); err != nil {
 				return
 			}
 		}
@@ -188,14 +203,16 @@ func (n *network) upload(bytes int, pause time.Duration) result {
 
 func TestSlowUploadAndRestoreSucceed(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
-		n.node.restoreAfter(20 * time.Minute)
-		n.upload(50, requestTimeout-time.Second).wantStatus(200).wantHeader(api.HeaderIndex, "50")
+		n.node.submit = func(context.Context) error {
+			time.Sleep(10 * time.Minute)
+			return nil
+		}
+		n.upload(math.MaxInt, requestTimeout-time.Second).wantStatus(200).wantHeader(api.HeaderIndex, "2")
 	})
 }
 
 func TestStalledUploadTimesOut(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
-		n.node.restoreAfter(0)
 		start := time.Now()
 		n.upload(3, requestTimeout-time.Second).wantFailedWrite(api.CodeTimeout, api.NotApplied, "after 3 bytes")
 		if took := time.Since(start); took > 4*requestTimeout {
@@ -206,23 +223,17 @@ func TestStalledUploadTimesOut(t *testing.T) {
 
 func TestRestoreEndsWhenClientDisconnects(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
-		ended := make(chan error, 1)
-		n.node.restore = func(ctx context.Context, snapshot io.Reader) (fsm.Result, error) {
-			_, err := io.Copy(io.Discard, snapshot)
-			<-ctx.Done()
-			ended <- err
-			return fsm.Result{}, ctx.Err()
-		}
-		conn := n.dial("PUT " + api.PathSnapshot + " HTTP/1.1\r\nHost: n\r\nContent-Length: 1\r\n\r\nx")
-		time.Sleep(time.Minute)
+		ended, snapshot := n.node.delayNextWrite(time.Hour), n.snapshot()
+		conn := n.dial(fmt.Sprintf(uploadHeader, len(snapshot)) + snapshot)
+		time.Sleep(5 * time.Second)
 		if len(ended) > 0 {
 			t.Fatal("the restore ended before the client disconnected")
 		}
 		if err := conn.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if err := <-ended; err != nil {
-			t.Errorf("reading the body returned %v", err)
+		if err := <-ended; !errors.Is(err, context.Canceled) {
+			t.Errorf("the restore ended with %v, want its cancellation", err)
 		}
 	})
 }
@@ -233,13 +244,13 @@ func TestShutdownInterruptsRestore(t *testing.T) {
 		after time.Duration
 	}{
 		"during the upload": {3, 5 * time.Second},
-		"after the upload":  {50, time.Minute},
+		"after the upload":  {math.MaxInt, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testNetwork(t, func(t *testing.T, n *network) {
-				n.node.restoreAfter(time.Hour)
+				n.node.delayNextWrite(time.Hour)
 				results := make(chan result, 1)
-				go func() { results <- n.upload(test.sent, time.Second) }()
+				go func() { results <- n.upload(test.sent, time.Millisecond) }()
 				time.Sleep(test.after)
 				start := time.Now()
 				if err := n.server.Shutdown(t.Context()); err != nil {

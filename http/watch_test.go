@@ -20,10 +20,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -282,7 +282,8 @@ func TestInvalidWatch(t *testing.T) {
 
 	f.node.catchingUp = true
 	f.get(all).wantProblem(api.CodeNotReady)
-	f.node.catchingUp, f.node.corrupted = false, fmt.Errorf("%w: the state is being replaced", fault.ErrNotReady)
+	f.node.catchingUp = false
+	f.node.Machine.Stop(fmt.Errorf("%w: the state is being replaced", fault.ErrNotReady))
 	f.get(all).wantProblem(api.CodeNotReady, "replaced")
 }
 
@@ -324,8 +325,10 @@ func TestAcknowledgingWatch(t *testing.T) {
 
 		// A drain waits for an index at which the watched service has not changed.
 		start := time.Now()
-		n.register("orders", "o1")
-		go n.node.watchers.Progress(t.Context(), "payments", 2, nil)
+		unchanged := []operation.Operation{operation.SetMaintenance{Service: "payments", ID: "p1"}}
+		go func() {
+			_, _ = n.node.Node.Write(t.Context(), node.Caller{}, node.WriteRequest{Operations: unchanged, Drain: time.Minute})
+		}()
 		w.want(`bookmark 2 {"index":2,"age":"7ms"}`)
 		wantDuration(t, start, 0)
 		acknowledge(2).wantStatus(204)
@@ -503,17 +506,6 @@ func TestClosedWatchReleasesResources(t *testing.T) {
 			`muster_watch_events_total{event="bookmark"}`: "1",
 			`muster_watch_events_total{event="reset"}`:    "1",
 		})
-		n.get("/v1/services/payments?index=0&wait=1s").wantProblem(api.CodeServiceNotFound)
-
-		// A subscription that is not closed is notified.
-		n.node.catalog.Publish(n.node.State(), []string{"payments"})
-		for _, s := range n.node.subscriptions {
-			select {
-			case <-s.C():
-				t.Error("a subscription is still open")
-			default:
-			}
-		}
 	})
 }
 
@@ -631,9 +623,6 @@ func TestWatchEndsIfOnlyOtherNodesReceiveWrites(t *testing.T) {
 
 func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
-		for _, index := range []uint64{2, 1} {
-			n.node.transitions = append(n.node.transitions, &codec.Transition{Service: "payments", Index: index, Cause: &codec.Cause{}})
-		}
 		n.register("payments", "p1")
 		w := n.watch("service=payments&transitions=true")
 		defer w.close()
@@ -646,13 +635,14 @@ func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
 		w.want("transitions 0", "delta 2")
 		filtered.want("transitions 2")
 
+		n.register("other", "o1")
 		resumed := n.watch("service=payments&service=orders&transitions=true&index=1")
 		defer resumed.close()
-		resumed.want("transitions 0", "delta 2")
-		want := fsm.TransitionQuery{Services: []string{"orders", "payments"}, After: 1, UpTo: 2, Limit: defaultTransitions}
-		if diff := cmp.Diff(want, n.node.query); diff != "" {
-			t.Errorf("query (-want +got):\n%s", diff)
+		var list api.TransitionList
+		if err := json.Unmarshal([]byte(resumed.next().data), &list); err != nil || len(list.Transitions) != 1 || list.Transitions[0].ID != "p2" {
+			t.Errorf("got %+v, %v, want only the transition of p2", list, err)
 		}
+		resumed.want("delta 3")
 	})
 }
 

@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -28,7 +29,7 @@ func TestRegister(t *testing.T) {
 	created := decode[registry.Instance](first)
 	want := registry.Instance{
 		Service: "payments", ID: "payments-1", Address: "10.0.0.7", Port: 8080, Weight: 100, Status: registry.Healthy,
-		CreateIndex: 1, ModifyIndex: 1, Incarnation: 1,
+		CreateIndex: 1, ModifyIndex: 1, Incarnation: 1, StatusSince: f.node.State().Service("payments").ChangedAt(),
 	}
 	if diff := cmp.Diff(want, created); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -51,7 +52,7 @@ func TestRegister(t *testing.T) {
 func TestWritesNameTheirClient(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-1")
-	send := func(method, target, body, address, agent string) codec.Client {
+	send := func(method, target, body, address, agent string) api.Origin {
 		t.Helper()
 		r, err := parseRequest(method, target, body, "User-Agent: "+agent)
 		if err != nil {
@@ -59,31 +60,35 @@ func TestWritesNameTheirClient(t *testing.T) {
 		}
 		r.RemoteAddr = address
 		f.serve(r).wantStatus(200)
-		return f.node.clients[len(f.node.clients)-1]
+		newest := decode[api.TransitionList](f.get(api.PathTransitions)).Transitions[0]
+		if newest.Index != f.node.State().Index() || newest.Cause.By == nil {
+			t.Fatalf("%s %s: the newest transition is %+v, want that of this request", method, target, newest)
+		}
+		return *newest.Cause.By
 	}
 	snapshot := f.get(api.PathSnapshot).wantStatus(200).Body.String()
 	for _, request := range [][3]string{
-		{"PUT", instance1, minimalInstance},
-		{"PUT", instance1 + "/health", `{"status": "healthy"}`},
-		{"PUT", instance1 + "/maintenance", `{"enabled": true}`},
+		{"PUT", instance1, `{"address": "10.0.0.7", "port": 81}`},
+		{"PUT", instance1 + "/health", `{"status": "unhealthy"}`},
 		{"POST", api.PathBatch, `{"operations": [{"health": {"service": "payments", "id": "payments-1", "status": "unknown"}}]}`},
+		{"PUT", instance1 + "/maintenance", `{"enabled": true}`},
 		{"DELETE", instance1, ""},
 		{"PUT", api.PathSnapshot, snapshot},
 	} {
 		got := send(request[0], request[1], request[2], "10.0.0.7:4711", "deploy (anna@host)")
-		if want := (codec.Client{Address: "10.0.0.7", UserAgent: "deploy (anna@host)"}); got != want {
+		if want := (api.Origin{Address: "10.0.0.7", UserAgent: "deploy (anna@host)"}); got != want {
 			t.Errorf("%s %s is by %v", request[0], request[1], got)
 		}
 	}
-	f.register("payments", "payments-1")
 	for agent, want := range map[string]string{
 		"":                            "",
 		strings.Repeat("é", 1000):     strings.Repeat("é", maxUserAgent/2),
 		"a\u202eb\xff\tc":             "abc",
 		"x" + strings.Repeat("é", 99): "x" + strings.Repeat("é", (maxUserAgent-1)/2),
 	} {
-		got := send("PUT", instance1+"/health", `{"status": "healthy"}`, "[fe80::1%eth0]:4711", agent)
-		if got != (codec.Client{Address: "fe80::1%eth0", UserAgent: want}) {
+		f.register("payments", "payments-1")
+		got := send("DELETE", instance1, "", "[fe80::1%eth0]:4711", agent)
+		if got != (api.Origin{Address: "fe80::1%eth0", UserAgent: want}) {
 			t.Errorf("%q became %q", agent, got)
 		}
 	}
@@ -388,50 +393,68 @@ func TestWriteTimeout(t *testing.T) {
 	}
 }
 
-// newDrainFixture returns a fixture with an instance and an acknowledging watch of its service.
-func newDrainFixture(t *testing.T) (*fixture, *drain.Watch) {
-	t.Helper()
-	f := newFixture(t)
-	f.register("payments", "payments-1")
-	w, err := f.node.watchers.Add("gateway", "payments")
+// openGateway opens an acknowledging watch of the service payments that acknowledges nothing by itself. It returns its id.
+func (f *fixture) openGateway() string {
+	f.Helper()
+	request := node.WatchRequest{Selection: watch.Selection{Services: []string{"payments"}}, Ack: "gateway"}
+	w, err := f.node.Node.Watch(f.Context(), node.Caller{}, request)
 	if err != nil {
-		t.Fatal(err)
+		f.Fatal(err)
 	}
-	return f, w
+	first := make(chan []byte)
+	go func() {
+		_ = w.Run(f.Context(), func(events ...watch.Event) error {
+			if events[0].Kind == api.EventHello {
+				first <- events[0].Data
+			}
+			return nil
+		})
+	}()
+	var hello api.Hello
+	if err := json.Unmarshal(<-first, &hello); err != nil {
+		f.Fatal(err)
+	}
+	return hello.Watch
 }
 
-func (f *fixture) acknowledge(w *drain.Watch, index uint64) result {
+// newDrainFixture returns a fixture with an instance, and the id of an acknowledging watch of its service.
+func newDrainFixture(t *testing.T) (*fixture, string) {
+	t.Helper()
+	f := newReadFixture(t)
+	return f, f.openGateway()
+}
+
+func (f *fixture) acknowledge(w string, index uint64) result {
 	f.Helper()
-	return f.call("POST", api.PathWatchAck(w.ID()), fmt.Sprintf(`{"index": %d}`, index))
+	return f.call("POST", api.PathWatchAck(w), fmt.Sprintf(`{"index": %d}`, index))
 }
 
 func TestDrain(t *testing.T) {
 	for name, test := range map[string]struct {
 		query string
-		after func(f *fixture, w *drain.Watch) // runs one second after the deregistration
+		after func(f *fixture, w string) // runs one second after the deregistration
 		took  time.Duration
 		body  string
 	}{
-		"acknowledged": {"?drain=5s", func(f *fixture, w *drain.Watch) {
+		"acknowledged": {"?drain=5s", func(f *fixture, w string) {
 			f.acknowledge(w, 2).wantStatus(204)
 		}, time.Second, `{"index":2,"confirmed":1,"unconfirmed":[]}`},
-		"acknowledged an earlier index": {"?drain=5s", func(f *fixture, w *drain.Watch) {
+		"acknowledged an earlier index": {"?drain=5s", func(f *fixture, w string) {
 			f.acknowledge(w, 1).wantStatus(204)
 		}, 5 * time.Second, `{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`},
-		"ended watch": {"?drain=5s", func(f *fixture, w *drain.Watch) {
-			f.call("DELETE", api.PathWatchID(w.ID()), "").wantStatus(204).wantCommonHeaders()
-			f.call("DELETE", api.PathWatchID(w.ID()), "").wantProblem(api.CodeWatchNotFound)
-			f.call("DELETE", api.PathWatchID(w.ID())+"?drain=1s", "").wantProblem(api.CodeInvalidRequest, "drain")
+		"ended watch": {"?drain=5s", func(f *fixture, w string) {
+			f.call("DELETE", api.PathWatchID(w), "").wantStatus(204).wantCommonHeaders()
+			f.call("DELETE", api.PathWatchID(w), "").wantProblem(api.CodeWatchNotFound)
+			f.call("DELETE", api.PathWatchID(w)+"?drain=1s", "").wantProblem(api.CodeInvalidRequest, "drain")
 		}, time.Second, `{"index":2,"confirmed":0,"unconfirmed":[]}`},
-		"server stops": {"?drain=1m", func(f *fixture, _ *drain.Watch) {
-			f.server.handler.stop()
+		"server stops": {"?drain=1m", func(f *fixture, _ string) {
+			f.node.Node.BeginShutdown()
 		}, time.Second, `{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`},
 		"without drain": {"", nil, 0, `{"index":2}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, w := newDrainFixture(t)
-				w.Sent(2)
 				start := time.Now()
 				if test.after != nil {
 					time.AfterFunc(time.Second, func() { test.after(f, w) })
@@ -447,14 +470,14 @@ func TestDrain(t *testing.T) {
 	f.call("DELETE", instance1+"?drain=1m", "").wantStatus(200).wantBody(`{"index":2,"confirmed":0,"unconfirmed":[]}`)
 }
 
-func TestDrainAsksForAcknowledgement(t *testing.T) {
+func TestDrainEndsWhenClientDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, w := newDrainFixture(t)
+		f, _ := newDrainFixture(t)
 		ctx, disconnect := context.WithCancel(t.Context())
 		start := time.Now()
 		var request sync.WaitGroup
 		request.Go(func() { f.serve(httptest.NewRequestWithContext(ctx, "DELETE", instance1+"?drain=1m", nil)) })
-		<-w.Notify()
+		synctest.Wait()
 		disconnect()
 		request.Wait()
 		wantDuration(t, start, 0)
@@ -464,9 +487,7 @@ func TestDrainAsksForAcknowledgement(t *testing.T) {
 func TestDrainMayExceedResponseTimeout(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "payments-1")
-		if _, err := n.node.watchers.Add("gateway", "payments"); err != nil {
-			t.Fatal(err)
-		}
+		n.openGateway()
 		start := time.Now()
 		n.send("DELETE", instance1+"?drain=1m", "").wantBody(`{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`)
 		wantDuration(t, start, api.MaxDrain)

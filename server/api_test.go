@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -95,10 +96,10 @@ func TestDrainFindsClientOnAnotherNode(t *testing.T) {
 	nodes[0].register("p1")
 	all, watchers := startWatchers(t, nodes, 3)
 	watchers[1].Stop()
-	index := nodes[2].State().Index()
+	index := nodes[2].machine.Catalog().State().Index()
 	var moving sync.WaitGroup
 	moving.Go(func() {
-		if err := nodes[2].WaitForIndex(t.Context(), index+1); err != nil {
+		if err := nodes[2].machine.WaitForIndex(t.Context(), index+1); err != nil {
 			t.Error(err)
 		}
 		all.Start("http://"+nodes[2].HTTPAddr(), "payments", "w1", watchers[1].Acknowledged())
@@ -119,10 +120,10 @@ func TestDrainEndsWhenTheNodeStops(t *testing.T) {
 		w.Freeze()
 	}
 	_, followers := leaderOf(t, nodes)
-	index := followers[0].State().Index()
+	index := followers[0].machine.Catalog().State().Index()
 	var stopping sync.WaitGroup
 	stopping.Go(func() {
-		if err := followers[0].WaitForIndex(t.Context(), index+1); err != nil {
+		if err := followers[0].machine.WaitForIndex(t.Context(), index+1); err != nil {
 			t.Error(err)
 		}
 		if err := followers[0].Close(t.Context()); err != nil {
@@ -139,14 +140,11 @@ func TestDrainEndsWhenTheNodeStops(t *testing.T) {
 func TestClusterShowsStateHashesAndElections(t *testing.T) {
 	n := startTestCluster(t)[0]
 	testutil.Eventually(t, testTimeout, func() error {
-		c, err := n.Cluster(t.Context())
-		if err != nil {
-			return err
-		}
+		c := n.node.Cluster(t.Context(), node.Caller{})
 		if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 || c.StateCheck.Time.IsZero() {
 			return fmt.Errorf("the state check is %+v", c.StateCheck)
 		}
-		self, won := n.Self(), 0
+		self, won := n.node.Self(t.Context(), node.Caller{}), 0
 		for _, node := range c.Nodes {
 			won += node.Elections
 			if node.StateHash != self.StateHash || node.StateHashIndex != self.AppliedIndex {
@@ -175,17 +173,17 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	missing := []string{nodes[2].ID()}
+	missing := []string{nodes[2].conf.ID}
 	nodes[2].stop()
 	want := api.WatcherList{MissingNodes: missing, Watchers: []api.WatcherCount{
-		{Name: "w0", Count: 1, Node: nodes[0].ID()}, {Name: "w1", Count: 1, Node: nodes[1].ID()},
+		{Name: "w0", Count: 1, Node: nodes[0].conf.ID}, {Name: "w1", Count: 1, Node: nodes[1].conf.ID},
 	}}
 	testutil.Eventually(t, testTimeout, func() error {
-		got := nodes[0].traffic.Calls(t.Context(), "")
+		got := nodes[0].node.Calls(t.Context(), node.Caller{}, "")
 		if len(got.Calls) != 1 || got.Calls[0].Failed != 0.25 || !cmp.Equal(got.MissingNodes, missing) {
 			return fmt.Errorf("the calls are %+v", got)
 		}
-		if diff := cmp.Diff(want, nodes[0].traffic.Watchers(t.Context(), "payments")); diff != "" {
+		if diff := cmp.Diff(want, nodes[0].node.Watchers(t.Context(), node.Caller{}, "payments")); diff != "" {
 			return fmt.Errorf("watchers (-want +got):\n%s", diff)
 		}
 		return nil

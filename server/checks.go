@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -16,8 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// createChecks creates the parts that run health checks and evaluate their results.
-func (n *Node) createChecks() {
+// createChecker creates the part that runs health checks.
+func (n *Node) createChecker() {
 	own := newOwnEndpoints(n.listener.Addr().String(), n.config.PeerAddr, n.config.GossipAddr, n.member.PeerAddr())
 	n.prober = probe.New(probe.Config{
 		Guard:     probe.Guard{Loopback: n.onlyLocal(), Own: own.get, Allow: n.config.CheckAllow, Deny: n.config.CheckDeny},
@@ -36,23 +35,27 @@ func (n *Node) createChecks() {
 			return peers
 		},
 	})
-	n.evaluator = check.NewEvaluator(check.EvaluatorConfig{
-		Term: func() (uint64, error) {
-			if term := (healthyLeader{n.member, n.machine}).ReadyTerm(); term > 0 {
-				return term, nil
-			}
-			return 0, fault.ErrNotLeader
-		},
-		State: n.State, History: n.machine.History, Propose: n.writer.Decide,
-	})
 	n.member.Handle(check.CallPing, func(ctx context.Context, request []byte) ([]byte, error) {
 		// This node does not know new instances if only other nodes receive new writes. Then the others must check them.
-		if err := n.Following(); errors.Is(err, fault.ErrNotReady) {
+		if err := n.node.MissesWrites(); err != nil {
 			return nil, err
 		}
 		return n.checker.HandlePing(ctx, request)
 	})
 	n.member.Handle(check.CallConfirm, n.checker.HandleConfirm)
+}
+
+// createEvaluator creates the part that evaluates the results of health checks on the leader.
+func (n *Node) createEvaluator() {
+	n.evaluator = check.NewEvaluator(check.EvaluatorConfig{
+		Term: func() (uint64, error) {
+			if term := n.node.LeaderTerm(); term > 0 {
+				return term, nil
+			}
+			return 0, fault.ErrNotLeader
+		},
+		State: n.machine.Catalog().State, History: n.machine.History, Propose: n.node.Decide,
+	})
 	n.member.Handle(check.CallReport, n.evaluator.HandleReport)
 }
 

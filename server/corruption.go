@@ -39,7 +39,7 @@ type corruption struct {
 func (n *Node) markCorrupted(check *stateCheck) error {
 	mark := corruption{
 		Time: time.Now().UTC(), Index: check.index, StateHash: check.own.String(), OtherHashes: check.others(),
-		ClusterID: n.ClusterID(),
+		ClusterID: n.member.ClusterID(),
 	}
 	for _, peer := range n.member.Peers() {
 		if peer.RaftID != n.member.RaftID() {

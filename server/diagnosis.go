@@ -24,15 +24,15 @@ const (
 )
 
 // Diagnose measures the disk of this node and contacts the ports of all other nodes. It takes up to 3 s and needs no leader.
-func (n *Node) Diagnose(ctx context.Context) api.Diagnosis {
-	usage := n.disk.Latest()
+func (a admin) Diagnose(ctx context.Context) api.Diagnosis {
+	usage := a.disk.Latest()
 	d := api.Diagnosis{DiskFree: usage.Free, DiskReserve: usage.Reserve, DiskFull: usage.Low, Links: []api.Link{}}
 	var measuring sync.WaitGroup
 	measuring.Go(func() {
-		duration, err := n.syncProbe.measure(ctx)
+		duration, err := a.syncProbe.measure(ctx)
 		d.DiskSync, d.DiskError = registry.Duration(duration), errorText(err)
 	})
-	for _, link := range n.member.ProbeLinks(ctx) {
+	for _, link := range a.member.ProbeLinks(ctx) {
 		d.Links = append(d.Links, api.Link{
 			ID: link.Name, RaftID: link.RaftID, PeerError: errorText(link.Peer),
 			GossipTCPError: errorText(link.GossipTCP), GossipUDPError: errorText(link.GossipUDP),

@@ -1,3 +1,5 @@
-// Package server runs one node of a cluster. [Start] starts the parts of the node in a fixed order, and [Node.Close] stops
-// them in the reverse order. A [Node] is also what package http needs to answer requests.
+// Package server assembles one node of a cluster: its files, Raft, health checks, package node and the HTTP API. [Start] starts
+// the parts in a fixed order, and [Node.Close] stops them in the reverse order.
+//
+// This package is part of the Muster server. It is not a stable API.
 package server

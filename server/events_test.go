@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -10,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store"
 )
 
@@ -20,7 +21,7 @@ func awaitEvent(t *testing.T, n *testNode, want string) {
 	t.Helper()
 	testutil.Eventually(t, testTimeout, func() error {
 		var found []string
-		for _, e := range n.ClusterEvents() {
+		for _, e := range n.events() {
 			found = append(found, strings.Join([]string{e.Type, e.Node, e.Cause, e.Reason}, " "))
 		}
 		if !slices.ContainsFunc(found, func(e string) bool { return strings.HasPrefix(e, want) }) {
@@ -38,7 +39,7 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 
 	// A new leader by request, and one because the leader stops.
 	first, followers := leaderOf(t, nodes)
-	if _, err := followers[0].Transfer(t.Context(), followers[1].conf.ID); err != nil {
+	if _, err := followers[0].node.TransferLeadership(t.Context(), node.Caller{}, followers[1].conf.ID); err != nil {
 		t.Fatal(err)
 	}
 	awaitEvent(t, first, "leader_elected "+followers[1].conf.ID+" handed_over an operator has requested it")
@@ -60,9 +61,9 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 	awaitEvent(t, lost, "became_voter n4")
 
 	testutil.Eventually(t, testTimeout, func() error {
-		want := first.Self()
+		want := first.node.Self(t.Context(), node.Caller{})
 		for _, n := range nodes {
-			if got := n.Self(); got.AppliedIndex != want.AppliedIndex {
+			if got := n.node.Self(t.Context(), node.Caller{}); got.AppliedIndex != want.AppliedIndex {
 				return fmt.Errorf("%s has applied %d, not %d", n.conf.ID, got.AppliedIndex, want.AppliedIndex)
 			} else if got.StateHash != want.StateHash {
 				t.Fatalf("%s has another state", n.conf.ID)
@@ -70,9 +71,9 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 		}
 		return nil
 	})
-	events := first.ClusterEvents()
+	events := first.events()
 	for _, n := range nodes {
-		if diff := cmp.Diff(events, n.ClusterEvents()); diff != "" {
+		if diff := cmp.Diff(events, n.events()); diff != "" {
 			t.Errorf("%s has other events (-want +got):\n%s", n.conf.ID, diff)
 		}
 	}
@@ -85,8 +86,8 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 	if len(terms) < 3 || len(slices.Compact(slices.Clone(terms))) != len(terms) || terms[0] != first.member.Term() {
 		t.Errorf("in term %d, there are leaders of the terms %v", first.member.Term(), terms)
 	}
-	if c, err := first.Cluster(t.Context()); err != nil || c.Elections != uint64(len(terms)) {
-		t.Errorf("the cluster counts %d elections, want %d, %v", c.Elections, len(terms), err)
+	if c := first.node.Cluster(t.Context(), node.Caller{}); c.Elections != uint64(len(terms)) {
+		t.Errorf("the cluster counts %d elections, want %d", c.Elections, len(terms))
 	}
 }
 
@@ -96,10 +97,7 @@ func TestClusterTellsFailureTolerance(t *testing.T) {
 	check := func(asked *testNode, tolerance int, health string) {
 		t.Helper()
 		testutil.Eventually(t, testTimeout, func() error {
-			c, err := asked.Cluster(t.Context())
-			if err != nil {
-				return err
-			}
+			c := asked.node.Cluster(t.Context(), node.Caller{})
 			i := slices.IndexFunc(c.Nodes, func(n api.Node) bool { return n.ID == followers[0].conf.ID })
 			if n := c.Nodes[i]; c.FailureTolerance != tolerance || n.Health != health || n.HealthSince.IsZero() != (health == "healthy") {
 				return fmt.Errorf("the failure tolerance is %d, and %s is %s since %s", c.FailureTolerance, n.ID, n.Health, n.HealthSince)
@@ -146,8 +144,12 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := followers[1].Remove(t.Context(), codec.Client{UserAgent: "curl", Address: "10.0.0.9"}, name, false); err != nil {
+	if _, err := followers[1].node.RemoveNode(t.Context(), node.Caller{UserAgent: "curl", Address: "10.0.0.9"}, name, false); err != nil {
 		t.Fatal(err)
 	}
 	awaitEvent(t, leader, "node_removed "+name+" operator requested by curl 10.0.0.9")
+}
+
+func (n *testNode) events() []api.ClusterEvent {
+	return n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, math.MaxInt)
 }

@@ -10,22 +10,23 @@ import (
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/internal/operation"
 )
 
 // registerMetrics registers the metrics of all parts except Raft and the API.
 func (n *Node) registerMetrics() error {
 	metrics := []prometheus.Collector{
-		gauge("muster_build_info", "1; the label has the version of this node.", prometheus.Labels{"version": n.config.Version},
+		metric.Gauge("muster_build_info", "1; the label has the version of this node.", prometheus.Labels{"version": n.config.Version},
 			func() float64 { return 1 }),
-		gauge("muster_start_time_seconds", "When this node started, in seconds since 1970.", nil,
+		metric.Gauge("muster_start_time_seconds", "When this node started, in seconds since 1970.", nil,
 			func() float64 { return float64(n.run.StartedAt.UnixMilli()) / 1000 }),
-		gauge("muster_leader", "1 if this node is the leader.", nil, func() float64 { return boolValue(n.member.IsLeader()) }),
-		counter("muster_elections_total", "Leaders since the cluster was formed. All nodes have the same value.", nil,
+		metric.Gauge("muster_leader", "1 if this node is the leader.", nil, func() float64 { return metric.Bool(n.member.IsLeader()) }),
+		metric.Counter("muster_elections_total", "Leaders since the cluster was formed. All nodes have the same value.", nil,
 			func() uint64 { return n.machine.ClusterEvents().Elections() }),
-		gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
+		metric.Gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
 			func() float64 { return float64(len(n.member.Voters())) }),
-		gauge("muster_failure_tolerance", "Voters that may still fail until writes fail. The leader tells the other nodes.", nil,
+		metric.Gauge("muster_failure_tolerance", "Voters that may still fail until writes fail. The leader tells the other nodes.", nil,
 			func() float64 {
 				if health := n.health(context.Background()); health != nil {
 					return float64(health.FailureTolerance)
@@ -33,51 +34,43 @@ func (n *Node) registerMetrics() error {
 				return 0
 			}),
 
-		gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
+		metric.Gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
 			func() float64 { return float64(n.disk.Latest().Free) }),
-		gauge("muster_disk_reserve_bytes", "Free space below which this node rejects writes.", nil,
+		metric.Gauge("muster_disk_reserve_bytes", "Free space below which this node rejects writes.", nil,
 			func() float64 { return float64(n.disk.Latest().Reserve) }),
-		gauge("muster_disk_low", "1 if this node rejects writes because of the disk reserve.", nil,
-			func() float64 { return boolValue(n.disk.Latest().Low) }),
+		metric.Gauge("muster_disk_low", "1 if this node rejects writes because of the disk reserve.", nil,
+			func() float64 { return metric.Bool(n.disk.Latest().Low) }),
 
-		gauge("muster_state_disagreeing_voters", "Voters that had another state at the same index at the last check.", nil,
+		metric.Gauge("muster_state_disagreeing_voters", "Voters that had another state at the same index at the last check.", nil,
 			func() float64 { return float64(n.stateChecker.disagreeing.Load()) }),
-		gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
-			func() float64 { return boolValue(n.Healthy() != nil || time.Since(n.lastCorruption) < corruptionLimit) }),
+		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
+			func() float64 {
+				return metric.Bool(n.machine.Healthy() != nil || time.Since(n.lastCorruption) < corruptionLimit)
+			}),
 
-		counter("muster_heartbeats_total", "Heartbeats that clients sent to this node.", nil, n.heartbeats.Received),
-		counter("muster_heartbeat_requests_total", "Requests with heartbeats that this node sent to the leader.", nil,
-			n.heartbeats.Requests),
-		counter("muster_leases_expired_total", "Leases that expired while this node was the leader.", nil,
-			func() uint64 { return n.leases.Stats().Expired }),
-		counter("muster_leases_revived_total", "Expired leases that a heartbeat revived while this node was the leader.", nil,
-			func() uint64 { return n.leases.Stats().Revived }),
-		counter("muster_leases_deleted_total", "Instances deregistered after their lease expired while this node led.", nil,
-			func() uint64 { return n.leases.Stats().Deregistered }),
-		leaseCollector{n},
 		writesCollector{n},
 
-		counter("muster_check_results_total", "Results for which this node reported a new status to the leader.", nil,
+		metric.Counter("muster_check_results_total", "Results for which this node reported a new status to the leader.", nil,
 			n.checker.Reports),
-		counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
+		metric.Counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
 			n.checker.Confirmations),
-		gauge("muster_check_isolated", "1 if other nodes can reach several instances that this node can't.", nil,
-			func() float64 { return boolValue(n.checker.Isolated()) }),
-		counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil, n.evaluator.Changes),
-		counter("muster_check_preserved_total", "Checks that stayed in discovery because of the limit for timeouts.", nil,
+		metric.Gauge("muster_check_isolated", "1 if other nodes can reach several instances that this node can't.", nil,
+			func() float64 { return metric.Bool(n.checker.Isolated()) }),
+		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil, n.evaluator.Changes),
+		metric.Counter("muster_check_preserved_total", "Checks that stayed in discovery because of the limit for timeouts.", nil,
 			n.evaluator.Preserved),
-		counter("muster_check_damped_total", "Results that were rejected because the instance was flapping.", nil,
+		metric.Counter("muster_check_damped_total", "Results that were rejected because the instance was flapping.", nil,
 			n.evaluator.Damped),
 	}
 	for _, outcome := range probe.Outcomes {
 		labels := prometheus.Labels{"result": outcome.String()}
-		metrics = append(metrics, counter("muster_checks_total", "Checks that this node ran.", labels,
+		metrics = append(metrics, metric.Counter("muster_checks_total", "Checks that this node ran.", labels,
 			func() uint64 { return n.checker.Outcomes(outcome) }))
 	}
 	for to := range operation.NumConditions {
 		for rule := operation.Rule(1); rule < operation.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
-			metrics = append(metrics, counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
+			metrics = append(metrics, metric.Counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
 				func() uint64 { return n.machine.TransitionCount(to, rule) }))
 		}
 	}
@@ -87,34 +80,18 @@ func (n *Node) registerMetrics() error {
 		"waiting":  func(s check.Stats) int { return s.Waiting },
 	} {
 		help := "Checks that are assigned to this node, running, or waiting until fewer others run."
-		metrics = append(metrics, gauge("muster_checks", help, prometheus.Labels{"state": state},
+		metrics = append(metrics, metric.Gauge("muster_checks", help, prometheus.Labels{"state": state},
 			func() float64 { return float64(count(n.checker.Stats())) }))
 	}
 	var errs []error
-	for _, metric := range metrics {
-		errs = append(errs, n.config.Metrics.Register(metric))
+	for _, m := range append(metrics, n.node.Metrics()...) {
+		errs = append(errs, n.config.Metrics.Register(m))
 	}
 	return errors.Join(errs...)
 }
 
-func gauge(name, help string, labels prometheus.Labels, value func() float64) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value)
-}
-
-func counter(name, help string, labels prometheus.Labels, value func() uint64) prometheus.Collector {
-	return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels},
-		func() float64 { return float64(value()) })
-}
-
-func boolValue(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 // writesCollector tells whether writes can succeed. The label has the code of the reason, so that an alarm shows it.
-type writesCollector struct{ node *Node }
+type writesCollector struct{ server *Node }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",
 	"1 if writes through this node can succeed now. Otherwise 0, and the label is the code of the reason.", []string{"reason"}, nil)
@@ -125,35 +102,9 @@ func (writesCollector) Describe(descs chan<- *prometheus.Desc) { descs <- writes
 // Collect implements [prometheus.Collector].
 func (c writesCollector) Collect(metrics chan<- prometheus.Metric) {
 	reason := ""
-	err := c.node.WriteError()
+	err := c.server.writeError()
 	if err != nil {
 		reason = string(api.ErrorCode(err))
 	}
-	metrics <- prometheus.MustNewConstMetric(writesDesc, prometheus.GaugeValue, boolValue(err == nil), reason)
-}
-
-// leaseCollector counts the leases in the state when the metrics are read.
-type leaseCollector struct{ node *Node }
-
-var leasesDesc = prometheus.NewDesc("muster_leases", "Leases in the state of this node.", []string{"state"}, nil)
-
-// Describe implements [prometheus.Collector].
-func (leaseCollector) Describe(descs chan<- *prometheus.Desc) { descs <- leasesDesc }
-
-// Collect implements [prometheus.Collector].
-func (c leaseCollector) Collect(metrics chan<- prometheus.Metric) {
-	var running, expired float64
-	for service := range c.node.State().Services() {
-		for i := range service.Instances() {
-			switch {
-			case i.Lease == nil:
-			case i.Expired:
-				expired++
-			default:
-				running++
-			}
-		}
-	}
-	metrics <- prometheus.MustNewConstMetric(leasesDesc, prometheus.GaugeValue, running, "running")
-	metrics <- prometheus.MustNewConstMetric(leasesDesc, prometheus.GaugeValue, expired, "expired")
+	metrics <- prometheus.MustNewConstMetric(writesDesc, prometheus.GaugeValue, metric.Bool(err == nil), reason)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"net"
 	"sync"
 	"time"
@@ -13,13 +12,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
-	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/http"
-	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/traffic"
-	"github.com/musterhq/muster/node/drain"
-	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskspace"
@@ -38,15 +33,10 @@ type Node struct {
 	checkpoint   *checkpoint.File
 	machine      *fsm.Machine
 	member       *cluster.Member
-	writer       Writer
-	watchers     *drain.Watchers
-	drainer      *drain.Drainer
-	traffic      *traffic.Monitor
 	stateChecker *stateChecker
-	leases       *lease.Manager
-	heartbeats   *lease.Forwarder
 	prober       *probe.Prober
 	checker      *check.Checker
+	node         *node.Node
 	evaluator    *check.Evaluator
 	http         *http.Server
 
@@ -54,8 +44,6 @@ type Node struct {
 	workers group // all others
 
 	lastCorruption time.Time // when the state that this node has replaced was found to be corrupted
-
-	restoring sync.Mutex // held while this node restores a snapshot
 
 	failed    chan error
 	closeOnce sync.Once
@@ -72,9 +60,7 @@ func start(ctx context.Context, c Config, stateCheckInterval time.Duration) (*No
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{
-		config: c.withDefaults(), watchers: drain.NewWatchers(time.Now()), failed: make(chan error, 1),
-	}
+	n := &Node{config: c.withDefaults(), failed: make(chan error, 1)}
 	if err := n.start(ctx, stateCheckInterval); err != nil {
 		return nil, errors.Join(err, n.close(ctx))
 	}
@@ -111,7 +97,7 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 		return err
 	}
 	n.checkpoint = checkpoint
-	n.machine = fsm.NewMachine(state, n.ClusterID)
+	n.machine = fsm.NewMachine(state, func() string { return n.member.ClusterID() })
 	n.machine.SetMaintenanceRetention(n.config.MaintenanceRetention)
 	if n.member, err = cluster.New(ctx, n.clusterConfig(rejoin)); err != nil {
 		return err
@@ -125,18 +111,15 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 	n.storage.start(n.watchFailures)
 
 	// The parts that answer other nodes and follow the state. They must be ready before Raft starts.
-	n.writer = NewWriter(n.member)
-	n.drainer = drain.New(n.member, n.member.NodeNames, n.watchers, n.WaitForIndex)
-	n.member.Handle(drain.CallProgress, n.drainer.HandleProgress)
-	n.createMonitor()
 	n.stateChecker = &stateChecker{cluster: n.member, machine: n.machine, log: n.config.Logger}
 	n.member.Handle(callStateHash, n.stateChecker.answer)
-	lessor := lease.NewLessor(n.config.ID)
-	n.createLeases(lessor)
-	n.createChecks()
-	lessor.Replaced(state.Registry)
-	n.checker.Replaced(state.Registry)
-	n.machine.Observe(observers{lessor, n.checker})
+	n.createChecker()
+	log := RaftLog{n.member}
+	n.node = node.New(node.Config{
+		Name: n.config.ID, Version: n.config.Version, Machine: n.machine, Log: log, Peers: log, Admin: admin{n},
+		Observer: n.checker, SaveUpload: n.saveUpload, AllowStaleStart: n.config.AllowStaleStart, Logger: n.config.Logger,
+	})
+	n.createEvaluator()
 	if err := n.registerMetrics(); err != nil {
 		return err
 	}
@@ -146,13 +129,12 @@ func (n *Node) start(ctx context.Context, stateCheckInterval time.Duration) (err
 		return err
 	}
 	n.storage.start(n.recordRun)
-	n.workers.start(n.leases.Run)
-	n.workers.start(n.heartbeats.Run)
+	n.workers.start(n.node.Run)
 	n.workers.start(n.checker.Run)
 	n.workers.start(func(ctx context.Context) { n.fail("check the state", n.checkState(ctx, stateCheckInterval)) })
 
 	// The API.
-	n.http, err = http.New(http.Config{Node: n, Traffic: n.traffic, Logger: n.config.Logger, Metrics: n.config.Metrics})
+	n.http, err = http.New(http.Config{Node: n.node, Logger: n.config.Logger, Metrics: n.config.Metrics})
 	if err != nil {
 		return err
 	}
@@ -204,6 +186,21 @@ func (n *Node) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// Node returns the node that answers callers.
+func (n *Node) Node() *node.Node { return n.node }
+
+// Ready returns nil if the node should receive requests; see [node.Node.Ready].
+func (n *Node) Ready() error { return n.node.Ready() }
+
+// HTTPAddr returns the address of the API for clients.
+func (n *Node) HTTPAddr() string { return cmp.Or(n.config.AdvertiseHTTP, n.listener.Addr().String()) }
+
+// PeerAddr returns the address for calls from other nodes.
+func (n *Node) PeerAddr() string { return n.member.PeerAddr() }
+
+// GossipAddr returns the address for gossip.
+func (n *Node) GossipAddr() string { return n.member.GossipAddr() }
+
 // Failed receives the error after which the node can't continue. Exit the process then, without calling [Node.Close]: the
 // node may have a wrong state.
 func (n *Node) Failed() <-chan error { return n.failed }
@@ -244,36 +241,7 @@ func (n *Node) clusterConfig(rejoin cluster.Rejoin) cluster.Config {
 }
 
 // unfit returns the reason why this node should not be the leader, or nil.
-func (n *Node) unfit() error { return cmp.Or(n.Healthy(), n.disk.Err()) }
-
-// healthyLeader is the member for parts that decide as the leader and answer from the state. It is no leader for them after
-// the state was found corrupted, although handing the leadership over may take some seconds.
-type healthyLeader struct {
-	*cluster.Member
-	machine *fsm.Machine
-}
-
-// ReadyTerm returns [cluster.Member.ReadyTerm], or 0 if the state is corrupted.
-func (l healthyLeader) ReadyTerm() uint64 {
-	if l.machine.Healthy() != nil {
-		return 0
-	}
-	return l.Member.ReadyTerm()
-}
-
-func (n *Node) createLeases(lessor *lease.Lessor) {
-	n.leases = lease.NewManager(healthyLeader{n.member, n.machine}, lessor, n.writer.Decide, n.State, n.config.Logger)
-	n.heartbeats = lease.NewForwarder(n.member, n.config.ID)
-	n.member.Handle(lease.CallRenew, n.leases.HandleRenew)
-	n.member.Handle(lease.CallPing, n.leases.HandlePing)
-	n.member.HandleStream(lease.CallHandOver, n.leases.HandleHandOver)
-}
-
-func (n *Node) createMonitor() {
-	n.traffic = traffic.NewMonitor(n.config.ID, n.member)
-	n.member.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
-	n.member.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
-}
+func (n *Node) unfit() error { return cmp.Or(n.machine.Healthy(), n.disk.Err()) }
 
 // group is a set of goroutines that stop together.
 type group struct {
@@ -292,21 +260,4 @@ func (g *group) stop() {
 		cancel()
 	}
 	g.running.Wait()
-}
-
-// observers passes the changes of the state to several observers.
-type observers []fsm.Observer
-
-// Applied implements [fsm.Observer].
-func (all observers) Applied(changes iter.Seq[operation.Change]) {
-	for _, o := range all {
-		o.Applied(changes)
-	}
-}
-
-// Replaced implements [fsm.Observer].
-func (all observers) Replaced(state *catalog.State) {
-	for _, o := range all {
-		o.Replaced(state)
-	}
 }

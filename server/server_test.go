@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -133,7 +134,7 @@ func (n *testNode) stop() {
 func (n *testNode) submit(op operation.Operation) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		_, err := n.Submit(n.t.Context(), fsm.Write{Operations: []operation.Operation{op}})
+		_, err := n.node.Write(n.t.Context(), node.Caller{}, node.WriteRequest{Operations: []operation.Operation{op}})
 		if errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound) {
 			return nil
 		}
@@ -164,7 +165,7 @@ func leaderOf(t *testing.T, nodes []*testNode) (leader *testNode, followers []*t
 	testutil.Eventually(t, testTimeout, func() error {
 		leader, followers = nil, nil
 		for _, n := range nodes {
-			if _, err := n.ReadIndex(t.Context()); err == nil && n.member.IsLeader() {
+			if _, err := n.member.ReadIndex(t.Context()); err == nil && n.member.IsLeader() {
 				leader = n
 			} else {
 				followers = append(followers, n)
@@ -195,10 +196,10 @@ func TestFollowerReturnsLargeResults(t *testing.T) {
 		})
 	}
 	// The race detector makes these writes so slow that the cluster can lose its leader. Each of them can be repeated.
-	submit := func(ops []operation.Operation) (outcome fsm.Result) {
+	submit := func(ops []operation.Operation) (outcome node.WriteResult) {
 		testutil.Eventually(t, testTimeout, func() error {
 			var err error
-			outcome, err = followers[0].Submit(t.Context(), fsm.Write{Operations: ops})
+			outcome, err = followers[0].node.Write(t.Context(), node.Caller{}, node.WriteRequest{Operations: ops})
 			return err
 		})
 		return outcome
@@ -219,10 +220,10 @@ func TestHistoryNamesClientsOfFollowers(t *testing.T) {
 		Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}},
 	}
 	testutil.Eventually(t, testTimeout, func() error {
-		_, err := followers[0].Submit(t.Context(), w)
+		_, err := (RaftLog{followers[0].member}).Propose(t.Context(), w)
 		return err
 	})
-	transitions := leader.History("payments", "p1", leader.State().Index())
+	transitions := leader.machine.History("payments", "p1", leader.machine.Catalog().State().Index())
 	if len(transitions) != 1 || transitions[0].Cause.By != w.By {
 		t.Errorf("the history of the leader is %+v", transitions)
 	}
@@ -303,7 +304,7 @@ func BenchmarkRestart(b *testing.B) {
 			}
 			ops[k] = operation.Register{Instance: i.Normalize()}
 		}
-		if _, err := n.Submit(b.Context(), fsm.Write{Operations: ops}); err != nil {
+		if _, err := n.node.Write(b.Context(), node.Caller{}, node.WriteRequest{Operations: ops}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -315,8 +316,8 @@ func BenchmarkRestart(b *testing.B) {
 		b.StartTimer()
 		n = restart()
 	}
-	if n.State().Len() != instances {
-		b.Errorf("%d instances, want %d", n.State().Len(), instances)
+	if n.machine.Catalog().State().Len() != instances {
+		b.Errorf("%d instances, want %d", n.machine.Catalog().State().Len(), instances)
 	}
 	if err := n.Close(b.Context()); err != nil {
 		b.Fatal(err)

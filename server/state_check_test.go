@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -25,7 +26,7 @@ func (n *testNode) corruptState(id string) {
 	i := registry.Instance{Service: "payments", ID: id, Address: "10.6.6.6", Port: 666}
 	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
 	entry := n.machine.EncodeEntry(write.MinVersion(), n.member.RaftID(), [][]byte{write.Command()})
-	n.machine.Apply(&raft.Log{Index: n.State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry})
+	n.machine.Apply(&raft.Log{Index: n.machine.Catalog().State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry})
 }
 
 func (n *testNode) get(path string) (status int, body string) {
@@ -51,17 +52,17 @@ func (n *testNode) wantCorrupted() {
 	select {
 	case err := <-n.Failed():
 		if !errors.Is(err, ErrStateCorrupted) {
-			n.t.Fatalf("%s failed with %v", n.ID(), err)
+			n.t.Fatalf("%s failed with %v", n.conf.ID, err)
 		}
 	case <-time.After(testTimeout):
-		n.t.Fatalf("%s did not find its state corrupted", n.ID())
+		n.t.Fatalf("%s did not find its state corrupted", n.conf.ID)
 	}
 	for _, query := range []string{"", "?consistency=linearizable", "?max_stale=1h", "?min_index=1"} {
 		if status, body := n.get("/v1/services/payments" + query); status != 503 || !strings.Contains(body, "corrupted") {
 			n.t.Errorf("a read %q returned %d %s", query, status, body)
 		}
 	}
-	if _, err := n.Submit(n.t.Context(), fsm.Write{}); !errors.Is(err, fault.ErrNotReady) {
+	if _, err := n.node.Write(n.t.Context(), node.Caller{}, node.WriteRequest{}); !errors.Is(err, fault.ErrNotReady) {
 		n.t.Errorf("a write returned %v", err)
 	}
 	if err := n.Ready(); !errors.Is(err, fault.ErrNotReady) {
@@ -77,7 +78,7 @@ func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
 	nodes := startTestCluster(t)
 	corrupted, others := leaderOf(t, nodes)
 	corrupted.register("p0")
-	clusterID, raftID := corrupted.ClusterID(), corrupted.member.RaftID()
+	clusterID, raftID := corrupted.node.ClusterID(), corrupted.member.RaftID()
 	corrupted.corruptState("never-registered")
 	for k := range 5 {
 		others[k%2].register(fmt.Sprint("p", k))
@@ -88,15 +89,15 @@ func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
 	corrupted.conf.Join, corrupted.conf.BootstrapExpect = nil, 0
 	corrupted.mustStart()
 	testutil.Eventually(t, testTimeout, func() error {
-		self, other := corrupted.Self(), others[0].Self()
+		self, other := corrupted.node.Self(t.Context(), node.Caller{}), others[0].node.Self(t.Context(), node.Caller{})
 		if self.AppliedIndex != other.AppliedIndex || self.StateHash != other.StateHash {
 			return fmt.Errorf("the node has %+v, and the others have %+v", self, other)
 		}
 		return nil
 	})
-	if corrupted.ClusterID() != clusterID || corrupted.member.RaftID() == raftID {
+	if corrupted.node.ClusterID() != clusterID || corrupted.member.RaftID() == raftID {
 		t.Errorf("cluster %s and Raft ID %s, before %s and %s",
-			corrupted.ClusterID(), corrupted.member.RaftID(), clusterID, raftID)
+			corrupted.node.ClusterID(), corrupted.member.RaftID(), clusterID, raftID)
 	}
 	if _, body := corrupted.get("/v1/services/payments"); strings.Contains(body, "never-registered") {
 		t.Error("the node still has the corrupted state")
@@ -125,7 +126,7 @@ func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
 					return err // The leader may not have noticed its election yet.
 				}
 				if !errors.Is(err, want) {
-					t.Errorf("%s: %s returned %v, want %v", name, to.ID(), err, want)
+					t.Errorf("%s: %s returned %v, want %v", name, to.conf.ID, err, want)
 				}
 				return nil
 			})
@@ -142,22 +143,22 @@ func TestDifferentStatesWithoutMajorityOnlyCauseAnAlarm(t *testing.T) {
 	leader, followers := leaderOf(t, nodes)
 	leader.register("p0")
 	for _, n := range followers {
-		testutil.Eventually(t, testTimeout, func() error { return n.WaitForIndex(t.Context(), leader.State().Index()) })
-		n.corruptState("only-on-" + n.ID())
+		testutil.Eventually(t, testTimeout, func() error { return n.machine.WaitForIndex(t.Context(), leader.machine.Catalog().State().Index()) })
+		n.corruptState("only-on-" + n.conf.ID)
 	}
 	leader.register("p1")
 	leader.register("p2")
 	testutil.Eventually(t, testTimeout, func() error {
 		for _, n := range nodes {
 			if disagreeing := n.stateChecker.disagreeing.Load(); disagreeing != 2 {
-				return fmt.Errorf("%s finds %d voters with another state", n.ID(), disagreeing)
+				return fmt.Errorf("%s finds %d voters with another state", n.conf.ID, disagreeing)
 			}
 		}
 		return nil
 	})
 	for _, n := range nodes {
 		if err := n.Ready(); err != nil {
-			t.Errorf("%s is not ready: %v", n.ID(), err)
+			t.Errorf("%s is not ready: %v", n.conf.ID, err)
 		}
 	}
 }

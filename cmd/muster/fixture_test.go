@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store"
@@ -264,7 +265,9 @@ func serveCluster(t *testing.T) string {
 
 func serveNode(t *testing.T) *httptest.Server {
 	t.Helper()
-	node, err := http.New(http.Config{Node: &fakeCluster{Catalog: catalog.New(catalog.NewState())}})
+	log := memlog.New("C1")
+	t.Cleanup(log.Close)
+	node, err := http.New(http.Config{Node: log.Join("n1", "").Node})
 	if err != nil {
 		t.Fatal(err)
 	}

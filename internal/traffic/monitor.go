@@ -34,7 +34,6 @@ type Cluster interface {
 
 // Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
 type Monitor struct {
-	name    string
 	cluster Cluster
 	calls   callStore
 
@@ -47,9 +46,9 @@ type watch struct {
 	services []string
 }
 
-// NewMonitor returns the monitor of the node with a name. The cluster is nil if there are no other nodes.
-func NewMonitor(name string, cluster Cluster) *Monitor {
-	return &Monitor{name: name, cluster: cluster, calls: callStore{slots: map[pair][]*slot{}}, watches: map[*watch]struct{}{}}
+// NewMonitor returns the monitor of a node.
+func NewMonitor(cluster Cluster) *Monitor {
+	return &Monitor{cluster: cluster, calls: callStore{slots: map[pair][]*slot{}}, watches: map[*watch]struct{}{}}
 }
 
 // Report stores reports that have passed [Validate].
@@ -123,9 +122,6 @@ func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer
 // askAll returns the answers of the nodes by name, and the sorted names of the nodes that did not answer in time.
 func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func(string) T) (map[string]T, []string) {
 	missing := []string{}
-	if m.cluster == nil {
-		return map[string]T{m.name: local(service)}, missing
-	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	ask := func(raftID string) (answer T, err error) {

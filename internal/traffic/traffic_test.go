@@ -22,7 +22,7 @@ func reportOf(service string, count uint64) []api.CallReport {
 func TestRateOfClientsThatReportInTurn(t *testing.T) {
 	for _, clients := range []int{1, 2, 3, 20} {
 		synctest.Test(t, func(t *testing.T) {
-			m := NewMonitor("n1", nil)
+			m := NewMonitor(singleNode{})
 			for n := range 10 * clients {
 				m.Report(reportOf("payments", 60))
 				got, want := m.Calls(t.Context(), "").Calls[0].Rate, float64(clients)
@@ -37,7 +37,7 @@ func TestRateOfClientsThatReportInTurn(t *testing.T) {
 
 func TestPairsAreLimitedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMonitor("n1", nil)
+		m := NewMonitor(singleNode{})
 		for n := range maxPairs + 1 {
 			m.Report(reportOf(fmt.Sprint("s", n), 1))
 		}
@@ -63,9 +63,13 @@ func (silentCluster) Stream(ctx context.Context, _, _ string, _ []byte) (io.Read
 	return nil, ctx.Err()
 }
 
+type singleNode struct{ silentCluster }
+
+func (singleNode) NodeNames() map[string]string { return map[string]string{"r1": "n1"} }
+
 func TestQueryNamesSilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, start := NewMonitor("n1", silentCluster{}), time.Now()
+		m, start := NewMonitor(silentCluster{}), time.Now()
 		m.Report(reportOf("payments", 1))
 		got := m.Calls(t.Context(), "")
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != answerTimeout {

@@ -4,5 +4,7 @@
 // since the position from the history of the state. So a slow client costs nothing and skips changes that were undone,
 // and a client can continue on any node. The encoded events are kept with the service, so that many clients share them.
 //
-// This package does not wait and reads no clock. Package http does, and writes the events.
+// This package does not wait and reads no clock. Package node does.
+//
+// This package is part of the Muster server. It is not a stable API.
 package watch

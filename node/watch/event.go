@@ -90,3 +90,19 @@ func (c *Cursor) mayHave(versions []*registry.Instance) bool {
 	return c.query.Filter != nil && strings.Contains(c.query.Filter.String(), "output") ||
 		slices.ContainsFunc(versions, c.query.Match)
 }
+
+// PreservationOf returns why instances of a service are preserved, or nil if none is.
+func PreservationOf(s *catalog.Service) *api.Preservation {
+	if s.Preserved() == 0 {
+		return nil
+	}
+	for i := range s.Instances() {
+		for _, c := range i.Checks {
+			if c.Preserved && i.Preserved() {
+				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %s",
+					s.Preserved(), s.Healthy(), i.ID, c.Output)}
+			}
+		}
+	}
+	return nil
+}

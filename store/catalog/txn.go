@@ -38,7 +38,7 @@ func (s *State) Txn() *Txn {
 // error is an [operation.Error]. Operations must have different targets, so that two versions of an instance never share
 // an index.
 func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Result, error) {
-	if err := validateTargets(ops); err != nil {
+	if err := ValidateTargets(ops); err != nil {
 		return nil, err
 	}
 	changes := make([]operation.Change, len(ops))
@@ -83,7 +83,8 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 	return results, nil
 }
 
-func validateTargets(ops []operation.Operation) error {
+// ValidateTargets returns an [operation.Error] if two operations change the same instance.
+func ValidateTargets(ops []operation.Operation) error {
 	if len(ops) < 2 {
 		return nil
 	}

@@ -54,7 +54,7 @@ func TestNewInstancesAreCheckedWhileANodeIsCutOffFromTheLeader(t *testing.T) {
 	cutOff := (leader + 1) % 3
 	c.Network.Isolate(c.Nodes[cutOff].PeerAddr(), c.Nodes[leader].PeerAddr())
 	waitFor(t, func(context.Context) error {
-		if err := c.Nodes[cutOff].Following(); !errors.Is(err, fault.ErrNotReady) {
+		if err := c.Nodes[cutOff].Node().MissesWrites(); !errors.Is(err, fault.ErrNotReady) {
 			return fmt.Errorf("the node has not noticed that it is cut off: %w", err)
 		}
 		return nil

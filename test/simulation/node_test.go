@@ -11,11 +11,11 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/simnet"
+	musternode "github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -98,8 +98,7 @@ type process struct {
 	disk      *disk
 	machine   *fsm.Machine
 	member    *cluster.Member
-	writer    server.Writer
-	forwarder *lease.Forwarder
+	node      *musternode.Node
 
 	killed  chan struct{}
 	failed  chan error // fatal errors
@@ -120,15 +119,11 @@ func startProcess(n *node) (*process, error) {
 	if p.member, err = cluster.New(ctx, config); err != nil {
 		return nil, err
 	}
-	p.writer = server.NewWriter(p.member)
-	lessor := lease.NewLessor(config.Name)
-	lessor.Replaced(p.machine.State().Registry)
-	p.machine.Observe(observer{lessor, func(changes iter.Seq[operation.Change]) { n.applied(p.machine, changes) }})
-	leases := lease.NewManager(p.member, lessor, p.writer.Decide, p.state, config.Log)
-	p.forwarder = lease.NewForwarder(p.member, config.Name)
-	p.member.Handle(lease.CallRenew, leases.HandleRenew)
-	p.member.Handle(lease.CallPing, leases.HandlePing)
-	p.member.HandleStream(lease.CallHandOver, leases.HandleHandOver)
+	log := server.RaftLog{Member: p.member}
+	p.node = musternode.New(musternode.Config{
+		Name: config.Name, Machine: p.machine, Log: log, Peers: log, Logger: config.Log,
+		Observer: observer(func(changes iter.Seq[operation.Change]) { n.applied(p.machine, changes) }),
+	})
 	if err := p.member.Start(); err != nil {
 		return nil, err
 	}
@@ -137,8 +132,7 @@ func startProcess(n *node) (*process, error) {
 			p.fail(err)
 		}
 	})
-	p.running.Go(func() { leases.Run(ctx) })
-	p.running.Go(func() { p.forwarder.Run(ctx) })
+	p.running.Go(func() { p.node.Run(ctx) })
 	p.running.Go(func() {
 		select {
 		case err := <-p.member.Failed():
@@ -185,34 +179,26 @@ func (p *process) checkKilled(err error) error {
 func (p *process) state() *catalog.State { return p.machine.Catalog().State() }
 
 func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Result, error) {
-	outcome, err := p.writer.Submit(ctx, w)
+	written, err := p.node.Write(ctx, musternode.Caller{}, musternode.WriteRequest{Key: w.Key, Operations: w.Operations})
 	if p.checkKilled(nil) != nil {
 		return fsm.Result{}, errKilled
 	}
-	return outcome, err
+	return fsm.Result{Index: max(written.Index, fault.IndexOf(err)), Results: written.Results}, err
 }
 
 // read returns the state for a linearizable read.
 func (p *process) read(ctx context.Context) (*catalog.State, error) {
-	index, err := p.member.ReadIndex(ctx)
-	if err == nil {
-		err = p.machine.WaitForIndex(ctx, index)
-	}
-	return p.state(), p.checkKilled(err)
+	view, err := p.node.Read(ctx, musternode.Caller{}, musternode.Consistency{Linearizable: true})
+	return view.State, p.checkKilled(err)
 }
 
 func (p *process) heartbeat(ctx context.Context, service, id string) (api.HeartbeatResponse, error) {
-	response, err := p.forwarder.Send(ctx, []api.Heartbeat{{Service: service, ID: id}})
+	response, err := p.node.Heartbeat(ctx, musternode.Caller{}, api.HeartbeatRequest{Instances: []api.Heartbeat{{Service: service, ID: id}}})
 	return response, p.checkKilled(err)
 }
 
-// observer passes changes to the leases and to the simulation.
-type observer struct {
-	*lease.Lessor
-	applied func(iter.Seq[operation.Change])
-}
+// observer passes changes to the simulation.
+type observer func(iter.Seq[operation.Change])
 
-func (o observer) Applied(changes iter.Seq[operation.Change]) {
-	o.Lessor.Applied(changes)
-	o.applied(changes)
-}
+func (o observer) Applied(changes iter.Seq[operation.Change]) { o(changes) }
+func (observer) Replaced(*catalog.State)                      {}

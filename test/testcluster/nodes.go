@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/server"
 )
 
@@ -100,7 +101,8 @@ func (c *Cluster) Leader() int {
 	leader := -1
 	pollOrFail(c.t, func(ctx context.Context) error {
 		for i, n := range c.Nodes {
-			if _, err := n.ReadIndex(ctx); err == nil && n.Self().State == "leader" {
+			_, err := n.Node().Read(ctx, node.Caller{}, node.Consistency{Linearizable: true})
+			if err == nil && n.Node().Self(ctx, node.Caller{}).State == "leader" {
 				leader = i
 				return nil
 			}

@@ -1,0 +1,78 @@
+package http
+
+import (
+	"net"
+	nethttp "net/http"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
+)
+
+// callerOf tells who sent a request.
+func callerOf(r *nethttp.Request) node.Caller {
+	address, _, _ := net.SplitHostPort(r.RemoteAddr)
+	return node.Caller{Address: address, UserAgent: r.UserAgent()}
+}
+
+const (
+	ifMatch     = "If-Match"
+	ifNoneMatch = "If-None-Match"
+)
+
+// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that HTTP
+// allows, such as lists, are refused, because a client that sends them expects them to be checked.
+func precondition(r *nethttp.Request) (operation.Precondition, error) {
+	var p operation.Precondition
+	match, none := r.Header.Values(ifMatch), r.Header.Values(ifNoneMatch)
+	switch {
+	case len(match) > 0 && len(none) > 0:
+		return p, invalid(ifMatch, "can't be combined with %s", ifNoneMatch)
+	case len(none) > 0:
+		if len(none) > 1 || none[0] != "*" {
+			return p, invalid(ifNoneMatch, "must be *, not %q", strings.Join(none, ", "))
+		}
+		p.Absent = true
+	case len(match) > 0:
+		index, ok := parseETag(match)
+		if !ok {
+			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`, strings.Join(match, ", "))
+		}
+		p.Match = index
+	}
+	return p, nil
+}
+
+func parseETag(values []string) (uint64, bool) {
+	if len(values) != 1 {
+		return 0, false
+	}
+	text, opened := strings.CutPrefix(values[0], `"`)
+	text, closed := strings.CutSuffix(text, `"`)
+	index, err := strconv.ParseUint(text, 10, 64)
+	return index, opened && closed && err == nil && index > 0
+}
+
+// refuseHeaders returns an error if a request has one of the headers, which would have no effect.
+func refuseHeaders(r *nethttp.Request, headers ...string) error {
+	for _, header := range headers {
+		if len(r.Header.Values(header)) > 0 {
+			return invalid(header, "has no effect on this request; omit it")
+		}
+	}
+	return nil
+}
+
+// idempotencyKey returns the idempotency key of a write, or "".
+func idempotencyKey(r *nethttp.Request) (string, error) {
+	keys := r.Header.Values(api.HeaderIdempotencyKey)
+	if len(keys) == 0 {
+		return "", nil
+	}
+	if len(keys) > 1 || keys[0] == "" {
+		return "", invalid(api.HeaderIdempotencyKey, "must be one key, such as a UUID")
+	}
+	return keys[0], nil
+}

@@ -1,0 +1,115 @@
+package http
+
+import (
+	"fmt"
+	"log/slog"
+	nethttp "net/http"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+// response is a response writer that records what was written, for metrics, logs and panics.
+type response struct {
+	nethttp.ResponseWriter
+	route  string
+	status int   // 0 until the response begins
+	bytes  int64 // of the body
+
+	closeConnection func() bool // reports whether the connection must be closed after this response; nil means no
+}
+
+// Unwrap returns the original writer, for [nethttp.ResponseController].
+func (w *response) Unwrap() nethttp.ResponseWriter { return w.ResponseWriter }
+
+func (w *response) WriteHeader(status int) {
+	if w.status == 0 {
+		w.status = status
+		w.renewDeadline()
+		if w.closeConnection != nil && w.closeConnection() {
+			w.Header().Set("Connection", "close")
+		}
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *response) Write(b []byte) (int, error) {
+	if w.status == 0 {
+		w.WriteHeader(nethttp.StatusOK)
+	}
+	n, err := w.ResponseWriter.Write(b)
+	w.bytes += int64(n)
+	return n, err
+}
+
+// setIndex sets the index of the state that the response shows, or at which the write was committed.
+func (w *response) setIndex(index uint64) {
+	w.Header().Set(api.HeaderIndex, strconv.FormatUint(index, 10))
+}
+
+// setAge sets how old the state that the response shows may be.
+func (w *response) setAge(age time.Duration) {
+	w.Header().Set(api.HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
+}
+
+// renewDeadline gives the client [responseTimeout] to receive what is written next.
+func (w *response) renewDeadline() {
+	// Writers in tests have no deadline, so ignore the error.
+	_ = nethttp.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
+}
+
+// writeJSON writes v as the whole response.
+func (w *response) writeJSON(status int, v any) error {
+	body, err := encode(v)
+	if err != nil {
+		return err
+	}
+	w.writeBody(status, api.TypeJSON, body)
+	return nil
+}
+
+// writeBody writes the whole response. It ignores errors: they mean that the client has disconnected.
+func (w *response) writeBody(status int, contentType string, body []byte) {
+	header := w.Header()
+	header.Set("Content-Type", contentType)
+	header.Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(status)
+	_, _ = w.Write(body)
+}
+
+// encode returns v as JSON with a line break at the end, for terminals.
+func encode(v any) ([]byte, error) {
+	b, err := api.Encode(v)
+	return append(b, '\n'), err
+}
+
+// writeError answers with a problem document.
+func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
+	problem := api.ProblemFromError(err)
+	if isWrite(r) {
+		problem = api.WriteProblemFromError(err)
+	}
+	if problem.Code == api.CodeInternal {
+		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
+			slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()), slog.Any("error", err))
+	}
+	if problem.Code.Retryable() {
+		w.Header().Set("Retry-After", strconv.Itoa(int(api.RetryAfter.Seconds())))
+	}
+	body, err := encode(problem)
+	if err != nil {
+		panic(fmt.Sprintf("encode a problem document: %v", err)) // Strings and numbers can't fail.
+	}
+	w.writeBody(problem.Status, api.TypeProblem, body)
+}
+
+// isWrite reports whether a request may change something. Then an error must say whether it did.
+func isWrite(r *nethttp.Request) bool {
+	switch r.Method {
+	case nethttp.MethodGet, nethttp.MethodHead, nethttp.MethodOptions, nethttp.MethodTrace:
+		return false
+	default:
+		return true
+	}
+}

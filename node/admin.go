@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// Admin describes and changes the members of the cluster, for the methods of [Node] with the same names. All methods must be safe
+// for concurrent use.
+type Admin interface {
+	Cluster(ctx context.Context) api.Cluster
+	Diagnose(ctx context.Context) api.Diagnosis
+	InitCluster(ctx context.Context, force bool) (api.InitClusterResponse, error)
+	TransferLeadership(ctx context.Context, to string) (leader string, err error)
+	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
+
+	// RaftState returns [api.Self.State] and [api.Self.TargetIndex].
+	RaftState() (state string, targetIndex uint64)
+}
+
+// Self describes this node. It needs no other node.
+func (n *Node) Self(context.Context, Caller) api.Self {
+	state := n.machine.State()
+	age, _ := n.freshness()
+	raftState, target := n.config.Admin.RaftState()
+	return api.Self{
+		ID:           n.Name(),
+		RaftID:       n.peers.RaftID(),
+		ClusterID:    state.ClusterID,
+		State:        raftState,
+		AppliedIndex: state.Index,
+		StateHash:    state.Hash.String(),
+		Age:          registry.Duration(age),
+		Version:      n.config.Version,
+		TargetIndex:  target,
+		Time:         time.Now().UTC(),
+	}
+}
+
+// Cluster describes all nodes. It asks each for its status, and needs no leader.
+func (n *Node) Cluster(ctx context.Context, _ Caller) api.Cluster {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	return n.config.Admin.Cluster(ctx)
+}
+
+// ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
+// open. ClusterEvents answers from the state of this node, also without a leader.
+func (n *Node) ClusterEvents(_ context.Context, _ Caller, since, until time.Time, limit int) []api.ClusterEvent {
+	events := []api.ClusterEvent{}
+	for _, event := range slices.Backward(n.machine.ClusterEvents().All()) {
+		if event.Time.Before(since) || len(events) == limit {
+			break
+		}
+		if until.IsZero() || !event.Time.After(until) {
+			events = append(events, api.ClusterEvent(event))
+		}
+	}
+	return events
+}
+
+// Diagnose measures the disk of this node and contacts the other nodes. It may take some seconds, and needs no leader.
+func (n *Node) Diagnose(ctx context.Context, _ Caller) api.Diagnosis {
+	return n.config.Admin.Diagnose(ctx)
+}
+
+// InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have heard
+// of another cluster.
+func (n *Node) InitCluster(ctx context.Context, _ Caller, force bool) (api.InitClusterResponse, error) {
+	return withWriteTimeout(ctx, func(ctx context.Context) (api.InitClusterResponse, error) {
+		return n.config.Admin.InitCluster(ctx, force)
+	})
+}
+
+// TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns the name
+// of the new leader.
+func (n *Node) TransferLeadership(ctx context.Context, _ Caller, to string) (leader string, err error) {
+	if err := n.peers.Removed(); err != nil {
+		return "", err
+	}
+	return withWriteTimeout(ctx, func(ctx context.Context) (string, error) { return n.config.Admin.TransferLeadership(ctx, to) })
+}
+
+// RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if the
+// cluster would lose its quorum.
+func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force bool) (api.RemoveNodeResponse, error) {
+	if err := n.peers.Removed(); err != nil {
+		return api.RemoveNodeResponse{}, err
+	}
+	by := caller.client()
+	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {
+		return n.config.Admin.RemoveNode(ctx, node, force, "requested by "+by.UserAgent+" "+by.Address)
+	})
+}

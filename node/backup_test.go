@@ -1,0 +1,71 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
+)
+
+// emptySnapshot returns a valid snapshot without instances.
+func emptySnapshot(t *testing.T) []byte {
+	t.Helper()
+	machine := fsm.NewMachine(store.NewState(), func() string { return "c" })
+	backup, err := machine.Backup()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	if _, err := backup.WriteTo(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func TestRestoreRejectsInvalidSnapshot(t *testing.T) {
+	valid := emptySnapshot(t)
+	flipped := bytes.Clone(valid)
+	flipped[len(flipped)/2] ^= 1
+	n := newCluster(t).leader.Node
+	for name, body := range map[string][]byte{
+		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1], "too long": append(bytes.Clone(valid), 0), "text": []byte("no snapshot"),
+	} {
+		_, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(body))
+		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "not a complete snapshot") {
+			t.Errorf("%s: got %v, want an invalid request", name, err)
+		}
+	}
+}
+
+func TestOneRestoreAtATime(t *testing.T) {
+	n := newCluster(t).leader.Node
+	body, client := io.Pipe()
+	done := make(chan error, 1)
+	go func() {
+		_, err := n.Restore(context.WithoutCancel(t.Context()), node.Caller{}, body)
+		done <- err
+	}()
+	if _, err := client.Write([]byte("the beginning")); err != nil { // returns when Restore reads it
+		t.Fatal(err)
+	}
+	if _, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(nil)); !errors.Is(err, fault.ErrConflict) {
+		t.Errorf("the second restore returned %v, want a conflict", err)
+	}
+	if err := client.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; !errors.Is(err, registry.ErrInvalid) {
+		t.Errorf("the first restore returned %v, want an invalid request", err)
+	}
+	if _, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(nil)); errors.Is(err, fault.ErrConflict) {
+		t.Errorf("a later restore returned %v, want no conflict", err)
+	}
+}

@@ -1,0 +1,172 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+const (
+	// maxWait limits how long a read waits for an index or a change. Longer waits are shortened.
+	maxWait = 10 * time.Minute
+
+	// queryTimeout is how long a request to other nodes may take, for example to confirm a read index.
+	queryTimeout = 10 * time.Second
+
+	// leaderContactWait is how long a new leader may take to contact this node, for example after this node was paused.
+	leaderContactWait = time.Second
+)
+
+// Consistency is what a read requires of the state. The zero value accepts any state after the node has caught up.
+type Consistency struct {
+	Linearizable bool           // The state must include every write that was acknowledged before the read.
+	MaxStale     *time.Duration // limit for [View.Age]; nil means none
+
+	MinIndex uint64        // The state must include this index.
+	Wait     time.Duration // for MinIndex, at most 10 minutes
+	Cluster  string        // to which the caller's indexes belong; "" means any
+}
+
+// Read waits for a state that satisfies c and returns it. The error is one of package fault, or that of ctx. With
+// [fault.ErrTooStale] the view has its age, but no state.
+func (n *Node) Read(ctx context.Context, _ Caller, c Consistency) (View, error) {
+	confirmedAt, err := n.waitForConsistency(ctx, c)
+	if err != nil {
+		return View{}, err
+	}
+	return n.view(c, confirmedAt)
+}
+
+// CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node without a
+// cluster refuses too: it may join another one before it answers.
+func (n *Node) CheckCluster(expected string) error {
+	switch ours := n.ClusterID(); {
+	case expected == "" || expected == ours:
+		return nil
+	case ours == "":
+		return fmt.Errorf("%w: this node has not joined a cluster yet, and the request is for cluster %q",
+			fault.ErrNotReady, expected)
+	default:
+		return fmt.Errorf("%w: the request is for cluster %q, and this node belongs to cluster %q",
+			fault.ErrConflict, expected, ours)
+	}
+}
+
+// freshness returns how old the state may be, and whether this node may serve it.
+func (n *Node) freshness() (age time.Duration, ready bool) {
+	if age, known := n.log.Age(); known {
+		return age, true
+	}
+	return math.MaxInt64, n.config.AllowStaleStart && n.peers.Removed() == nil
+}
+
+// view returns the latest state, or an error if it is too old for c.
+func (n *Node) view(c Consistency, confirmedAt time.Time) (View, error) {
+	age, ready := n.freshness()
+	if c.Linearizable { // The read index proves the age even if the node has just started.
+		age = min(age, time.Since(confirmedAt))
+	} else if !ready {
+		return View{}, n.notCaughtUp()
+	}
+	if c.MaxStale != nil && age > *c.MaxStale {
+		return View{Age: age}, fmt.Errorf("%w: the state of this node may be %s old, and the limit is %s; ask another node%s",
+			fault.ErrTooStale, age.Round(time.Millisecond), *c.MaxStale, n.whyBehind())
+	}
+	if err := n.machine.Healthy(); err != nil {
+		return View{}, err
+	}
+	// The state is read after the age, so it is at least as new as the age says.
+	return View{State: n.state(), Age: age, machine: n.machine}, nil
+}
+
+// waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns when the read
+// index was requested.
+func (n *Node) waitForConsistency(ctx context.Context, c Consistency) (confirmedAt time.Time, err error) {
+	if ours := n.ClusterID(); c.Cluster != "" && ours != "" && c.Cluster != ours {
+		return confirmedAt, fmt.Errorf("%w: the index belongs to cluster %q, and this node to cluster %q; "+
+			"start again without an index", fault.ErrConflict, c.Cluster, ours)
+	}
+	if err := n.machine.Healthy(); err != nil {
+		return confirmedAt, err
+	}
+	if err := n.waitForMinIndex(ctx, c); err != nil {
+		return confirmedAt, err
+	}
+	if c.Linearizable {
+		confirmedAt = time.Now()
+		err = n.waitForReadIndex(ctx)
+	}
+	return confirmedAt, err
+}
+
+func (n *Node) waitForMinIndex(ctx context.Context, c Consistency) error {
+	if n.Applied() >= c.MinIndex {
+		return nil
+	}
+	if _, ready := n.freshness(); !ready && !c.Linearizable {
+		return n.notCaughtUp() // Another node has the index sooner.
+	}
+	wait := min(c.Wait, maxWait)
+	return n.waitForIndex(ctx, c.MinIndex, wait, func() error {
+		return fmt.Errorf("%w: this node has applied index %d, but not %d, after %s%s",
+			fault.ErrIndexNotReached, n.Applied(), c.MinIndex, wait, n.whyBehind())
+	})
+}
+
+// waitForReadIndex waits until this node has applied every write that was acknowledged before.
+func (n *Node) waitForReadIndex(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	index, err := n.log.ReadIndex(ctx)
+	if err != nil {
+		return err
+	}
+	if n.log.FollowError() != nil {
+		// There is a leader, but its writes do not reach this node. If that lasts, another node can answer sooner.
+		if err := n.waitForIndex(ctx, index, leaderContactWait, n.log.FollowError); err != nil {
+			return err
+		}
+	}
+	return n.waitForIndex(ctx, index, queryTimeout, func() error {
+		return fmt.Errorf("%w: a quorum has confirmed index %d, but this node has applied only %d after %s%s",
+			fault.ErrTimeout, index, n.Applied(), queryTimeout, n.whyBehind())
+	})
+}
+
+// waitForIndex waits until this node has applied an index or the shutdown begins. It returns the error of onTimeout after the
+// timeout.
+func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error) error {
+	if n.Applied() >= index {
+		return nil
+	}
+	ctx, cancel := n.untilShutdown(ctx)
+	defer cancel()
+	limited, cancelLimited := context.WithTimeout(ctx, timeout)
+	defer cancelLimited()
+	switch err := n.machine.WaitForIndex(limited, index); {
+	case err == nil:
+		return nil
+	case errors.Is(limited.Err(), context.DeadlineExceeded):
+		return onTimeout()
+	default:
+		return cmp.Or(context.Cause(ctx), err)
+	}
+}
+
+func (n *Node) notCaughtUp() error {
+	return fmt.Errorf("%w: this node has not caught up with the cluster since its start; ask another node, or retry soon%s",
+		fault.ErrNotReady, n.whyBehind())
+}
+
+// whyBehind returns the end of an error about a state that is too old: the reason, if it is known.
+func (n *Node) whyBehind() string {
+	if err := n.log.FollowError(); err != nil {
+		return ": " + err.Error()
+	}
+	return ""
+}

@@ -1,0 +1,13 @@
+// Package node is what a node does for a caller. Front ends, such as package http, only translate their protocol to the methods
+// of [Node]. So validation, consistency and time limits are the same for all of them.
+//
+//   - [Node.Read] returns the state with the required consistency, and [Node.Wait] does so after a change.
+//   - [Node.Watch] follows services.
+//   - [Node.Write] changes instances, and [Node.Heartbeat] renews their leases.
+//   - [Node.Cluster], [Node.Backup] and the methods beside them are for operators.
+//
+// A node uses neither the network nor files itself. Package server gives it a [Log] on Raft, and package node/memlog gives it
+// one in memory.
+//
+// This package is part of the Muster server. It is not a stable API.
+package node

@@ -1,0 +1,7 @@
+package node
+
+import "github.com/musterhq/muster/store/catalog"
+
+var WaitFor = waitFor
+
+func (w *Watch) Subscription() *catalog.Subscription { return w.changes }

@@ -1,0 +1,124 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// commitIndexInterval is how often the leader is asked for the end of the log while a caller waits for an unknown index.
+const commitIndexInterval = 250 * time.Millisecond
+
+// Poll is the change that a long poll waits for. Without Service and Transitions, every write is one.
+type Poll struct {
+	After   uint64        // the index that the caller has
+	Timeout time.Duration // at most 10 minutes; the node adds up to a sixteenth
+
+	Service     string               // a change of this service
+	Transitions *fsm.TransitionQuery // or a transition that this query includes
+}
+
+// Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns at once if the index of the
+// caller is not in the log of this cluster.
+func (n *Node) Wait(ctx context.Context, _ Caller, c Consistency, p Poll) (View, error) {
+	confirmedAt, err := n.waitForConsistency(ctx, c)
+	if err != nil {
+		return View{}, err
+	}
+	if view, err := n.view(c, confirmedAt); err != nil { // Report errors before the wait.
+		return view, err
+	}
+	ctx, cancel := n.untilShutdown(ctx)
+	defer cancel()
+	if n.waitForChange(ctx, p) != nil && ctx.Err() != nil {
+		return View{}, context.Cause(ctx)
+	}
+	return n.view(c, confirmedAt)
+}
+
+// waitForChange returns an error only after the timeout of the poll, or if ctx ends.
+func (n *Node) waitForChange(ctx context.Context, p Poll) error {
+	timeout := min(max(p.Timeout, 0), maxWait)
+	timeout += rand.N(timeout/16 + 1) // The jitter spreads callers that have started at the same time.
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if foreign, err := n.isForeignIndex(ctx, p.After); foreign || err != nil {
+		return err
+	}
+	switch {
+	case p.Service != "":
+		return waitFor(ctx, n.machine.Catalog().Subscribe(p.Service), func() bool {
+			return serviceChanged(n.state(), p.Service, p.After)
+		})
+	case p.Transitions != nil:
+		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool {
+			q := *p.Transitions
+			q.After, q.UpTo, q.Limit = p.After, n.Applied(), 1
+			return len(n.machine.Transitions(q).Transitions) > 0
+		})
+	default:
+		return n.machine.WaitForIndex(ctx, p.After+1)
+	}
+}
+
+// serviceChanged reports whether a service has changed after an index. If the service does not exist and the change log does not
+// reach back to the index, it counts as changed.
+func serviceChanged(state *catalog.State, name string, index uint64) bool {
+	service := cmp.Or(state.Service(name), state.Tombstone(name))
+	if service == nil {
+		return index < state.ChangeLogFloor()
+	}
+	return service.Index() > index
+}
+
+// waitFor waits until a condition holds. It checks the condition after each change, and closes the subscription.
+func waitFor(ctx context.Context, changes *catalog.Subscription, condition func() bool) error {
+	defer changes.Close()
+	for !condition() {
+		select {
+		case <-changes.C():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// isForeignIndex reports whether an index that this node has not applied is beyond the end of the log, so it belongs to
+// another cluster or to a history before a recovery. If the index belongs to this cluster, isForeignIndex returns after the
+// node has applied it. Without a leader it waits for one.
+//
+// A wrong result does no harm: the client starts again with a full snapshot.
+func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
+	logReached := false // in the previous round
+	for n.Applied() < index {
+		maxCommit, err := query(ctx, n.log.MaxCommitIndex)
+		if err == nil && maxCommit < index {
+			return true, nil
+		}
+		if err == nil && logReached {
+			// The log may end with entries of Raft itself. They change no state, so no client has received their index.
+			if readIndex, err := query(ctx, n.log.ReadIndex); err == nil && readIndex < index {
+				return true, nil
+			}
+		}
+		logReached = err == nil
+		pause, cancel := context.WithTimeout(ctx, commitIndexInterval)
+		_ = n.machine.WaitForIndex(pause, index)
+		cancel()
+		if ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+	}
+	return false, nil
+}
+
+func query(ctx context.Context, f func(context.Context) (uint64, error)) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	return f(ctx)
+}

@@ -1,0 +1,134 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/health/lease"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// Config has the parts of a [Node].
+type Config struct {
+	Name    string // of the node
+	Version string // of the program
+
+	Machine *fsm.Machine
+	Log     Log
+	Peers   Peers
+	Admin   Admin
+
+	// Observer is notified of all changes of the state. It may be nil.
+	Observer fsm.Observer
+
+	// SaveUpload keeps a copy of an uploaded snapshot until the copy is closed; see [Node.Restore].
+	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
+
+	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
+	AllowStaleStart bool
+
+	Logger *slog.Logger
+}
+
+// Node answers the callers of one node. All methods are safe for concurrent use. Errors of packages registry and fault are meant
+// for the caller. A front end logs other errors, and does not show them.
+type Node struct {
+	config  Config
+	machine *fsm.Machine
+	log     Log
+	peers   Peers
+
+	leases     *lease.Manager
+	heartbeats *lease.Forwarder
+	watchers   *drain.Watchers
+	drainer    *drain.Drainer
+	traffic    *traffic.Monitor
+
+	restoring sync.Mutex // held while this node restores a snapshot
+
+	shutdown      context.Context // ends at [Node.BeginShutdown]
+	beginShutdown context.CancelFunc
+}
+
+// New returns a node. Call it before the log applies entries and before other nodes can call this one.
+func New(c Config) *Node {
+	n := &Node{config: c, machine: c.Machine, log: c.Log, peers: c.Peers}
+	n.shutdown, n.beginShutdown = context.WithCancel(context.Background())
+
+	lessor, cluster := lease.NewLessor(c.Name), leaseCluster{c.Log, c.Peers, n}
+	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
+	n.heartbeats = lease.NewForwarder(cluster, c.Name)
+	c.Peers.Handle(lease.CallRenew, n.leases.HandleRenew)
+	c.Peers.Handle(lease.CallPing, n.leases.HandlePing)
+	c.Peers.HandleStream(lease.CallHandOver, n.leases.HandleHandOver)
+
+	n.watchers = drain.NewWatchers(time.Now())
+	n.drainer = drain.New(c.Peers, c.Peers.NodeNames, n.watchers, c.Machine.WaitForIndex)
+	c.Peers.Handle(drain.CallProgress, n.drainer.HandleProgress)
+
+	n.traffic = traffic.NewMonitor(c.Peers)
+	c.Peers.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
+	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
+
+	all := observers{lessor}
+	if c.Observer != nil {
+		all = append(all, c.Observer)
+	}
+	all.Replaced(n.state())
+	c.Machine.Observe(all)
+	return n
+}
+
+// Run forwards heartbeats, and expires leases while this node is the leader. It returns when ctx has ended.
+func (n *Node) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	running.Go(func() { n.leases.Run(ctx) })
+	running.Go(func() { n.heartbeats.Run(ctx) })
+	running.Wait()
+}
+
+// Name returns the name of the node.
+func (n *Node) Name() string { return n.config.Name }
+
+// ClusterID returns the ID of the cluster, or "" if the node has not joined one.
+func (n *Node) ClusterID() string { return n.peers.ClusterID() }
+
+// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.
+func (n *Node) LeaderURL() string { return n.peers.LeaderURL() }
+
+// Applied returns the index of the last log entry that this node has applied.
+func (n *Node) Applied() uint64 { return n.machine.Applied() }
+
+func (n *Node) state() *catalog.State { return n.machine.Catalog().State() }
+
+// invalid returns the error for a part of a request that breaks a rule.
+func invalid(field, format string, args ...any) error {
+	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
+}
+
+// observers passes the changes of the state to several observers.
+type observers []fsm.Observer
+
+// Applied implements [fsm.Observer].
+func (all observers) Applied(changes iter.Seq[operation.Change]) {
+	for _, o := range all {
+		o.Applied(changes)
+	}
+}
+
+// Replaced implements [fsm.Observer].
+func (all observers) Replaced(state *catalog.State) {
+	for _, o := range all {
+		o.Replaced(state)
+	}
+}

@@ -1,0 +1,161 @@
+package node_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/memlog"
+	"github.com/musterhq/muster/node/watch"
+	"github.com/musterhq/muster/registry"
+)
+
+// The tests of package http cover the methods of a single node. Those here need several nodes, or no front end.
+
+type cluster struct {
+	*memlog.Log
+	leader, follower *memlog.Member
+}
+
+func newCluster(t *testing.T) cluster {
+	log := memlog.New("c1")
+	t.Cleanup(log.Close)
+	return cluster{log, log.Join("n1", ""), log.Join("n2", "")}
+}
+
+const ttl = 3 * time.Second
+
+func registration(id string) operation.Operation {
+	i := registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Port: 80, Lease: &registry.Lease{TTL: registry.Duration(ttl)}}
+	return operation.Register{Instance: i.Normalize()}
+}
+
+func write(t *testing.T, m *memlog.Member, drain time.Duration, ops ...operation.Operation) node.WriteResult {
+	t.Helper()
+	result, err := m.Node.Write(t.Context(), node.Caller{}, node.WriteRequest{Operations: ops, Drain: drain})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
+}
+
+func read(t *testing.T, m *memlog.Member, c node.Consistency) node.View {
+	t.Helper()
+	view, err := m.Node.Read(t.Context(), node.Caller{}, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return view
+}
+
+func TestReadsOfAFollowerThatIsBehind(t *testing.T) {
+	for _, consistency := range []node.Consistency{{Linearizable: true}, {MinIndex: 1, Wait: time.Minute}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t)
+			c.follower.Pause()
+			write(t, c.follower, 0, registration("a"))
+			time.Sleep(time.Second)
+			if view := read(t, c.follower, node.Consistency{}); view.Len() != 0 || view.Age != time.Second {
+				t.Errorf("a local read has %d instances and the age %s, want 0 and 1s", view.Len(), view.Age)
+			}
+			time.AfterFunc(time.Second, c.follower.Resume)
+			if view := read(t, c.follower, consistency); view.Len() != 1 {
+				t.Errorf("a read with %+v has %d instances, want 1", consistency, view.Len())
+			}
+		})
+	}
+}
+
+func TestViewHasNoLaterTransitions(t *testing.T) {
+	c := newCluster(t)
+	write(t, c.leader, 0, registration("a"))
+	view := read(t, c.leader, node.Consistency{})
+	write(t, c.leader, 0, operation.Deregister{Service: "web", ID: "a"})
+	got, err := view.History("web", "a")
+	if all := view.Transitions(fsm.TransitionQuery{}).Transitions; err != nil || len(got) != 1 || len(all) != 1 {
+		t.Errorf("got %+v and %+v, %v, want only the registration", got, all, err)
+	}
+}
+
+func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
+	c := newCluster(t)
+	a, b := registration("a"), registration("b")
+	for name, request := range map[string]node.WriteRequest{
+		"no operation":        {},
+		"invalid operation":   {Operations: []operation.Operation{a, registration("a b")}},
+		"same instance twice": {Operations: []operation.Operation{a, a}},
+		"long key":            {Operations: []operation.Operation{a}, Key: strings.Repeat("k", api.MaxIdempotencyKey+1)},
+		"long drain":          {Operations: []operation.Operation{a}, Drain: api.MaxDrain + 1},
+		"drain of a batch":    {Operations: []operation.Operation{a, b}, Drain: time.Second},
+	} {
+		if _, err := c.follower.Node.Write(t.Context(), node.Caller{}, request); !errors.Is(err, registry.ErrInvalid) {
+			t.Errorf("%s: got %v, want an invalid request", name, err)
+		}
+	}
+	if _, err := c.leader.Node.Decide(t.Context(), 1, []operation.Operation{operation.ExpireLease{}}); !errors.Is(err, registry.ErrInvalid) {
+		t.Errorf("a decision without an instance: got %v, want an invalid request", err)
+	}
+	if index := c.leader.Node.Applied(); index != 0 {
+		t.Errorf("the log has %d entries, want none", index)
+	}
+}
+
+func TestLeaseLastsWhileHeartbeatsArriveAtAnyLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		write(t, c.follower, 0, registration("a"))
+		for _, leader := range []*memlog.Member{c.leader, c.follower, c.leader} {
+			time.Sleep(ttl - time.Second)
+			c.SetLeader(leader)
+			if err := c.follower.Node.HeartbeatOne(t.Context(), node.Caller{}, api.Heartbeat{Service: "web", ID: "a"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		last := time.Now()
+		view, err := c.follower.Node.Wait(t.Context(), node.Caller{}, node.Consistency{}, node.Poll{After: 1, Timeout: time.Minute})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i := view.Service("web").Get("a"); !i.Expired || time.Since(last) < ttl {
+			t.Errorf("expired = %t after %s without a heartbeat, want the expiry after %s", i.Expired, time.Since(last), ttl)
+		}
+	})
+}
+
+func TestDrainWaitsForAWatchOnAnotherNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		w, err := c.follower.Node.Watch(t.Context(), node.Caller{}, node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "gateway"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		if got := write(t, c.leader, time.Second, registration("a")).Drain.Unconfirmed; !slices.Equal(got, []string{"gateway"}) {
+			t.Errorf("unconfirmed: %q, want gateway", got)
+		}
+	})
+}
+
+func TestWatchAndLongPollCloseTheirSubscriptions(t *testing.T) {
+	c := newCluster(t)
+	w, err := c.leader.Node.Watch(t.Context(), node.Caller{}, node.WatchRequest{Selection: watch.Selection{All: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Close()
+	poll := c.leader.Machine.Catalog().SubscribeAll()
+	if err := node.WaitFor(t.Context(), poll, func() bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	write(t, c.leader, 0, registration("a"))
+	if len(w.Subscription().C()) > 0 || len(poll.C()) > 0 {
+		t.Error("a subscription was notified, want all closed")
+	}
+}

@@ -1,0 +1,79 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
+)
+
+// defaultTransitions is the limit of a query that has none.
+const defaultTransitions = 1_000
+
+// History returns the transitions of an instance, the newest first. They are kept for some time after the instance was removed.
+// After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+func (v View) History(service, id string) ([]api.Transition, error) {
+	transitions := v.machine.History(service, id, v.Index())
+	if _, err := v.Instance(service, id); err != nil && len(transitions) == 0 {
+		return nil, err
+	}
+	return apiTransitions(transitions), nil
+}
+
+// Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
+func (v View) Transitions(q fsm.TransitionQuery) api.TransitionList {
+	q.UpTo, q.Limit = v.Index(), cmp.Or(q.Limit, defaultTransitions)
+	found := v.machine.Transitions(q)
+	list := api.TransitionList{Index: v.Index(), Transitions: apiTransitions(found.Transitions), More: found.More}
+	if !found.CompleteSince.IsZero() {
+		list.CompleteSince = new(found.CompleteSince.UTC())
+	}
+	return list
+}
+
+func apiTransitions(transitions []*codec.Transition) []api.Transition {
+	list := make([]api.Transition, len(transitions))
+	for n, t := range transitions {
+		list[n] = api.Transition{
+			Service: t.Service,
+			ID:      t.ID,
+			Index:   t.Index,
+			Time:    time.Unix(0, t.Time).UTC(),
+			From:    t.From.String(),
+			To:      t.To.String(),
+			Cause: api.Cause{
+				Rule:     t.Cause.Rule.String(),
+				Evidence: evidence(t.Cause),
+				SeenBy:   append([]string{}, t.Cause.SeenBy...), // [] instead of null
+				Term:     t.Cause.Term,
+			},
+		}
+		if by := t.Cause.By; by != (codec.Client{}) {
+			list[n].Cause.By = &api.Origin{Address: by.Address, UserAgent: by.UserAgent}
+		}
+	}
+	return list
+}
+
+// evidence describes a cause in one text, such as "http: connection refused" or "port 8080 → 8081, checks".
+func evidence(c *codec.Cause) string {
+	var parts []string
+	for _, change := range c.Changes {
+		part := change.Field
+		if change.Old != "" || change.New != "" {
+			part += fmt.Sprintf(" %s → %s", cmp.Or(change.Old, `""`), cmp.Or(change.New, `""`))
+		}
+		parts = append(parts, part)
+	}
+	if len(parts) > 0 {
+		return strings.Join(parts, ", ")
+	}
+	if c.Check != "" && c.Evidence != "" {
+		return c.Check + ": " + c.Evidence
+	}
+	return c.Check + c.Evidence
+}

@@ -1,0 +1,250 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/watch"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+const (
+	// maxWatchedServices is how many services one watch may name.
+	maxWatchedServices = 1000
+
+	// bookmarkInterval is how long a watch is silent at most. Bookmarks come up to 3 s earlier, at random.
+	bookmarkInterval = 15 * time.Second
+
+	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without a notification.
+	refreshesPerBookmark = 3
+
+	// updateInterval and updateBurst limit how often a watch sends changes. Changes in between are sent together.
+	updateInterval = 20 * time.Millisecond
+	updateBurst    = 10
+)
+
+// WatchRequest is what a caller wants to watch.
+type WatchRequest struct {
+	watch.Selection
+	Consistency Consistency // of the first state
+	Transitions bool        // also send transitions
+
+	Resume bool
+	Index  uint64 // after which to resume
+
+	Ack     string // the name of an acknowledging watch, which drains wait for; "" for other watches
+	Program string // for [Node.Watchers]; the default is Ack, or else the program in the user agent
+}
+
+func (r WatchRequest) validate() error {
+	switch {
+	case r.All && len(r.Services) > 0:
+		return invalid(api.ParamAll, "can't be combined with %s", api.ParamService)
+	case !r.All && len(r.Services) == 0:
+		return invalid(api.ParamService, "is missing: name one or more services, or set %s=true", api.ParamAll)
+	case len(r.Services) > maxWatchedServices:
+		return invalid(api.ParamService, "is given %d times, but a watch can name %d services; use %s=true or several watches",
+			len(r.Services), maxWatchedServices, api.ParamAll)
+	}
+	for _, name := range r.Services {
+		if !registry.ValidName(name) {
+			return invalid(api.ParamService, "%q is not a valid name", name)
+		}
+	}
+	return nil
+}
+
+// Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the latest state with what the
+// caller has. It must not be used concurrently.
+type Watch struct {
+	Index uint64        // of the state when the watch was opened
+	Age   time.Duration // of that state
+
+	node    *Node
+	request WatchRequest
+	changes *catalog.Subscription
+	cursor  *watch.Cursor
+	ack     *drain.Watch // nil if the watch does not acknowledge
+	unlist  func()       // removes the watch from [Node.Watchers]
+}
+
+// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid].
+func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch, error) {
+	if err := cmp.Or(r.validate(), n.MissesWrites()); err != nil {
+		return nil, err
+	}
+	if n.ShuttingDown() {
+		return nil, ErrShuttingDown
+	}
+	view, err := n.Read(ctx, caller, r.Consistency)
+	if err != nil {
+		return nil, err
+	}
+	r.Services = slices.Sorted(slices.Values(r.Services))
+	w := &Watch{Index: view.Index(), Age: view.Age, node: n, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
+	if r.Resume {
+		w.cursor = watch.Resume(r.Selection, r.Index)
+	}
+	if r.Ack != "" {
+		if w.ack, err = n.watchers.Add(r.Ack, r.Services...); err != nil {
+			return nil, err
+		}
+	}
+	// The subscription begins before the state for the first events is read, so that no change is missed.
+	if r.All {
+		w.changes = n.machine.Catalog().SubscribeAll()
+	} else {
+		w.changes = n.machine.Catalog().Subscribe(r.Services...)
+	}
+	if !r.All || r.Ack != "" { // Other watches, such as a dashboard's, depend on no particular service.
+		w.unlist = n.traffic.AddWatch(cmp.Or(r.Program, r.Ack, caller.program()), r.Services)
+	}
+	return w, nil
+}
+
+// Close closes the watch. Drains still wait for an acknowledging watch for some time; see [Node.EndWatch].
+func (w *Watch) Close() {
+	w.unlist()
+	w.changes.Close()
+	if w.ack != nil {
+		w.ack.Close()
+	}
+}
+
+// Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells the caller
+// that the watch is open.
+type Send func(events ...watch.Event) error
+
+// Run sends events until send fails, ctx ends, the node shuts down or it misses writes. It returns the reason. The caller can
+// then resume on any node.
+func (w *Watch) Run(ctx context.Context, send Send) error {
+	ctx, cancel := w.node.untilShutdown(ctx)
+	defer cancel()
+	if err := w.start(ctx, send); err != nil {
+		return err
+	}
+	ticker := time.NewTicker((bookmarkInterval - time.Second - rand.N(2*time.Second)) / refreshesPerBookmark)
+	defer ticker.Stop()
+	var ackRequested <-chan struct{}
+	if w.ack != nil {
+		ackRequested = w.ack.Notify()
+	}
+	limiter := rate.NewLimiter(rate.Every(updateInterval), updateBurst)
+	for ticks, bookmark := 0, false; ; {
+		if err := w.sendState(send, bookmark); err != nil {
+			return err
+		}
+		bookmark = false
+		select {
+		case <-w.changes.C():
+			_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
+		case <-ticker.C:
+			if err := w.node.MissesWrites(); err != nil {
+				return err // The watch would stay silent, and its caller would not look for another node.
+			}
+			ticks++
+			bookmark = ticks%refreshesPerBookmark == 0
+		case <-ackRequested:
+			bookmark = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// start sends the id of an acknowledging watch. If the caller resumes after an index that this node has not applied yet,
+// start waits for it, or resets the watch if the index is not in the log.
+func (w *Watch) start(ctx context.Context, send Send) error {
+	if w.ack != nil {
+		data, err := api.Encode(api.Hello{Watch: w.ack.ID()})
+		if err != nil {
+			return err
+		}
+		if err := send(watch.Event{Kind: api.EventHello, Data: data}); err != nil {
+			return err
+		}
+	}
+	if w.node.Applied() >= w.request.Index {
+		return nil
+	}
+	if err := send(); err != nil {
+		return err
+	}
+	foreign, err := w.node.isForeignIndex(ctx, w.request.Index)
+	if foreign {
+		w.cursor.Reset()
+	}
+	return err
+}
+
+// sendState sends what has changed up to the latest state, and a bookmark if requested.
+func (w *Watch) sendState(send Send, bookmark bool) error {
+	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
+	state := w.node.state()
+	position, synced := w.cursor.Position(), w.cursor.Synced()
+	// Encode all events first. Otherwise a caller that does not read would keep the whole state in memory.
+	events := slices.Collect(w.cursor.Advance(state, age))
+	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
+		events = append(events, w.cursor.Bookmark(state.Index(), age))
+	}
+	if w.request.Transitions && synced && position < state.Index() {
+		var err error
+		if events, err = w.addTransitions(events, position, state.Index()); err != nil {
+			return err
+		}
+	}
+	if len(events) == 0 {
+		return nil
+	}
+	if w.ack != nil {
+		w.ack.Sent(events[len(events)-1].ID)
+	}
+	return send(events...)
+}
+
+// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
+// that resumes with the id has the transitions too.
+func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
+	list := w.node.machine.Transitions(fsm.TransitionQuery{
+		Services: w.request.Services, After: after, UpTo: upTo, Limit: defaultTransitions,
+	})
+	if len(list.Transitions) == 0 {
+		return events, nil
+	}
+	data, err := api.Encode(api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More})
+	if err != nil {
+		return nil, err
+	}
+	e := watch.Event{Kind: api.EventTransitions, Data: data}
+	if len(events) == 0 {
+		e.Last, e.ID = true, upTo
+	}
+	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
+	return slices.Insert(events, max(firstID, 0), e), nil
+}
+
+// Acknowledge records the index that the caller of an acknowledging watch has applied. The error is [drain.ErrUnknownWatch] if the
+// watch is not open on this node, and [fault.ErrConflict] if the index was not sent.
+func (n *Node) Acknowledge(_ context.Context, _ Caller, watchID string, index uint64) error {
+	return n.watchers.Acknowledge(watchID, index)
+}
+
+// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. The error is
+// [drain.ErrUnknownWatch].
+func (n *Node) EndWatch(_ context.Context, _ Caller, watchID string) error {
+	return n.watchers.Remove(watchID)
+}
+
+// Watchers returns the open watches of a service on all nodes. The service may have no instances.
+func (n *Node) Watchers(ctx context.Context, _ Caller, service string) api.WatcherList {
+	return n.traffic.Watchers(ctx, service)
+}

@@ -1,0 +1,116 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.
+const writeTimeout = 15 * time.Second
+
+// WriteRequest is a request to change instances. Either all of its operations are applied or none.
+type WriteRequest struct {
+	Operations []operation.Operation // 1 to [api.MaxOperations], each on another instance
+
+	// Key is an idempotency key, or "". A write with a key that was used before is not applied again, and gets the same result.
+	Key string
+
+	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the change. It
+	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
+	Drain time.Duration
+}
+
+// WriteResult is the result of a [WriteRequest].
+type WriteResult struct {
+	Index   uint64             // of the log entry
+	Results []operation.Result // one for each operation, in order
+	Drain   *api.DrainResult   // if a drain was requested
+}
+
+// Write validates a write and commits it through the leader. It returns when a majority has stored the write, or after 15 s.
+//
+// After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
+// [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
+func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
+	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: r.Operations}
+	if err := cmp.Or(n.usable(), r.validate(), write.Validate()); err != nil {
+		return WriteResult{}, err
+	}
+	committed, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, write) })
+	if err != nil {
+		return WriteResult{}, err
+	}
+	result := WriteResult{Index: committed.Index, Results: committed.Results}
+	if len(result.Results) != len(r.Operations) {
+		return WriteResult{}, fault.Unknown(fmt.Errorf("the leader returned %d results for %d operations",
+			len(result.Results), len(r.Operations)))
+	}
+	if r.Drain > 0 {
+		ctx, cancel := n.untilShutdown(ctx)
+		defer cancel()
+		service, _ := r.Operations[0].Target()
+		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
+	}
+	return result, nil
+}
+
+// validate checks the limits of a request. The operations have rules of their own.
+func (r WriteRequest) validate() error {
+	invisible := func(c rune) bool { return c <= ' ' || c > '~' }
+	switch count := len(r.Operations); {
+	case count == 0 || count > api.MaxOperations:
+		return invalid("operations", "must have 1 to %d elements, not %d", api.MaxOperations, count)
+	case len(r.Key) > api.MaxIdempotencyKey || strings.ContainsFunc(r.Key, invisible):
+		return invalid(api.HeaderIdempotencyKey, "must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
+	case r.Drain > api.MaxDrain:
+		return invalid(api.ParamDrain, "must be at most %s, not %s", api.MaxDrain, r.Drain)
+	case r.Drain > 0 && count > 1:
+		return invalid(api.ParamDrain, "needs a single operation, not %d", count)
+	}
+	return catalog.ValidateTargets(r.Operations)
+}
+
+// withWriteTimeout limits a call that changes something. If the call only returns the error of its context, the outcome is
+// unknown.
+func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	result, err := call(ctx)
+	if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
+		return result, err
+	}
+	if errors.Is(err, fault.ErrTimeout) || errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
+		return result, err
+	}
+	return result, fault.Unknown(fmt.Errorf("%w: no result after %s: %w", fault.ErrTimeout, writeTimeout, err))
+}
+
+// LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides nothing,
+// although handing the leadership over may take some seconds.
+func (n *Node) LeaderTerm() uint64 {
+	if n.machine.Healthy() != nil {
+		return 0
+	}
+	return n.log.ReadyTerm()
+}
+
+// Decide commits operations that this node has decided on as the leader of a term, such as the expiry of leases. They take effect
+// only in that term. The error is [fault.ErrNotLeader] if this node is not the leader. Decide is not for front ends.
+func (n *Node) Decide(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
+	write := fsm.Write{Term: term, Operations: ops}
+	if err := write.Validate(); err != nil {
+		return nil, err
+	}
+	result, err := n.log.ProposeAsLeader(ctx, write)
+	return result.Results, err
+}

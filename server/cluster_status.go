@@ -1,0 +1,139 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
+)
+
+// Cluster implements [node.Admin]. It asks each node for its status.
+func (a admin) Cluster(ctx context.Context) api.Cluster {
+	nodes, health, events := a.member.Nodes(ctx), a.health(ctx), a.machine.ClusterEvents()
+	c := api.Cluster{
+		ID:          a.member.ClusterID(),
+		Leader:      a.member.LeaderName(),
+		Term:        a.member.Term(),
+		CommitIndex: a.machine.Applied(),
+		Writes:      a.writes(),
+		Nodes:       make([]api.Node, len(nodes)),
+		Elections:   events.Elections(),
+		LeaderSince: a.leaderSince(events),
+		StateCheck:  a.lastStateCheck(),
+	}
+	if health != nil {
+		c.FailureTolerance = health.FailureTolerance
+	}
+	leader, _ := a.member.Leader()
+	for i, node := range nodes {
+		c.Nodes[i] = describe(node)
+		c.Nodes[i].Health, c.Nodes[i].HealthSince = nodeHealth(node, health, events)
+		c.Nodes[i].Elections = events.ElectionsOf(node.RaftID)
+		if node.RaftID == leader {
+			c.Leader = node.Name // Gossip may still have the name from before a restart.
+		}
+		c.CommitIndex = max(c.CommitIndex, node.AppliedIndex) // What any node has applied is committed.
+	}
+	return c
+}
+
+// writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. Writes that
+// fail return the same reason.
+func (n *Node) writeError() error {
+	return cmp.Or(n.member.Removed(), n.machine.Healthy(), n.member.WriteError())
+}
+
+func (n *Node) writes() api.Writes {
+	if err := n.writeError(); err != nil {
+		return api.Writes{Reason: err.Error()}
+	}
+	return api.Writes{Available: true, Reason: n.member.LeaderFault()}
+}
+
+// healthTimeout limits how long the leader may take to answer which nodes are healthy.
+const healthTimeout = 500 * time.Millisecond
+
+// health asks the leader for the health of the cluster. Without an answer, it returns nil.
+func (n *Node) health(ctx context.Context) *cluster.Health {
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+	defer cancel()
+	health, err := n.member.Health(ctx)
+	if err != nil {
+		return nil
+	}
+	return &health
+}
+
+// leaderSince returns since when the cluster has its leader, or since when this node knows none.
+func (n *Node) leaderSince(events store.ClusterEvents) time.Time {
+	if last, ok := events.Latest("", store.LeaderElected); ok && n.member.LeaderName() != "" && last.Term == n.member.Term() {
+		return last.Time
+	}
+	return n.member.LeaderSince().UTC()
+}
+
+// nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
+// leader, health is nil, and the health depends on whether the node answers this one.
+func nodeHealth(node cluster.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
+	answers := node.State != ""
+	if health == nil && answers || health != nil && slices.Contains(health.Healthy, node.RaftID) {
+		return api.NodeHealthy, time.Time{}
+	}
+	last, _ := events.Latest(
+		node.RaftID, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
+	switch {
+	case last.Type == store.NodeStopped && !answers:
+		return api.NodeStopped, last.Time
+	case last.Type == store.NodeUnreachable:
+		return api.NodeUnreachable, cmp.Or(last.LastSeen, last.Time)
+	case answers:
+		return api.NodeCatchingUp, time.Time{}
+	case node.LastContact != nil:
+		return api.NodeUnreachable, time.Now().Add(-*node.LastContact).UTC()
+	default:
+		return api.NodeUnreachable, time.Time{}
+	}
+}
+
+func describe(n cluster.Node) api.Node {
+	described := api.Node{
+		ID:           n.Name,
+		RaftID:       n.RaftID,
+		HTTP:         baseURL(n.HTTPAddr),
+		Peer:         n.PeerAddr,
+		Gossip:       n.GossipAddr,
+		Zone:         n.Zone,
+		Datacenter:   n.Datacenter,
+		Meta:         n.Meta,
+		Version:      n.Version,
+		Role:         "nonvoter",
+		State:        cmp.Or(n.State, "unknown"),
+		GossipState:  n.GossipState,
+		AppliedIndex: n.AppliedIndex,
+		StartedAt:    n.StartedAt,
+		DiskFree:     n.Disk.Free,
+		DiskSize:     n.Disk.Total,
+		DiskReserve:  n.Disk.Reserve,
+	}
+	described.StateHash, described.StateHashIndex = n.StateHash.Hash, n.StateHash.Index
+	if n.Voter {
+		described.Role = "voter"
+	}
+	if n.LastContact != nil {
+		contact := registry.Duration(*n.LastContact)
+		described.LastContact = &contact
+	}
+	return described
+}
+
+func baseURL(address string) string {
+	if address == "" {
+		return ""
+	}
+	return "http://" + address
+}
