@@ -7,7 +7,7 @@ import (
 )
 
 // admin implements [node.Admin]. Its other methods are in cluster_status.go and diagnosis.go.
-type admin struct{ *Node }
+type admin struct{ *Server }
 
 // RaftState implements [node.Admin].
 func (a admin) RaftState() (state string, targetIndex uint64) {

@@ -44,25 +44,25 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 
 // writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. Writes that
 // fail return the same reason.
-func (n *Node) writeError() error {
-	return cmp.Or(n.member.Removed(), n.machine.Healthy(), n.member.WriteError())
+func (s *Server) writeError() error {
+	return cmp.Or(s.member.Removed(), s.machine.Healthy(), s.member.WriteError())
 }
 
-func (n *Node) writes() api.Writes {
-	if err := n.writeError(); err != nil {
+func (s *Server) writes() api.Writes {
+	if err := s.writeError(); err != nil {
 		return api.Writes{Reason: err.Error()}
 	}
-	return api.Writes{Available: true, Reason: n.member.LeaderFault()}
+	return api.Writes{Available: true, Reason: s.member.LeaderFault()}
 }
 
 // healthTimeout limits how long the leader may take to answer which nodes are healthy.
 const healthTimeout = 500 * time.Millisecond
 
 // health asks the leader for the health of the cluster. Without an answer, it returns nil.
-func (n *Node) health(ctx context.Context) *cluster.Health {
+func (s *Server) health(ctx context.Context) *cluster.Health {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	health, err := n.member.Health(ctx)
+	health, err := s.member.Health(ctx)
 	if err != nil {
 		return nil
 	}
@@ -70,11 +70,11 @@ func (n *Node) health(ctx context.Context) *cluster.Health {
 }
 
 // leaderSince returns since when the cluster has its leader, or since when this node knows none.
-func (n *Node) leaderSince(events store.ClusterEvents) time.Time {
-	if last, ok := events.Latest("", store.LeaderElected); ok && n.member.LeaderName() != "" && last.Term == n.member.Term() {
+func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
+	if last, ok := events.Latest("", store.LeaderElected); ok && s.member.LeaderName() != "" && last.Term == s.member.Term() {
 		return last.Time
 	}
-	return n.member.LeaderSince().UTC()
+	return s.member.LeaderSince().UTC()
 }
 
 // nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a

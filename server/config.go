@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// Config is the configuration of a [Node].
+// Config is the configuration of a [Server].
 type Config struct {
 	ID      string // name of the node, unique in the cluster: 1 to 63 letters, digits, dots, dashes or underscores
 	DataDir string // directory of the Raft log and the state; created if missing, readable only by its owner

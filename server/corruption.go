@@ -36,13 +36,13 @@ type corruption struct {
 }
 
 // markCorrupted writes the mark. When it returns nil, the mark survives a power failure.
-func (n *Node) markCorrupted(check *stateCheck) error {
+func (s *Server) markCorrupted(check *stateCheck) error {
 	mark := corruption{
 		Time: time.Now().UTC(), Index: check.index, StateHash: check.own.String(), OtherHashes: check.others(),
-		ClusterID: n.member.ClusterID(),
+		ClusterID: s.member.ClusterID(),
 	}
-	for _, peer := range n.member.Peers() {
-		if peer.RaftID != n.member.RaftID() {
+	for _, peer := range s.member.Peers() {
+		if peer.RaftID != s.member.RaftID() {
 			mark.Gossip = append(mark.Gossip, peer.GossipAddr)
 		}
 	}
@@ -50,7 +50,7 @@ func (n *Node) markCorrupted(check *stateCheck) error {
 	if err != nil {
 		return err
 	}
-	if err := datadir.WriteFile(filepath.Join(n.config.DataDir, corruptedName), append(b, '\n')); err != nil {
+	if err := datadir.WriteFile(filepath.Join(s.config.DataDir, corruptedName), append(b, '\n')); err != nil {
 		return fmt.Errorf("mark the state as corrupted: %w", err)
 	}
 	return nil
@@ -58,8 +58,8 @@ func (n *Node) markCorrupted(check *stateCheck) error {
 
 // replaceCorrupted sets the files of a node aside if its state was corrupted. The node then joins its cluster again with a
 // new Raft ID, like a node that lost its disk. An interrupted replacement continues at the next start.
-func (n *Node) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
-	dir := n.config.DataDir
+func (s *Server) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
+	dir := s.config.DataDir
 	last, err := readCorruption(dir, replacedName)
 	if err != nil {
 		return rejoin, err
@@ -74,7 +74,7 @@ func (n *Node) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
 				"test the memory and the disk of this machine, then remove %s and start the node again",
 				last.Time.Format(time.RFC3339), mark.Time.Format(time.RFC3339), filepath.Join(dir, replacedName))
 		}
-		if err := n.quarantineState(); err != nil {
+		if err := s.quarantineState(); err != nil {
 			return rejoin, err
 		}
 		if err := datadir.Rename(filepath.Join(dir, corruptedName), filepath.Join(dir, replacedName)); err != nil {
@@ -83,21 +83,21 @@ func (n *Node) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
 		last = mark
 	}
 	if last != nil {
-		n.lastCorruption = last.Time
+		s.lastCorruption = last.Time
 		rejoin = cluster.Rejoin{ClusterID: last.ClusterID, Gossip: last.Gossip}
 	}
 	return rejoin, nil
 }
 
-func (n *Node) quarantineState() error {
+func (s *Server) quarantineState() error {
 	for _, name := range []string{"node.json", "raft", checkpointName} {
-		to, err := datadir.Quarantine(n.config.DataDir, filepath.Join(n.config.DataDir, name))
+		to, err := datadir.Quarantine(s.config.DataDir, filepath.Join(s.config.DataDir, name))
 		switch {
 		case errors.Is(err, os.ErrNotExist): // The replacement was interrupted before.
 		case err != nil:
 			return err
 		default:
-			n.config.Logger.Warn("the state of this node was corrupted; a file was set aside", "file", name, "now_at", to)
+			s.config.Logger.Warn("the state of this node was corrupted; a file was set aside", "file", name, "now_at", to)
 		}
 	}
 	return nil

@@ -59,15 +59,15 @@ func loadCheckpoint(path string) (*checkpoint.File, store.State, error) {
 }
 
 // checkClusterID returns an error if the checkpoint belongs to another cluster than the node.
-func (n *Node) checkClusterID(checkpoint string) error {
-	own := n.member.ClusterID()
+func (s *Server) checkClusterID(checkpoint string) error {
+	own := s.member.ClusterID()
 	switch {
 	case own == "":
 	case checkpoint != "" && checkpoint != own:
 		return fmt.Errorf("the state in %s belongs to cluster %s, and this node to cluster %s: "+
-			"give each node its own data directory with --data-dir", n.config.DataDir, checkpoint, own)
-	case n.checkpoint.Created():
-		n.config.Logger.Warn("the checkpoint is missing; the state is rebuilt from Raft's snapshot and log")
+			"give each node its own data directory with --data-dir", s.config.DataDir, checkpoint, own)
+	case s.checkpoint.Created():
+		s.config.Logger.Warn("the checkpoint is missing; the state is rebuilt from Raft's snapshot and log")
 	}
 	return nil
 }

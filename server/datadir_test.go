@@ -456,7 +456,7 @@ func TestRandomCorruptionInCluster(t *testing.T) {
 		if t.Failed() {
 			return
 		}
-		if n.Node == nil {
+		if n.Server == nil {
 			copyDir(t, n.conf.DataDir, backup)
 			n.mustStart()
 			testutil.Eventually(t, testTimeout, check)

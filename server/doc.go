@@ -1,5 +1,5 @@
 // Package server assembles one node of a cluster: its files, Raft, health checks, package node and the HTTP API. [Start] starts
-// the parts in a fixed order, and [Node.Close] stops them in the reverse order.
+// the parts in a fixed order, and [Server.Close] stops them in the reverse order.
 //
 // This package is part of the Muster server. It is not a stable API.
 package server

@@ -15,83 +15,83 @@ import (
 )
 
 // registerMetrics registers the metrics of all parts except Raft and the API.
-func (n *Node) registerMetrics() error {
+func (s *Server) registerMetrics() error {
 	metrics := []prometheus.Collector{
-		metric.Gauge("muster_build_info", "1; the label has the version of this node.", prometheus.Labels{"version": n.config.Version},
+		metric.Gauge("muster_build_info", "1; the label has the version of this node.", prometheus.Labels{"version": s.config.Version},
 			func() float64 { return 1 }),
 		metric.Gauge("muster_start_time_seconds", "When this node started, in seconds since 1970.", nil,
-			func() float64 { return float64(n.run.StartedAt.UnixMilli()) / 1000 }),
-		metric.Gauge("muster_leader", "1 if this node is the leader.", nil, func() float64 { return metric.Bool(n.member.IsLeader()) }),
+			func() float64 { return float64(s.run.StartedAt.UnixMilli()) / 1000 }),
+		metric.Gauge("muster_leader", "1 if this node is the leader.", nil, func() float64 { return metric.Bool(s.member.IsLeader()) }),
 		metric.Counter("muster_elections_total", "Leaders since the cluster was formed. All nodes have the same value.", nil,
-			func() uint64 { return n.machine.ClusterEvents().Elections() }),
+			func() uint64 { return s.machine.ClusterEvents().Elections() }),
 		metric.Gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
-			func() float64 { return float64(len(n.member.Voters())) }),
+			func() float64 { return float64(len(s.member.Voters())) }),
 		metric.Gauge("muster_failure_tolerance", "Voters that may still fail until writes fail. The leader tells the other nodes.", nil,
 			func() float64 {
-				if health := n.health(context.Background()); health != nil {
+				if health := s.health(context.Background()); health != nil {
 					return float64(health.FailureTolerance)
 				}
 				return 0
 			}),
 
 		metric.Gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
-			func() float64 { return float64(n.disk.Latest().Free) }),
+			func() float64 { return float64(s.disk.Latest().Free) }),
 		metric.Gauge("muster_disk_reserve_bytes", "Free space below which this node rejects writes.", nil,
-			func() float64 { return float64(n.disk.Latest().Reserve) }),
+			func() float64 { return float64(s.disk.Latest().Reserve) }),
 		metric.Gauge("muster_disk_low", "1 if this node rejects writes because of the disk reserve.", nil,
-			func() float64 { return metric.Bool(n.disk.Latest().Low) }),
+			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
 
 		metric.Gauge("muster_state_disagreeing_voters", "Voters that had another state at the same index at the last check.", nil,
-			func() float64 { return float64(n.stateChecker.disagreeing.Load()) }),
+			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),
 		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
 			func() float64 {
-				return metric.Bool(n.machine.Healthy() != nil || time.Since(n.lastCorruption) < corruptionLimit)
+				return metric.Bool(s.machine.Healthy() != nil || time.Since(s.lastCorruption) < corruptionLimit)
 			}),
 
-		writesCollector{n},
+		writesCollector{s},
 
 		metric.Counter("muster_check_results_total", "Results for which this node reported a new status to the leader.", nil,
-			n.checker.Reports),
+			s.checker.Reports),
 		metric.Counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
-			n.checker.Confirmations),
+			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated", "1 if other nodes can reach several instances that this node can't.", nil,
-			func() float64 { return metric.Bool(n.checker.Isolated()) }),
-		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil, n.evaluator.Changes),
+			func() float64 { return metric.Bool(s.checker.Isolated()) }),
+		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil, s.evaluator.Changes),
 		metric.Counter("muster_check_preserved_total", "Checks that stayed in discovery because of the limit for timeouts.", nil,
-			n.evaluator.Preserved),
+			s.evaluator.Preserved),
 		metric.Counter("muster_check_damped_total", "Results that were rejected because the instance was flapping.", nil,
-			n.evaluator.Damped),
+			s.evaluator.Damped),
 	}
 	for _, outcome := range probe.Outcomes {
 		labels := prometheus.Labels{"result": outcome.String()}
 		metrics = append(metrics, metric.Counter("muster_checks_total", "Checks that this node ran.", labels,
-			func() uint64 { return n.checker.Outcomes(outcome) }))
+			func() uint64 { return s.checker.Outcomes(outcome) }))
 	}
 	for to := range operation.NumConditions {
 		for rule := operation.Rule(1); rule < operation.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
 			metrics = append(metrics, metric.Counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
-				func() uint64 { return n.machine.TransitionCount(to, rule) }))
+				func() uint64 { return s.machine.TransitionCount(to, rule) }))
 		}
 	}
 	for state, count := range map[string]func(check.Stats) int{
-		"assigned": func(s check.Stats) int { return s.Assigned },
-		"running":  func(s check.Stats) int { return s.Running },
-		"waiting":  func(s check.Stats) int { return s.Waiting },
+		"assigned": func(c check.Stats) int { return c.Assigned },
+		"running":  func(c check.Stats) int { return c.Running },
+		"waiting":  func(c check.Stats) int { return c.Waiting },
 	} {
 		help := "Checks that are assigned to this node, running, or waiting until fewer others run."
 		metrics = append(metrics, metric.Gauge("muster_checks", help, prometheus.Labels{"state": state},
-			func() float64 { return float64(count(n.checker.Stats())) }))
+			func() float64 { return float64(count(s.checker.Stats())) }))
 	}
 	var errs []error
-	for _, m := range append(metrics, n.node.Metrics()...) {
-		errs = append(errs, n.config.Metrics.Register(m))
+	for _, m := range append(metrics, s.node.Metrics()...) {
+		errs = append(errs, s.config.Metrics.Register(m))
 	}
 	return errors.Join(errs...)
 }
 
 // writesCollector tells whether writes can succeed. The label has the code of the reason, so that an alarm shows it.
-type writesCollector struct{ server *Node }
+type writesCollector struct{ server *Server }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",
 	"1 if writes through this node can succeed now. Otherwise 0, and the label is the code of the reason.", []string{"reason"}, nil)

@@ -32,10 +32,10 @@ const trailingLogs = 300
 
 // testNode is a node that can be stopped and started again.
 type testNode struct {
-	*Node // nil if it is stopped
-	t     *testing.T
-	conf  Config
-	log   *logBuffer
+	*Server // nil if it is stopped
+	t       *testing.T
+	conf    Config
+	log     *logBuffer
 }
 
 // logBuffer keeps the log of a node. Memberlist may write to it after the end of a test.
@@ -104,7 +104,7 @@ func freeAddr(t *testing.T) string {
 
 // tryStart starts the node. It checks the state every second.
 func (n *testNode) tryStart() (err error) {
-	n.Node, err = start(n.t.Context(), n.conf, time.Second)
+	n.Server, err = start(n.t.Context(), n.conf, time.Second)
 	return err
 }
 
@@ -119,7 +119,7 @@ func (n *testNode) mustStart() {
 
 func (n *testNode) stop() {
 	n.t.Helper()
-	if n.Node == nil {
+	if n.Server == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -127,7 +127,7 @@ func (n *testNode) stop() {
 	if err := n.Close(ctx); err != nil {
 		n.t.Errorf("close %s: %v", n.conf.ID, err)
 	}
-	n.Node = nil
+	n.Server = nil
 }
 
 // submit repeats a write until it is successful.
@@ -283,7 +283,7 @@ func BenchmarkRestart(b *testing.B) {
 		ID: "n1", DataDir: filepath.Join(b.TempDir(), "data"),
 		HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 	}
-	restart := func() *Node {
+	restart := func() *Server {
 		n, err := Start(b.Context(), config)
 		if err != nil {
 			b.Fatal(err)

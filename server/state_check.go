@@ -34,7 +34,7 @@ const (
 	handOverTimeout = 10 * time.Second
 )
 
-// ErrStateCorrupted is the error of [Node.Failed] if a majority of the voters has another state than the node. The next
+// ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state than the node. The next
 // start replaces the node's files.
 var ErrStateCorrupted = errors.New("the state is corrupted")
 
@@ -193,14 +193,14 @@ func (c *stateCheck) others() string {
 }
 
 // lastStateCheck returns the result of the latest state check, or nil if there was none.
-func (n *Node) lastStateCheck() *api.StateCheck {
-	check := n.stateChecker.last.Load()
+func (s *Server) lastStateCheck() *api.StateCheck {
+	check := s.stateChecker.last.Load()
 	if check == nil {
 		return nil
 	}
 	result := &api.StateCheck{Index: check.index, Time: check.time.UTC()}
-	for id, name := range n.member.NodeNames() {
-		if id == n.member.RaftID() || slices.Contains(check.nodes[check.own], id) {
+	for id, name := range s.member.NodeNames() {
+		if id == s.member.RaftID() || slices.Contains(check.nodes[check.own], id) {
 			result.Nodes = append(result.Nodes, name)
 		}
 	}
@@ -208,36 +208,36 @@ func (n *Node) lastStateCheck() *api.StateCheck {
 	return result
 }
 
-func (n *Node) stateHash() cluster.StateHash {
-	state := n.machine.State()
+func (s *Server) stateHash() cluster.StateHash {
+	state := s.machine.State()
 	return cluster.StateHash{Index: state.Index, Hash: state.Hash.String()}
 }
 
 // checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
 // for the next start, hands leadership over, and returns the error with which the node must stop.
-func (n *Node) checkState(ctx context.Context, interval time.Duration) error {
-	check := n.stateChecker.run(ctx, interval)
+func (s *Server) checkState(ctx context.Context, interval time.Duration) error {
+	check := s.stateChecker.run(ctx, interval)
 	if check == nil {
 		return nil
 	}
-	n.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
+	s.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
 		fault.ErrNotReady))
-	n.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; the node stops, "+
+	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; the node stops, "+
 		"and gets a new copy of the state at the next start",
 		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
-	err := n.markCorrupted(check)
-	n.awaitHandOver(ctx)
+	err := s.markCorrupted(check)
+	s.awaitHandOver(ctx)
 	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
 		ErrStateCorrupted, check.index, check.own, check.others()), err)
 }
 
-// awaitHandOver waits until this node does not lead any more. The cluster hands leadership over, because [Node.unfit]
+// awaitHandOver waits until this node does not lead any more. The cluster hands leadership over, because [Server.unfit]
 // returns an error.
-func (n *Node) awaitHandOver(ctx context.Context) {
+func (s *Server) awaitHandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
-	for n.member.IsLeader() && ctx.Err() == nil {
-		_, changed := n.member.Leader()
+	for s.member.IsLeader() && ctx.Err() == nil {
+		_, changed := s.member.Leader()
 		select {
 		case <-changed:
 		case <-time.After(100 * time.Millisecond):

@@ -12,14 +12,14 @@ import (
 
 // saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears when
 // it is closed or the process ends.
-func (n *Node) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
-	file, err := os.CreateTemp(n.config.DataDir, "restore-*.tmp")
+func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
+	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {
 		return nil, fmt.Errorf("create a file for the snapshot: %w", err)
 	}
 	err = os.Remove(file.Name())
 	if err == nil {
-		_, err = io.Copy(&reservingWriter{file, n.disk.Err}, upload)
+		_, err = io.Copy(&reservingWriter{file, s.disk.Err}, upload)
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)

@@ -15,7 +15,7 @@ import (
 )
 
 // newUploadNode returns a node that can only receive snapshots.
-func newUploadNode(t *testing.T, reserve uint64) *Node {
+func newUploadNode(t *testing.T, reserve uint64) *Server {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	dir := t.TempDir()
@@ -23,10 +23,10 @@ func newUploadNode(t *testing.T, reserve uint64) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Node{config: Config{DataDir: dir, Logger: log}, disk: monitor}
+	return &Server{config: Config{DataDir: dir, Logger: log}, disk: monitor}
 }
 
-func wantNoFiles(t *testing.T, n *Node) {
+func wantNoFiles(t *testing.T, n *Server) {
 	t.Helper()
 	files, err := os.ReadDir(n.config.DataDir)
 	if err != nil || len(files) > 0 {

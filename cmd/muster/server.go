@@ -25,7 +25,7 @@ const closeTimeout = 20 * time.Second
 // may still have the data of its cluster. They contact its peer port at least once a second.
 const bootstrapDelay = 2 * time.Second
 
-// node is a running node. *server.Node implements it.
+// node is a running node. *server.Server implements it.
 type node interface {
 	HTTPAddr() string
 	GossipAddr() string

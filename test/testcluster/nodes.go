@@ -15,7 +15,7 @@ import (
 
 // Cluster is a cluster of nodes in the test process. They use real sockets and disks.
 type Cluster struct {
-	Nodes   []*server.Node
+	Nodes   []*server.Server
 	Network *ProxyNetwork // carries all traffic between the nodes except gossip
 	t       testing.TB
 	configs []server.Config
@@ -57,7 +57,7 @@ func (c *Cluster) Restart(i int) {
 	c.Nodes[i] = c.start(c.configs[i])
 }
 
-func (c *Cluster) start(config server.Config) *server.Node {
+func (c *Cluster) start(config server.Config) *server.Server {
 	c.t.Helper()
 	node, err := server.Start(c.t.Context(), config)
 	if err != nil {

@@ -51,32 +51,32 @@ func newRun(dir, version string) cluster.Run {
 }
 
 // recordRun keeps the record of this run up to date. When ctx ends, it records an orderly stop.
-func (n *Node) recordRun(ctx context.Context) {
-	path := filepath.Join(n.config.DataDir, runName)
-	record := runRecord{StartedAt: n.run.StartedAt, Version: n.run.Version}
-	n.writeRun(path, record)
+func (s *Server) recordRun(ctx context.Context) {
+	path := filepath.Join(s.config.DataDir, runName)
+	record := runRecord{StartedAt: s.run.StartedAt, Version: s.run.Version}
+	s.writeRun(path, record)
 	tick := time.NewTicker(runInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
 			if err := os.Chtimes(path, now, now); err != nil {
-				n.config.Logger.Debug("can't record that the node is running", "error", err)
+				s.config.Logger.Debug("can't record that the node is running", "error", err)
 			}
 		case <-ctx.Done():
 			record.StoppedAt = time.Now().UTC()
-			n.writeRun(path, record)
+			s.writeRun(path, record)
 			return
 		}
 	}
 }
 
-func (n *Node) writeRun(path string, r runRecord) {
+func (s *Server) writeRun(path string, r runRecord) {
 	b, err := json.Marshal(r)
 	if err == nil {
 		err = datadir.WriteFile(path, append(b, '\n'))
 	}
 	if err != nil {
-		n.config.Logger.Warn("can't record the start or the stop of this node for its next start", "error", err)
+		s.config.Logger.Warn("can't record the start or the stop of this node for its next start", "error", err)
 	}
 }

@@ -16,53 +16,53 @@ import (
 )
 
 // createChecker creates the part that runs health checks.
-func (n *Node) createChecker() {
-	own := newOwnEndpoints(n.listener.Addr().String(), n.config.PeerAddr, n.config.GossipAddr, n.member.PeerAddr())
-	n.prober = probe.New(probe.Config{
-		Guard:     probe.Guard{Loopback: n.onlyLocal(), Own: own.get, Allow: n.config.CheckAllow, Deny: n.config.CheckDeny},
-		UserAgent: "muster/" + n.config.Version,
+func (s *Server) createChecker() {
+	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.PeerAddr())
+	s.prober = probe.New(probe.Config{
+		Guard:     probe.Guard{Loopback: s.onlyLocal(), Own: own.get, Allow: s.config.CheckAllow, Deny: s.config.CheckDeny},
+		UserAgent: "muster/" + s.config.Version,
 	})
-	n.checker = check.NewChecker(check.Config{
-		Name: n.config.ID, Cluster: n.member, Prober: n.prober,
+	s.checker = check.NewChecker(check.Config{
+		Name: s.config.ID, Cluster: s.member, Prober: s.prober,
 		Peers: func() (peers []string) {
-			nodes := n.member.Peers()
+			nodes := s.member.Peers()
 			own.update(nodes)
 			for _, other := range nodes {
-				if other.Alive && other.RaftID != n.member.RaftID() {
+				if other.Alive && other.RaftID != s.member.RaftID() {
 					peers = append(peers, other.RaftID)
 				}
 			}
 			return peers
 		},
 	})
-	n.member.Handle(check.CallPing, func(ctx context.Context, request []byte) ([]byte, error) {
+	s.member.Handle(check.CallPing, func(ctx context.Context, request []byte) ([]byte, error) {
 		// This node does not know new instances if only other nodes receive new writes. Then the others must check them.
-		if err := n.node.MissesWrites(); err != nil {
+		if err := s.node.MissesWrites(); err != nil {
 			return nil, err
 		}
-		return n.checker.HandlePing(ctx, request)
+		return s.checker.HandlePing(ctx, request)
 	})
-	n.member.Handle(check.CallConfirm, n.checker.HandleConfirm)
+	s.member.Handle(check.CallConfirm, s.checker.HandleConfirm)
 }
 
 // createEvaluator creates the part that evaluates the results of health checks on the leader.
-func (n *Node) createEvaluator() {
-	n.evaluator = check.NewEvaluator(check.EvaluatorConfig{
+func (s *Server) createEvaluator() {
+	s.evaluator = check.NewEvaluator(check.EvaluatorConfig{
 		Term: func() (uint64, error) {
-			if term := n.node.LeaderTerm(); term > 0 {
+			if term := s.node.LeaderTerm(); term > 0 {
 				return term, nil
 			}
 			return 0, fault.ErrNotLeader
 		},
-		State: n.machine.Catalog().State, History: n.machine.History, Propose: n.node.Decide,
+		State: s.machine.Catalog().State, History: s.machine.History, Propose: s.node.Decide,
 	})
-	n.member.Handle(check.CallReport, n.evaluator.HandleReport)
+	s.member.Handle(check.CallReport, s.evaluator.HandleReport)
 }
 
 // onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
 // checks of loopback addresses give them no access that they do not have already.
-func (n *Node) onlyLocal() bool {
-	for _, address := range []string{n.listener.Addr().String(), n.config.PeerAddr, n.config.GossipAddr} {
+func (s *Server) onlyLocal() bool {
+	for _, address := range []string{s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr} {
 		host, _, err := net.SplitHostPort(address)
 		if err != nil {
 			return false
