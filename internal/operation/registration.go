@@ -66,8 +66,8 @@ func (d Deregister) Next(old *registry.Instance, _ registry.Revision) (*registry
 	return nil, d.If.check(old, d.Service, d.ID)
 }
 
-// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected version. The zero
-// Precondition always holds.
+// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected version.
+// The zero Precondition always holds.
 type Precondition struct {
 	Match  uint64 // the expected ModifyIndex, unless it is 0
 	Absent bool   // the instance must not exist
