@@ -2,13 +2,8 @@ package server
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -96,92 +91,4 @@ func (c Config) withDefaults() Config {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return c
-}
-
-// Validate returns an error if the configuration is invalid. The error names the flag of the command line.
-func (c Config) Validate() error {
-	if err := validateID(c.ID); err != nil {
-		return err
-	}
-	if c.DataDir == "" {
-		return errors.New("--data-dir is missing: set the directory for the log and the state")
-	}
-	bound := []struct{ flag, address, advertised string }{
-		{"http", c.HTTPAddr, c.AdvertiseHTTP},
-		{"peer", c.PeerAddr, c.AdvertisePeer},
-		{"gossip", c.GossipAddr, c.AdvertiseGossip},
-	}
-	for _, b := range bound {
-		if err := validateAddress("--"+b.flag+"-addr", b.address); err != nil {
-			return err
-		}
-		if b.advertised == "" && allInterfaces(b.address) {
-			return fmt.Errorf("--%s-addr %s listens on all interfaces: set the address for other nodes with --advertise-%s",
-				b.flag, b.address, b.flag)
-		}
-		if b.advertised == "" {
-			continue
-		}
-		if err := validateAddress("--advertise-"+b.flag, b.advertised); err != nil {
-			return err
-		}
-		if allInterfaces(b.advertised) {
-			return fmt.Errorf("--advertise-%s %s is not an address that other nodes can connect to", b.flag, b.advertised)
-		}
-	}
-	for _, address := range c.Join {
-		if err := validateAddress("--join", address); err != nil {
-			return err
-		}
-	}
-	if c.BootstrapExpect < 0 || c.BootstrapExpect > 9 {
-		return fmt.Errorf("--bootstrap-expect must be 1 to 9 voters, not %d", c.BootstrapExpect)
-	}
-	if c.NonVoter && c.BootstrapExpect > 0 {
-		return errors.New("--nonvoter and --bootstrap-expect exclude each other: a read replica can't form a cluster")
-	}
-	if c.NonVoter && len(c.Join) == 0 {
-		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
-	}
-	if c.MaintenanceRetention != 0 && c.MaintenanceRetention < time.Second {
-		return fmt.Errorf("--maintenance-retention must be at least 1s, not %s", c.MaintenanceRetention)
-	}
-	if c.DeadAfter < 0 || c.DeadAfter > 0 && c.DeadAfter < time.Second {
-		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)
-	}
-	if c.RaftMultiplier < 0 || c.RaftMultiplier > 20 {
-		return fmt.Errorf("--raft-multiplier must be 1 to 20, not %d", c.RaftMultiplier)
-	}
-	return nil
-}
-
-func validateID(id string) error {
-	if id == "" {
-		return errors.New("--node-id is missing")
-	}
-	valid := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-", r)
-	}
-	if len(id) > 63 || strings.ContainsFunc(id, func(r rune) bool { return !valid(r) }) {
-		return fmt.Errorf("--node-id %q is not 1 to 63 letters, digits, dots, dashes or underscores", id)
-	}
-	return nil
-}
-
-func validateAddress(flag, address string) error {
-	_, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return fmt.Errorf("%s %q does not have the form host:port", flag, address)
-	}
-	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fmt.Errorf("%s %q has no port between 0 and 65535", flag, address)
-	}
-	return nil
-}
-
-// allInterfaces reports whether an address stands for all network interfaces.
-func allInterfaces(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
 }
