@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,32 +18,18 @@ const (
 	root   = "../.."
 )
 
-// allowedImports lists, for each folder, the folders of this module that its packages may import. A row also holds for
-// subfolders without a row of their own. Packages may always import from their own folder. Tests and examples may import
-// everything. docs/architecture.md describes the same table.
-var allowedImports = map[string][]string{
-	"registry":         {"internal"},
-	"breaker":          {},
-	"lb":               {"registry", "breaker", "internal"},
-	"client":           {"registry", "breaker", "lb", "internal"},
-	"clienttest":       {"registry", "client", "health", "store", "fsm", "http", "internal"},
-	"health":           {"registry", "internal"},
-	"store":            {"registry", "internal"},
-	"fsm":              {"registry", "store", "internal"},
-	"cluster":          {"registry", "store", "internal"},
-	"http":             {"registry", "fsm", "internal"},
-	"internal":         {"registry"}, // small packages that several others share
-	"server":           {"registry", "health", "store", "fsm", "cluster", "http", "internal"},
-	"test/testcluster": {"registry", "cluster", "internal", "server"},
-
-	"cmd": {"registry", "client", "store", "fsm", "cluster", "http", "internal", "server"},
+// layers lists the top-level folders from the top to the bottom. A package may import its own folder and folders in lower rows.
+// Tests may import everything. docs/architecture.md has the same table.
+var layers = [][]string{
+	{"cmd", "clienttest", "examples"},
+	{"server"},
+	{"http"},
+	{"node"},
+	{"cluster", "fsm", "health", "client"},
+	{"store", "lb"},
+	{"internal"},
+	{"registry", "breaker"},
 }
-
-// publicPackages are imported by programs of users. They must not depend on serverModules.
-var (
-	publicPackages = []string{"./client/...", "./lb/...", "./breaker/...", "./registry/..."}
-	serverModules  = []string{"github.com/hashicorp/raft", "github.com/hashicorp/memberlist", "go.etcd.io/bbolt"}
-)
 
 func TestImports(t *testing.T) {
 	for _, line := range goList(t, "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, "./...") {
@@ -56,35 +41,25 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// checkImports returns an error if a package has no row in allowedImports or imports a package that its row does not allow.
+// checkImports returns an error if a package is in no layer, or imports another folder that is not in a lower layer.
 func checkImports(pkg string, imports []string) error {
-	if within(pkg, "test") || within(pkg, "examples") {
-		return nil
-	}
-	folder := rowOf(pkg)
-	if folder == "" {
-		return fmt.Errorf("%s has no row in allowedImports: add one, and one in docs/architecture.md", pkg)
+	folder, layer := layerOf(pkg)
+	if layer < 0 {
+		return fmt.Errorf("%s is in no layer: add it to layers, and to docs/architecture.md", pkg)
 	}
 	for _, imported := range imports {
 		imported, ours := strings.CutPrefix(imported, module+"/")
-		if !ours || within(imported, folder) {
-			continue
-		}
-		if !slices.Contains(allowedImports[folder], rowOf(imported)) {
+		if otherFolder, otherLayer := layerOf(imported); ours && otherFolder != folder && otherLayer <= layer {
 			return fmt.Errorf("%s must not import %s: define a small interface in %s, or move the code", pkg, imported, pkg)
 		}
 	}
 	return nil
 }
 
-// rowOf returns the longest key of allowedImports that a package is in, or "".
-func rowOf(pkg string) string {
-	for ; pkg != "."; pkg = path.Dir(pkg) {
-		if _, ok := allowedImports[pkg]; ok {
-			return pkg
-		}
-	}
-	return ""
+// layerOf returns the top-level folder of a package and its row in layers, or -1.
+func layerOf(pkg string) (folder string, layer int) {
+	folder, _, _ = strings.Cut(pkg, "/")
+	return folder, slices.IndexFunc(layers, func(row []string) bool { return slices.Contains(row, folder) })
 }
 
 func within(pkg, folder string) bool { return pkg == folder || strings.HasPrefix(pkg, folder+"/") }
@@ -101,7 +76,8 @@ func TestCheckImports(t *testing.T) {
 		{"client/mesh", "client", true},
 		{"client/mesh", "server", false},
 		{"unknown", "store", false},
-		{"test/integration", "server", true},
+		{"fsm", "cluster", false},
+		{"registry", "internal/api", false},
 	} {
 		if err := checkImports(test.pkg, []string{"fmt", module + "/" + test.imports}); (err == nil) != test.allowed {
 			t.Errorf("%s imports %s: got error %v, want allowed = %v", test.pkg, test.imports, err, test.allowed)
@@ -110,15 +86,25 @@ func TestCheckImports(t *testing.T) {
 }
 
 func TestPublicPackagesDoNotDependOnTheServer(t *testing.T) {
-	dependencies := goList(t, append([]string{"-deps"}, publicPackages...)...)
-	if !slices.Contains(dependencies, module+"/client") {
-		t.Fatalf("go list does not list package client: %q", dependencies)
+	wantNoDependency(t, []string{"./client/...", "./lb/...", "./breaker/...", "./registry/..."},
+		module+"/store", "github.com/hashicorp/raft", "github.com/hashicorp/memberlist", "go.etcd.io/bbolt")
+}
+
+// A node must also run on the log in memory, on any platform.
+func TestNodeDependsOnNeitherClusterNorFiles(t *testing.T) {
+	wantNoDependency(t, []string{"./node/...", "./fsm", "./store", "./http/...", "./clienttest"},
+		module+"/cluster", module+"/store/datadir", module+"/store/diskspace", "go.etcd.io/bbolt")
+}
+
+func wantNoDependency(t *testing.T, packages []string, forbidden ...string) {
+	t.Helper()
+	dependencies := goList(t, append([]string{"-deps"}, packages...)...)
+	if !slices.Contains(dependencies, module+"/registry") {
+		t.Fatalf("go list returned %q, want package registry among them", dependencies)
 	}
 	for _, dependency := range dependencies {
-		for _, m := range serverModules {
-			if within(dependency, m) {
-				t.Errorf("a public package depends on %s", dependency)
-			}
+		if slices.ContainsFunc(forbidden, func(folder string) bool { return within(dependency, folder) }) {
+			t.Errorf("%q must not depend on %s", packages, dependency)
 		}
 	}
 }
