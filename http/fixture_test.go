@@ -13,7 +13,6 @@ import (
 	nethttp "net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -234,18 +234,22 @@ func decode[T any](r result) T {
 // network is a server with connections in memory, so that synctest can advance the time.
 type network struct {
 	*fixture
-	listener *pipeListener
-	client   *nethttp.Client
-	served   chan error // the result of Serve
+	connect func(ctx context.Context, network, address string) (net.Conn, error)
+	client  *nethttp.Client
+	served  chan error // the result of Serve
 }
 
 // testNetwork runs a test with virtual time and a listening server.
 func testNetwork(t *testing.T, test func(t *testing.T, n *network)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		listener := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-		transport := &nethttp.Transport{DialContext: listener.dial}
-		n := &network{newFixture(t), listener, &nethttp.Client{Transport: transport}, make(chan error, 1)}
+		pipes := new(memnet.Network)
+		listener := pipes.Listen()
+		connect := func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return pipes.DialContext(ctx, network, listener.Addr().String())
+		}
+		transport := &nethttp.Transport{DialContext: connect}
+		n := &network{newFixture(t), connect, &nethttp.Client{Transport: transport}, make(chan error, 1)}
 		go func() { n.served <- n.server.Serve(listener) }()
 		defer func() {
 			transport.CloseIdleConnections()
@@ -273,7 +277,7 @@ func (n *network) send(method, target, body string) result {
 // dial opens a connection and writes text to it.
 func (n *network) dial(text string) net.Conn {
 	n.Helper()
-	conn, err := n.listener.dial(n.Context(), "", "")
+	conn, err := n.connect(n.Context(), "", "")
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -307,38 +311,6 @@ func (n *network) record(response *nethttp.Response) result {
 		n.Errorf("read the body: %v", err)
 	}
 	return result{w, n}
-}
-
-type pipeListener struct {
-	conns     chan net.Conn
-	closed    chan struct{}
-	closeOnce sync.Once
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case conn := <-l.conns:
-		return conn, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	l.closeOnce.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
-
-func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
-	client, server := net.Pipe()
-	select {
-	case l.conns <- server:
-		return client, nil
-	case <-l.closed:
-		return nil, errors.New("connection refused")
-	}
 }
 
 // wantDuration expects that virtual time has passed since start.

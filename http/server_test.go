@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 )
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
@@ -31,7 +32,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 }
 
 func TestServeReturnsErrorOfListener(t *testing.T) {
-	l := &pipeListener{closed: make(chan struct{})}
+	l := new(memnet.Network).Listen()
 	_ = l.Close()
 	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), "pipe") {
 		t.Errorf("Serve returned %v", err)

@@ -368,7 +368,7 @@ func TestWatchSendsBookmarksBetweenManyChanges(t *testing.T) {
 		defer w.close()
 		w.want("snapshot 0")
 		last := time.Now()
-		for i := range 10_000 {
+		for i, end := 0, last.Add(3*bookmarkInterval); time.Now().Before(end); i++ {
 			n.register("payments", fmt.Sprintf("p%d", i%50))
 			n.deregister("payments", fmt.Sprintf("p%d", i%50))
 			if w.next().kind == api.EventBookmark {

@@ -432,13 +432,13 @@ func (f *fixture) acknowledge(w string, index uint64) result {
 func TestDrain(t *testing.T) {
 	for name, test := range map[string]struct {
 		query string
-		after func(f *fixture, w string) // runs one second after the deregistration
+		after func(f *fixture, w string) // runs half a second after the deregistration
 		took  time.Duration
 		body  string
 	}{
 		"acknowledged": {"?drain=5s", func(f *fixture, w string) {
 			f.acknowledge(w, 2).wantStatus(204)
-		}, time.Second, `{"index":2,"confirmed":1,"unconfirmed":[]}`},
+		}, time.Second / 2, `{"index":2,"confirmed":1,"unconfirmed":[]}`},
 		"acknowledged an earlier index": {"?drain=5s", func(f *fixture, w string) {
 			f.acknowledge(w, 1).wantStatus(204)
 		}, 5 * time.Second, `{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`},
@@ -446,10 +446,10 @@ func TestDrain(t *testing.T) {
 			f.call("DELETE", api.PathWatchID(w), "").wantStatus(204).wantCommonHeaders()
 			f.call("DELETE", api.PathWatchID(w), "").wantProblem(api.CodeWatchNotFound)
 			f.call("DELETE", api.PathWatchID(w)+"?drain=1s", "").wantProblem(api.CodeInvalidRequest, "drain")
-		}, time.Second, `{"index":2,"confirmed":0,"unconfirmed":[]}`},
+		}, time.Second / 2, `{"index":2,"confirmed":0,"unconfirmed":[]}`},
 		"server stops": {"?drain=1m", func(f *fixture, _ string) {
 			f.node.Node.BeginShutdown()
-		}, time.Second, `{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`},
+		}, time.Second / 2, `{"index":2,"confirmed":0,"unconfirmed":["gateway"]}`},
 		"without drain": {"", nil, 0, `{"index":2}`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -457,7 +457,7 @@ func TestDrain(t *testing.T) {
 				f, w := newDrainFixture(t)
 				start := time.Now()
 				if test.after != nil {
-					time.AfterFunc(time.Second, func() { test.after(f, w) })
+					time.AfterFunc(time.Second/2, func() { test.after(f, w) })
 				}
 				f.call("DELETE", instance1+test.query, "").wantStatus(200).wantBody(test.body)
 				wantDuration(t, start, test.took)
