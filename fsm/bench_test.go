@@ -7,10 +7,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/history"
 )
 
 // BenchmarkExpireManyLeases expires 100,000 leases at once, with 512 operations per entry. The history is full at the start.
@@ -34,7 +34,7 @@ func BenchmarkExpireManyLeases(b *testing.B) {
 
 // BenchmarkApplyTransition compares a health report that changes the status with one that changes only the output.
 func BenchmarkApplyTransition(b *testing.B) {
-	m, _ := leased(b, store.MaxTransitions, 1000, 512)
+	m, _ := leased(b, history.MaxTransitions, 1000, 512)
 	mustApply(b, m, entryOf(1_000, writeOf(registerOp("orders", "i1", "1"))))
 	index := uint64(1_000)
 	run := func(name string, report func() Write) {
@@ -54,7 +54,7 @@ func BenchmarkApplyTransition(b *testing.B) {
 func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of as many instances", func(b *testing.B) {
 		for b.Loop() {
-			m, entries := leased(b, store.MaxTransitions, 1000, 512)
+			m, entries := leased(b, history.MaxTransitions, 1000, 512)
 			for _, entry := range entries {
 				m.Apply(entry)
 			}
@@ -64,7 +64,7 @@ func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of a thousand instances", func(b *testing.B) {
 		for b.Loop() {
 			m := newMachine()
-			for index := range uint64(store.MaxTransitions) {
+			for index := range uint64(history.MaxTransitions) {
 				id := fmt.Sprint("10.0.0.1:", index%1000)
 				if index < 1000 {
 					m.Apply(entryOf(index+1, writeOf(registerOp("orders", id, "1"))))
@@ -85,10 +85,10 @@ func reportHistorySize(b *testing.B, m *Machine) {
 	runtime.GC()
 	runtime.ReadMemStats(&with)
 	p := *m.current.Load()
-	n := p.History.Len()
-	p.History = store.History{}
+	n := p.History().Len()
+	store.Set(&p, history.History{})
 	m.current.Store(&p)
-	m.history.reset(p.History)
+	m.history.Reset(p.History())
 	runtime.GC()
 	runtime.ReadMemStats(&without)
 	b.ReportMetric(float64(with.HeapAlloc-without.HeapAlloc)/float64(n), "B/transition")
@@ -162,14 +162,15 @@ func remembering(tb testing.TB, n int) *Machine {
 	tb.Helper()
 	m := newMachine()
 	p := *m.current.Load()
+	var records store.IdempotencyRecords
 	for i := range n {
-		p.Idempotency, _ = p.Idempotency.Add(
-			&codec.IdempotencyRecord{Key: fmt.Sprintf("before-%024d", i), Effects: []codec.Effect{codec.EffectCreated}},
+		records, _ = records.Add(
+			&store.IdempotencyRecord{Key: fmt.Sprintf("before-%024d", i), Effects: []store.Effect{store.EffectCreated}},
 		)
 	}
-	p.Hash = p.Idempotency.Hash()
+	store.Set(&p, records)
 	m.current.Store(&p)
-	m.records = recordsByKey(p.Idempotency)
+	m.records = recordsByKey(p.Idempotency())
 	return m
 }
 
@@ -184,7 +185,7 @@ func BenchmarkRestoreCommit(b *testing.B) {
 	entry := &logEntry{index: uint64(len(steps)), term: 1}
 	b.ReportAllocs()
 	for b.Loop() {
-		restored, err := restoredState(staged, entry, steps[len(steps)-1])
+		restored, _, err := readStaged(staged, entry, steps[len(steps)-1].data)
 		if err != nil || restored.Registry.Len() != n {
 			b.Fatal(err)
 		}

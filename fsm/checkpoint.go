@@ -16,7 +16,7 @@ const (
 	checkpointPause       = 20 // times the duration of the last checkpoint
 )
 
-// Checkpoint keeps the state on disk. [checkpoint.File] implements it.
+// Checkpoint keeps the state on disk. Package store/checkpoint implements it.
 type Checkpoint interface {
 	// Save writes the state. When it returns, the state survives a power failure.
 	Save(state store.State) error

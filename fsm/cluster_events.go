@@ -21,7 +21,7 @@ type recordEvents struct {
 }
 
 // ClusterEvents returns the events of the cluster in the newest state.
-func (m *Machine) ClusterEvents() store.ClusterEvents { return m.current.Load().Events }
+func (m *Machine) ClusterEvents() store.ClusterEvents { return m.current.Load().Events() }
 
 // EncodeEvents returns a command that records events of the cluster. Unless after is nil, the command has no effect if another
 // number of events was recorded before. EncodeEvents returns an error if an event is invalid.
@@ -60,7 +60,7 @@ func decodeRecordEvents(b []byte) (Operation, error) {
 }
 
 func (c recordEvents) apply(t *txn) (Result, error) {
-	if c.After != nil && *c.After != t.state.Events.Recorded() {
+	if c.After != nil && *c.After != t.state.Events().Recorded() {
 		return Result{}, fmt.Errorf("%w: other events were recorded", fault.ErrConflict)
 	}
 	t.addEvents(c.Events...)
@@ -71,5 +71,5 @@ func (t *txn) addEvents(events ...store.ClusterEvent) {
 	for i := range events {
 		events[i].Index, events[i].Term, events[i].Time = t.entry.index, t.entry.term, t.entry.proposedAt.UTC()
 	}
-	t.state.Events = t.state.Events.Add(events...)
+	store.Set(&t.state, t.state.Events().Add(events...))
 }

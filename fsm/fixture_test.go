@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"os"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/history"
 )
 
 // newMachine returns a machine with an empty state.
@@ -310,26 +312,22 @@ func wantConsistent(t interface {
 }, m *Machine) {
 	t.Helper()
 	p := m.current.Load()
-	hash := p.Restore.Hash()
-	hash.AddAll(codec.RetainedHash(p.Registry.Retained()))
-	hash.AddAll(p.Idempotency.Hash())
-	hash.AddAll(p.History.Hash())
-	hash.AddAll(p.Events.Hash())
-	for service := range p.Registry.Services() {
-		for i := range service.Instances() {
-			hash.Add(i)
-		}
+	var stream bytes.Buffer
+	err := writeSnapshot(&stream, *p)
+	if err == nil {
+		_, _, err = readSnapshot(&stream, p.Loader()) // computes the hash anew
 	}
-	var fresh historyIndex
-	if fresh.reset(p.History); !maps.EqualFunc(
-		fresh.instances,
-		m.history.instances,
-		func(a, b *instanceHistory) bool { return slices.EqualFunc(a.numbers[:], b.numbers[:], slices.Equal) },
-	) {
-		t.Fatalf("the history index has %d instances instead of %d", len(m.history.instances), len(fresh.instances))
+	if hash, _ := m.HashAt(p.Index); err != nil || hash != p.Hash() {
+		t.Fatalf("the hash after the last entry is %s, want %s and a readable snapshot: %v", hash, p.Hash(), err)
 	}
-	if hash != p.Hash {
-		t.Fatalf("the state has the hash %s, but its content has %s", p.Hash, hash)
+	var fresh history.Index
+	fresh.Reset(p.History())
+	ignored := func(p cmp.Path) bool {
+		return slices.Contains([]string{".counts", ".mu", ".oldest"}, p.Last().String())
+	}
+	all := cmp.Exporter(func(reflect.Type) bool { return true })
+	if diff := cmp.Diff(&fresh, &m.history, all, cmp.FilterPath(ignored, cmp.Ignore())); diff != "" {
+		t.Fatalf("the history index (-want +got):\n%s", diff)
 	}
 }
 

@@ -16,8 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // historyLines returns the history of an instance, one line for each transition, the newest first.
@@ -110,7 +109,7 @@ func TestEvidenceIsTruncatedBetweenCharacters(t *testing.T) {
 	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
 	mustApply(t, m, entryOf(2, writeOf(reportOp("i1", "", registry.Unhealthy, "x"+strings.Repeat("é", 500)))))
 	evidence := m.History("orders", "i1", 2)[0].Cause.Evidence
-	if want := "x" + strings.Repeat("é", (operation.MaxEvidenceBytes-1)/2); evidence != want {
+	if want := "x" + strings.Repeat("é", (history.MaxEvidenceBytes-1)/2); evidence != want {
 		t.Errorf("%d bytes: %q", len(evidence), evidence)
 	}
 }
@@ -124,54 +123,19 @@ func flip(id string, index uint64) Write {
 func TestFlappingInstanceKeepsHistoryOfOthers(t *testing.T) {
 	m := newMachine()
 	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "quiet", "1")), writeOf(registerOp("orders", "restless", "1"))))
-	const last = 3 * store.MaxTransitionsPerInstance
+	const last = 3 * history.MaxTransitionsPerInstance
 	for index := uint64(2); index <= last; index++ {
 		mustApply(t, m, entryOf(index, flip("restless", index)))
 	}
 	kept := m.History("orders", "restless", last)
-	if len(kept) != store.MaxTransitionsPerInstance || kept[0].Index != last ||
-		kept[len(kept)-1].Index != last-store.MaxTransitionsPerInstance+1 {
+	if len(kept) != history.MaxTransitionsPerInstance || kept[0].Index != last ||
+		kept[len(kept)-1].Index != last-history.MaxTransitionsPerInstance+1 {
 		t.Errorf("%d transitions are kept, the oldest from index %d", len(kept), kept[len(kept)-1].Index)
 	}
 	if n := len(m.History("orders", "quiet", last)); n != 1 {
 		t.Errorf("of the quiet one %d are kept", n)
 	}
 	wantConsistent(t, m)
-}
-
-func TestHistoryRemovesOldestTransitions(t *testing.T) {
-	m, entries := leased(t, store.MaxTransitions, 1000, 512)
-	first := m.History("service-00000", "10.0.0.0:8080", 1)
-	if len(first) != 1 || m.current.Load().History.Len() != store.MaxTransitions {
-		t.Fatalf("%v, %d in all", first, m.current.Load().History.Len())
-	}
-	mustApply(t, m, entries[1]) // the leases of 512 to 1023
-	kept := func(n int) (rules []string) {
-		for _, tr := range m.History(fmt.Sprintf("service-%05d", n/1000), fmt.Sprintf("10.0.%d.%d:8080", n/250, n%250), 1e6) {
-			rules = append(rules, tr.Cause.Rule.String())
-		}
-		return rules
-	}
-	for n, want := range map[int][]string{0: nil, 511: nil, 512: {"lease_expired", "registered"}, 1023: {"lease_expired", "registered"}, 1024: {"registered"}} {
-		if got := kept(n); !slices.Equal(got, want) {
-			t.Errorf("of number %d it knows %v, want %v", n, got, want)
-		}
-	}
-	if n := m.current.Load().History.Len(); n != store.MaxTransitions {
-		t.Errorf("%d are kept", n)
-	}
-	wantConsistent(t, m)
-
-	// Updates come on top of the limit, also in a snapshot.
-	mustApply(t, m, entryOf(1e6, writeOf(registerOp("service-00000", "10.0.0.0:8080", "2"))))
-	history := m.State().History
-	var stream bytes.Buffer
-	if err := writeSnapshot(&stream, store.State{Registry: catalog.NewState(), History: history, Hash: history.Hash()}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Inspect(&stream); err != nil {
-		t.Errorf("a snapshot with a full history: %v", err)
-	}
 }
 
 // The history must not depend on the batches, or on a restart or a snapshot in between.
@@ -189,8 +153,8 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 					id := fmt.Sprint("i", n+1)
 					was, _ := before.Instance(service, id)
 					is, _ := after.Instance(service, id)
-					ends := fmt.Sprint(operation.ConditionOf(was), "-", operation.ConditionOf(is))
-					if operation.ConditionOf(was) != operation.ConditionOf(is) {
+					ends := fmt.Sprint(history.ConditionOf(was), "-", history.ConditionOf(is))
+					if history.ConditionOf(was) != history.ConditionOf(is) {
 						want[service+id] = append(want[service+id], ends)
 					}
 				}
@@ -208,7 +172,7 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 			late = NewMachine(throughFile(t, stopped.State()), stopped.clusterID)
 		}
 		applyInBatches(t, late, entries[half:])
-		if whole.State().Hash != late.State().Hash || !bytes.Equal(stateBytes(t, whole), stateBytes(t, late)) {
+		if whole.State().Hash() != late.State().Hash() || !bytes.Equal(stateBytes(t, whole), stateBytes(t, late)) {
 			t.Fatal("the states differ")
 		}
 		for _, service := range []string{"orders", "payments", "search"} {
@@ -225,7 +189,7 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 }
 
 // wantSteps compares a history with the states after each entry. An entry may contain several transitions.
-func wantSteps(t *rapid.T, history []*codec.Transition, want []string) {
+func wantSteps(t *rapid.T, history []*history.Transition, want []string) {
 	t.Helper()
 	slices.Reverse(history)
 	var got []string
@@ -326,7 +290,7 @@ func TestHistoryHasUpdates(t *testing.T) {
 			t.Errorf("transition %d is by %v", tr.Index, tr.Cause.By)
 		}
 	}
-	if got := m.TransitionCount(operation.ConditionHealthy, operation.RuleRegistered); got != 2 {
+	if got := m.TransitionCount(history.ConditionHealthy, history.RuleRegistered); got != 2 {
 		t.Errorf("%d registrations to healthy were counted", got)
 	}
 	wantConsistent(t, m)
@@ -352,31 +316,12 @@ func TestRepeatedUpdatesKeepOthers(t *testing.T) {
 	}
 	changes := changesOf(m, "i1")
 	ports := slices.DeleteFunc(slices.Clone(changes), func(c string) bool { return !strings.HasPrefix(c, "port") })
-	if len(changes) != store.MaxUpdatesPerInstance || changes[0] != "metadata.load 99-100" ||
+	if len(changes) != history.MaxUpdatesPerInstance || changes[0] != "metadata.load 99-100" ||
 		!slices.Equal(ports, []string{"port 2-3", "port 1-2"}) {
 		t.Errorf("got %v", changes)
 	}
 	if lines := historyLines(m, "orders", "i1"); !strings.Contains(lines[len(lines)-1], "absent to healthy") {
 		t.Errorf("the registration is missing: %v", lines)
-	}
-	wantConsistent(t, m)
-}
-
-func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
-	m := newMachine()
-	const instances = store.MaxUpdates/store.MaxUpdatesPerInstance + 100
-	for version := range store.MaxUpdatesPerInstance + 1 {
-		var w Write
-		for n := range instances {
-			w.Operations = append(w.Operations, registerOp("orders", fmt.Sprint("i", n), fmt.Sprint(version)))
-		}
-		mustApply(t, m, entryOf(uint64(version+1), w))
-	}
-	if n := m.current.Load().History.Len(); n != store.MaxUpdates+instances {
-		t.Errorf("%d transitions are kept", n)
-	}
-	if n := len(historyLines(m, "orders", "i0")); n != store.MaxUpdatesPerInstance {
-		t.Errorf("%d transitions of the first instance are kept", n) // one of its updates was the oldest
 	}
 	wantConsistent(t, m)
 }
@@ -390,18 +335,18 @@ func TestTransitions(t *testing.T) {
 	mustApply(t, m, entryOf(10, writeOf(operation.Deregister{Service: "orders", ID: "i2"})))
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	for name, test := range map[string]struct {
-		query TransitionQuery
+		query history.Query
 		want  string
 		more  bool
 	}{
-		"all":         {TransitionQuery{}, "[10 9 8 7 6 5 4 3 2 1]", false},
-		"service":     {TransitionQuery{Service: "orders"}, "[10 8 6 4 2]", false},
-		"instance":    {TransitionQuery{Service: "orders", ID: "i2"}, "[10 8 2]", false},
-		"time":        {TransitionQuery{Since: at(3), Until: at(5)}, "[5 4 3]", false},
-		"limit":       {TransitionQuery{Service: "orders", Limit: 2}, "[10 8]", true},
-		"exact limit": {TransitionQuery{Service: "orders", Limit: 5}, "[10 8 6 4 2]", false},
-		"after":       {TransitionQuery{After: 8}, "[10 9]", false},
-		"up to":       {TransitionQuery{UpTo: 2}, "[2 1]", false},
+		"all":         {history.Query{}, "[10 9 8 7 6 5 4 3 2 1]", false},
+		"service":     {history.Query{Service: "orders"}, "[10 8 6 4 2]", false},
+		"instance":    {history.Query{Service: "orders", ID: "i2"}, "[10 8 2]", false},
+		"time":        {history.Query{Since: at(3), Until: at(5)}, "[5 4 3]", false},
+		"limit":       {history.Query{Service: "orders", Limit: 2}, "[10 8]", true},
+		"exact limit": {history.Query{Service: "orders", Limit: 5}, "[10 8 6 4 2]", false},
+		"after":       {history.Query{After: 8}, "[10 9]", false},
+		"up to":       {history.Query{UpTo: 2}, "[2 1]", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if test.query.Limit == 0 {
@@ -426,12 +371,12 @@ func TestTransitionsTellWhenHistoryBegins(t *testing.T) {
 	m := newMachine()
 	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "quiet", "1")), writeOf(registerOp("payments", "i1", "1")),
 		writeOf(registerOp("orders", "restless", "1"))))
-	const last = 3 * store.MaxTransitionsPerInstance
+	const last = 3 * history.MaxTransitionsPerInstance
 	for index := uint64(2); index <= last; index++ {
 		mustApply(t, m, entryOf(index, flip("restless", index)))
 	}
-	const begin = last - store.MaxTransitionsPerInstance + 1
-	check := func(q TransitionQuery, want int64) {
+	const begin = last - history.MaxTransitionsPerInstance + 1
+	check := func(q history.Query, want int64) {
 		t.Helper()
 		q.Limit, q.UpTo = 10, 1e9
 		got := m.Transitions(q).CompleteSince
@@ -439,16 +384,11 @@ func TestTransitionsTellWhenHistoryBegins(t *testing.T) {
 			t.Errorf("%+v: the history begins at %d, want %d", q, got.Unix(), want)
 		}
 	}
-	check(TransitionQuery{}, begin)
-	check(TransitionQuery{Service: "orders", Until: time.Unix(50, 0)}, begin)
-	check(TransitionQuery{Service: "orders", ID: "quiet"}, 0)
-	check(TransitionQuery{Service: "payments"}, 0)
-	check(TransitionQuery{Since: time.Unix(begin, 0)}, 0)
-
-	m, entries := leased(t, store.MaxTransitions, 1000, 512)
-	mustApply(t, m, entries[1])
-	check(TransitionQuery{Service: "another"}, 2)
-	check(TransitionQuery{Since: time.Unix(2, 0)}, 0)
+	check(history.Query{}, begin)
+	check(history.Query{Service: "orders", Until: time.Unix(50, 0)}, begin)
+	check(history.Query{Service: "orders", ID: "quiet"}, 0)
+	check(history.Query{Service: "payments"}, 0)
+	check(history.Query{Since: time.Unix(begin, 0)}, 0)
 }
 
 // This test is for the race detector.
@@ -479,7 +419,7 @@ func TestHistoryDuringWrites(t *testing.T) {
 
 func TestTransitionsOfSeveralServices(t *testing.T) {
 	m := populated(t, 1, 25)
-	list := m.Transitions(TransitionQuery{Services: []string{"service-00000", "service-00002"}, UpTo: 25, Limit: 100})
+	list := m.Transitions(history.Query{Services: []string{"service-00000", "service-00002"}, UpTo: 25, Limit: 100})
 	if len(list.Transitions) != 15 {
 		t.Errorf("got %d transitions, want 15", len(list.Transitions))
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-func recordsByKey(records store.IdempotencyRecords) map[string]*codec.IdempotencyRecord {
-	byKey := map[string]*codec.IdempotencyRecord{}
+func recordsByKey(records store.IdempotencyRecords) map[string]*store.IdempotencyRecord {
+	byKey := map[string]*store.IdempotencyRecord{}
 	for _, record := range records.Since(0) {
 		byKey[record.Key] = record
 	}
@@ -23,18 +23,19 @@ func recordsByKey(records store.IdempotencyRecords) map[string]*codec.Idempotenc
 
 // remember keeps the result of a write with an idempotency key.
 func (t *txn) remember(w Write, results []operation.Result, err error) {
-	record := &codec.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: t.entry.index}
+	record := &store.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: t.entry.index}
 	if err != nil {
-		record.Error = codec.ErrorCodeOf(err)
+		record.Error = store.ErrorCodeOf(err)
 		if op, ok := errors.AsType[*operation.Error](err); ok {
 			record.FailedOperation = op.Position
 		}
 	}
 	for _, result := range results {
-		record.Effects = append(record.Effects, codec.EffectOf(result))
+		record.Effects = append(record.Effects, store.EffectOf(result))
 	}
-	records, forgotten := t.state.Idempotency.Add(record)
-	t.state.Idempotency, t.machine.records[w.Key] = records, record
+	records, forgotten := t.state.Idempotency().Add(record)
+	store.Set(&t.state, records)
+	t.machine.records[w.Key] = record
 	if forgotten != nil {
 		delete(t.machine.records, forgotten.Key)
 	}
@@ -42,7 +43,7 @@ func (t *txn) remember(w Write, results []operation.Result, err error) {
 
 // repeat returns the result of the first write with an idempotency key to another write with the same key. The status and
 // the indexes of an instance in the result may be newer than they were.
-func (t *txn) repeat(record *codec.IdempotencyRecord, w Write) (Result, error) {
+func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	switch {
 	case record.Request != requestHash(w):
 		err := fmt.Errorf("%w: the idempotency key %q was used for another write at index %d; use a new key for each write",
@@ -85,7 +86,7 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 }
 
 // requestHash identifies the content of a write. A client that sends it again may have another address.
-func requestHash(w Write) (h codec.RequestHash) {
+func requestHash(w Write) (h store.RequestHash) {
 	w.Key, w.By = "", codec.Client{}
 	sum := sha256.Sum256(w.encode())
 	copy(h[:], sum[:])

@@ -7,18 +7,17 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch, Snapshot and Restore, one at a
@@ -38,10 +37,8 @@ type Machine struct {
 
 	mu        sync.Mutex                          // held while the state changes
 	lastEntry uint64                              // the newest entry that Raft has passed since the start
-	records   map[string]*codec.IdempotencyRecord // those of the state, by key
-	history   historyIndex
-
-	transitions [operation.NumConditions][operation.NumRules]atomic.Uint64 // see [Machine.TransitionCount]
+	records   map[string]*store.IdempotencyRecord // those of the state, by key
+	history   history.Index
 }
 
 // NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own snapshot on, and the
@@ -53,15 +50,15 @@ func NewMachine(state store.State, clusterID func() string) *Machine {
 		decoders: operations(), failed: make(chan error, 1),
 	}
 	m.setState(&state)
-	m.hashes.reset(state.Index, state.Hash)
+	m.hashes.reset(state.Index, state.Hash())
 	return m
 }
 
 // setState replaces the whole state, without telling the readers.
 func (m *Machine) setState(next *store.State) {
 	m.current.Store(next)
-	m.records = recordsByKey(next.Idempotency)
-	m.history.reset(next.History)
+	m.records = recordsByKey(next.Idempotency())
+	m.history.Reset(next.History())
 }
 
 // Catalog returns the state that readers see.
@@ -80,12 +77,6 @@ func (m *Machine) State() store.State {
 	s := *m.current.Load()
 	s.ClusterID = m.clusterID()
 	return s
-}
-
-// HashAt returns the hash of the state after an entry, if the machine is healthy and still has the hash.
-func (m *Machine) HashAt(index uint64) (codec.Hash, bool) {
-	hash, ok := m.hashes.get(index)
-	return hash, ok && m.Healthy() == nil
 }
 
 // Observer is notified of all changes of the state, in order. The machine calls it before the writers get their results, and
@@ -193,29 +184,17 @@ func serviceNames(a, b *catalog.State) []string {
 // machine change with each entry.
 type txn struct {
 	machine  *Machine
-	state    store.State // without the changes in registry; its hash covers the registry and the staged restore only
+	state    store.State // without the changes in registry
 	registry *catalog.Txn
 	entry    *logEntry // that is being applied
 	replaced bool      // a restore has replaced the state
-	counted  int       // the changes that are in the hash and the history
+	recorded int       // the changes that are in the history
 }
 
 func (m *Machine) newTxn() *txn {
 	t := &txn{machine: m, state: *m.current.Load()}
 	t.registry = t.state.Registry.Txn()
-	t.state.Hash.RemoveAll(t.state.Idempotency.Hash())
-	t.state.Hash.RemoveAll(t.state.History.Hash())
-	t.state.Hash.RemoveAll(t.state.Events.Hash())
 	return t
-}
-
-// hash returns the hash of the whole state.
-func (t *txn) hash() codec.Hash {
-	hash := t.state.Hash
-	hash.AddAll(t.state.Idempotency.Hash())
-	hash.AddAll(t.state.History.Hash())
-	hash.AddAll(t.state.Events.Hash())
-	return hash
 }
 
 // apply applies the operations of an entry and returns a [Result] or an error for each.
@@ -238,25 +217,6 @@ func (t *txn) apply(e *logEntry) []any {
 	return responses
 }
 
-// recordChanges adds the newest changes of instances to the hash and the history.
-func (t *txn) recordChanges(by codec.Client) {
-	t.machine.history.mu.Lock()
-	defer t.machine.history.mu.Unlock()
-	for change := range t.registry.ChangesFrom(t.counted) {
-		if change.Old != nil {
-			t.state.Hash.Remove(change.Old)
-		}
-		if change.New != nil {
-			t.state.Hash.Add(change.New)
-		}
-		t.state.History = t.machine.recordTransition(t.state.History, t.entry, by, change)
-		t.counted++
-	}
-	added, removed := t.registry.TakeRetainedChanges()
-	t.state.Hash.AddAll(codec.RetainedHash(added))
-	t.state.Hash.RemoveAll(codec.RetainedHash(removed))
-}
-
 // publish shows the new state to readers.
 func (t *txn) publish() {
 	m := t.machine
@@ -264,7 +224,7 @@ func (t *txn) publish() {
 		return
 	}
 	next := t.state
-	next.Hash, next.Registry = t.hash(), t.registry.Commit()
+	next.Registry = t.registry.Commit()
 	if t.replaced {
 		m.replace(&next)
 		return
@@ -272,50 +232,4 @@ func (t *txn) publish() {
 	m.current.Store(&next)
 	m.catalog.Publish(next.Registry, t.registry.Changed())
 	m.observer.Applied(t.registry.ChangesFrom(0))
-}
-
-// keptHashes is the number of entries for which a machine knows the hash of the state. Nodes compare their states at an
-// index that one of them has just applied. At a few thousand entries per second, the others have about a second to answer.
-const keptHashes = 4096
-
-// hashRing has the hashes of the state after the last entries. It has one for each entry, not for each batch, because the
-// nodes get the entries in different batches.
-type hashRing struct {
-	mu   sync.Mutex
-	ring [keptHashes]hashAt
-	next int // the position of the next hash
-	len  int
-}
-
-type hashAt struct {
-	index uint64
-	hash  codec.Hash
-}
-
-// add adds the hash after an entry. The index must be higher than all before.
-func (r *hashRing) add(index uint64, hash codec.Hash) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ring[r.next] = hashAt{index, hash}
-	r.next = (r.next + 1) % keptHashes
-	r.len = min(r.len+1, keptHashes)
-}
-
-// reset forgets all hashes and adds one.
-func (r *hashRing) reset(index uint64, hash codec.Hash) {
-	r.mu.Lock()
-	r.next, r.len = 0, 0
-	r.mu.Unlock()
-	r.add(index, hash)
-}
-
-func (r *hashRing) get(index uint64) (codec.Hash, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	at := func(n int) hashAt { return r.ring[(r.next-r.len+n+keptHashes)%keptHashes] } // 0 is the oldest
-	n := sort.Search(r.len, func(n int) bool { return at(n).index >= index })
-	if n == r.len || at(n).index != index {
-		return codec.Hash{}, false
-	}
-	return at(n).hash, true
 }

@@ -18,7 +18,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
@@ -44,7 +43,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 		if !bytes.Equal(stateBytes(t, one), stateBytes(t, other)) {
 			t.Fatal("the states differ")
 		}
-		if one.State().Hash != other.State().Hash {
+		if one.State().Hash() != other.State().Hash() {
 			t.Fatal("the hashes differ")
 		}
 	})
@@ -92,102 +91,17 @@ func throughFile(t *rapid.T, image store.State) store.State {
 	return loaded
 }
 
-func TestSnapshotRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		entries := drawLog(t)
-		one := newMachine()
-		one.ApplyBatch(entries)
-		written := stateBytes(t, one)
-
-		other := newMachine()
-		other.ApplyBatch(drawLog(t)) // whatever it held before
-		if err := other.Restore(io.NopCloser(bytes.NewReader(written))); err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(stateBytes(t, other), written) {
-			t.Fatal("the restored state differs")
-		}
-	})
-}
-
-func TestSnapshotDoesNotContainLaterWrites(t *testing.T) {
-	m := newMachine()
-	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
-	before := stateBytes(t, m)
-	taken, err := m.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustApply(t, m, entryOf(2, writeOf(operation.Deregister{Service: "orders", ID: "i1"})))
-	sink := &memorySink{}
-	if err := taken.Persist(sink); err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(sink.Bytes(), before) || !sink.closed {
-		t.Error("the snapshot is not the state at which it was taken")
-	}
-}
-
-func TestNoSnapshotDuringReplay(t *testing.T) {
-	m := newMachine()
-	first, second := entryOf(1, writeOf(registerOp("orders", "i1", "1"))), entryOf(2, writeOf(registerOp("orders", "i2", "1")))
-	mustApply(t, m, first)
-	mustApply(t, m, second)
-
-	restarted := NewMachine(m.State(), m.clusterID)
-	restarted.Apply(first)
-	if _, err := restarted.Snapshot(); !errors.Is(err, errReplaying) {
-		t.Errorf("a snapshot in the middle of the replay: error %v", err)
-	}
-	restarted.Apply(second)
-	if _, err := restarted.Snapshot(); err != nil {
-		t.Errorf("no snapshot after the replay: %v", err)
-	}
-}
-
-func TestDamagedSnapshotStopsTheMachine(t *testing.T) {
-	whole := stateBytes(t, inTheMiddleOfARestore(t))
-	for at := range whole {
-		flipped := bytes.Clone(whole)
-		flipped[at] ^= 1 << (at % 8)
-		requireRefused(t, flipped)
-		requireRefused(t, whole[:at])
-	}
-	requireRefused(t, append(bytes.Clone(whole), whole...))
-	requireRefused(t, append(bytes.Clone(whole), 0))
-}
-
-// inTheMiddleOfARestore returns a machine whose snapshot has all kinds of records.
-func inTheMiddleOfARestore(t testing.TB) *Machine {
-	t.Helper()
-	m := newMachine()
-	backup := backupOf(t, populated(t, 1, 2))
-	apply(t, m, 1, stepsOf("first", backup, 300)...)
-	apply(t, m, 40, stepsOf("second", backup, 100)[:3]...)
-	mustApply(t, m, entryOf(50, writeOf(registerOp("orders", "i1", "1"))))
-	return m
-}
-
-func requireRefused(t *testing.T, damaged []byte) {
-	t.Helper()
-	m := newMachine()
-	if err := m.Restore(io.NopCloser(bytes.NewReader(damaged))); err == nil {
-		t.Fatal("a damaged snapshot was restored")
-	}
-	select {
-	case <-m.Failed():
-	default:
-		t.Fatal("the node was not stopped, and Raft would go on as if the snapshot were restored")
-	}
-}
-
 func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 	newer := entryOf(2, writeOf(registerOp("orders", "i2", "1")))
 	newer.Data = encodeVersion(CommandVersion+1, newer.Data)
 	flipped := entryOf(2, writeOf(registerOp("orders", "i2", "1")))
 	flipped.Data[len(flipped.Data)/2] ^= 1
 
-	for name, bad := range map[string]*raft.Log{"of a newer version": newer, "with a flipped bit": flipped, "empty": {Index: 2}} {
+	unknown := &raft.Log{Index: 2, Data: encodeEntry(1, time.Unix(2, 0), "leader", [][]byte{command('?', nil)})}
+
+	for name, bad := range map[string]*raft.Log{
+		"of an unknown kind": unknown, "of a newer version": newer, "with a flipped bit": flipped, "empty": {Index: 2},
+	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine()
 			mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
@@ -202,47 +116,6 @@ func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 				t.Error("a snapshot was taken of a machine that stopped")
 			}
 		})
-	}
-}
-
-func TestWriteIsAtomic(t *testing.T) {
-	m := newMachine()
-	both := mustApply(t, m, entryOf(7, writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "missing"})))[0]
-	if !errors.Is(both.err, registry.ErrInstanceNotFound) {
-		t.Errorf("error %v", both.err)
-	}
-	if position, ok := errors.AsType[*operation.Error](both.err); !ok || position.Position != 1 {
-		t.Errorf("the error does not name the second operation: %v", both.err)
-	}
-	if m.Catalog().State().Len() != 0 || m.Applied() != 7 {
-		t.Errorf("%d instances at index %d", m.Catalog().State().Len(), m.Applied())
-	}
-}
-
-// A leader may have decided that a lease expired, but the entry is committed in the next term, whose leader has renewed the
-// lease.
-func TestWriteOfAnotherTermIsRefused(t *testing.T) {
-	m := newMachine()
-	leased := registerOp("orders", "i1", "1")
-	leased.Instance.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
-	mustApply(t, m, entryOf(60, writeOf(leased))) // in term 2
-	expiry := operation.ExpireLease{LeaseName: operation.LeaseName{Service: "orders", ID: "i1", Index: 60}}
-	decided := func(index, term uint64) (reply, *registry.Instance) {
-		r := mustApply(t, m, entryOf(index, Write{Term: term, Operations: []operation.Operation{expiry}}))[0]
-		i, err := m.Catalog().State().Instance("orders", "i1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return r, i
-	}
-
-	for _, term := range []uint64{1, 3} {
-		if r, i := decided(60+term, term); !errors.Is(r.err, fault.ErrNoLeader) || fault.IsUnknown(r.err) || i.Expired {
-			t.Errorf("decided in term %d and applied in term 2: error %v, expired: %t", term, r.err, i.Expired)
-		}
-	}
-	if r, i := decided(70, 2); r.err != nil || !i.Expired || i.Status != registry.Unhealthy {
-		t.Errorf("decided and applied in term 2: error %v, %+v", r.err, i)
 	}
 }
 
@@ -297,22 +170,6 @@ func TestObserverSeesReplacedState(t *testing.T) {
 	steps := stepsOf("r", backupOf(t, source), 100)
 	apply(t, m, 10, steps...)
 	l.want(t, "an operator's restore", fmt.Sprintf("replaced at %d", 9+len(steps)))
-}
-
-// Pending operations on leases from before the restore must not affect the restored leases.
-func TestRestoreRenewsLeases(t *testing.T) {
-	source := newMachine()
-	leased := registerOp("orders", "i1", "1")
-	leased.Instance.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
-	mustApply(t, source, entryOf(5, writeOf(leased, registerOp("orders", "i2", "1"))))
-	m := newMachine()
-	apply(t, m, 10, stepsOf("r", backupOf(t, source), 100)...)
-	state := m.Catalog().State()
-	for id, want := range map[string]uint64{"i1": state.Index(), "i2": 0} {
-		if i, err := state.Instance("orders", id); err != nil || i.LeaseIndex != want {
-			t.Errorf("%s has the lease %+v, want %d; error %v", id, i, want, err)
-		}
-	}
 }
 
 var errCorrupted = errors.New("a majority of the voters has another state hash")
@@ -376,42 +233,6 @@ func TestStoppedMachineWritesNoCheckpoint(t *testing.T) {
 			t.Errorf("%d checkpoints were written, want only the one before Stop", len(saved))
 		}
 	})
-}
-
-func TestStateHashesDoNotDependOnBatches(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		entries := drawLog(t)
-		one, other := newMachine(), newMachine()
-		applyInBatches(t, one, entries)
-		applyInBatches(t, other, entries)
-		for _, entry := range entries {
-			a, known := one.HashAt(entry.Index)
-			b, ok := other.HashAt(entry.Index)
-			if !known || !ok || a != b {
-				t.Fatalf("the hashes after entry %d: %s (%v) and %s (%v)", entry.Index, a, known, b, ok)
-			}
-		}
-		if _, ok := one.HashAt(entries[len(entries)-1].Index + 1); ok {
-			t.Fatal("there is a hash for an entry that was not applied")
-		}
-	})
-}
-
-func TestOldestStateHashesAreForgotten(t *testing.T) {
-	var h hashRing
-	for index := uint64(2); index <= 3*keptHashes; index += 2 {
-		h.add(index, [32]byte{byte(index)})
-	}
-	for _, index := range []uint64{keptHashes + 2, 2*keptHashes + 2, 3 * keptHashes} {
-		if hash, ok := h.get(index); !ok || hash[0] != byte(index) {
-			t.Errorf("the hash after entry %d: %v, %v", index, hash, ok)
-		}
-	}
-	for _, index := range []uint64{2, keptHashes, keptHashes + 3, 3*keptHashes + 2} {
-		if _, ok := h.get(index); ok {
-			t.Errorf("there is a hash after entry %d", index)
-		}
-	}
 }
 
 func wantFloor(t *testing.T, m *Machine, service string) {

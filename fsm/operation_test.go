@@ -63,25 +63,6 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 	}
 }
 
-func FuzzDecodeWrite(f *testing.F) {
-	f.Add(writeOf(registerOp("orders", "i1", "1")).encode())
-	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).encode())
-	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.encode())
-	f.Fuzz(func(t *testing.T, b []byte) {
-		w, err := decodeWrite(b)
-		if err != nil {
-			return
-		}
-		again, err := decodeWrite(w.(Write).encode())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(w.(Write).encode(), again.(Write).encode()) {
-			t.Fatal("a write that was read is written otherwise the second time")
-		}
-	})
-}
-
 func TestResultRoundTrip(t *testing.T) {
 	m := newMachine()
 	outcome := mustApply(t, m, entryOf(3, writeOf(registerOp("orders", "i1", "1"), registerOp("orders", "i2", "1"))))[0].outcome

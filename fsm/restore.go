@@ -1,22 +1,16 @@
 package fsm
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are staged
@@ -24,10 +18,9 @@ import (
 const (
 	// MaxSnapshotSize limits the snapshot of a restore to more than a million instances. Each node has it in memory, together
 	// with the old and the new state.
-	MaxSnapshotSize = 512 << 20
+	MaxSnapshotSize = store.MaxStagedBytes
 
 	maxChunkSize = 256 << 10
-	maxChunks    = 2 * MaxSnapshotSize / maxChunkSize
 
 	// stepTimeout limits one attempt to commit a step, and stepPatience all attempts. That is enough for a few elections.
 	stepTimeout       = 10 * time.Second
@@ -36,197 +29,6 @@ const (
 
 	abortTimeout = 10 * time.Second
 )
-
-const kindRestoreStep = 'R'
-
-// restoreStep is an operation of a restore.
-type restoreStep struct {
-	id     string // of the restore
-	kind   stepKind
-	number uint64 // of a chunk, from 0
-	data   []byte // of a chunk; for a commit, the SHA-256 of the whole snapshot
-	by     codec.Client
-}
-
-type stepKind uint64
-
-const (
-	stepChunk  stepKind = 1 // stages a chunk; chunk 0 begins a restore and aborts an unfinished one
-	stepCommit stepKind = 2 // replaces the state
-	stepAbort  stepKind = 3 // discards the chunks
-)
-
-const (
-	stepFieldID     protowire.Number = 1
-	stepFieldKind   protowire.Number = 2
-	stepFieldNumber protowire.Number = 3
-	stepFieldData   protowire.Number = 4
-	stepFieldBy     protowire.Number = 5
-)
-
-func (restoreStep) Keys() []string  { return nil }
-func (restoreStep) MinVersion() int { return 1 }
-
-// Idempotent returns false: a repeated step has no effect, but it fails if another restore has begun. [Restore] repeats steps
-// itself, so that it knows when the outcome is unknown.
-func (restoreStep) Idempotent() bool { return false }
-
-func (s restoreStep) Validate() error {
-	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
-		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
-	}
-	return nil
-}
-
-func (s restoreStep) Command() []byte {
-	b := appendBytes(nil, stepFieldID, []byte(s.id))
-	b = appendVarint(b, stepFieldKind, uint64(s.kind))
-	b = appendVarint(b, stepFieldNumber, s.number)
-	b = codec.AppendClient(b, stepFieldBy, s.by)
-	return command(kindRestoreStep, appendBytes(b, stepFieldData, s.data))
-}
-
-// decodeRestoreStep returns a step whose data is a part of b.
-func decodeRestoreStep(b []byte) (Operation, error) {
-	var s restoreStep
-	err := codec.EachField(b, func(f codec.Field) (err error) {
-		switch f.Number {
-		case stepFieldID:
-			s.id = string(f.Bytes)
-		case stepFieldKind:
-			s.kind = stepKind(f.Varint)
-		case stepFieldNumber:
-			s.number = f.Varint
-		case stepFieldData:
-			s.data = f.Bytes
-		case stepFieldBy:
-			s.by, err = codec.DecodeClient(f.Bytes)
-		}
-		return err
-	})
-	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepAbort) {
-		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
-	}
-	return s, err
-}
-
-// commitsRestore reports whether an operation may replace the state.
-func commitsRestore(op Operation) bool {
-	s, ok := op.(restoreStep)
-	return ok && s.kind == stepCommit
-}
-
-func (s restoreStep) apply(t *txn) (_ Result, err error) {
-	staging := t.state.Restore
-	switch last := staging.LastResult(); {
-	case s.kind == stepChunk:
-		staging, err = addChunk(staging, s)
-	case s.id == last.ID: // The step was repeated, because its result was lost.
-		return restoreResult(last), nil
-	case s.id != staging.ID():
-		err = errRestoreEnded(s.id)
-	case s.kind == stepAbort:
-		staging = staging.Discard()
-	default:
-		var next *store.State
-		if next, err = restoredState(&t.state, t.entry, s); err == nil {
-			next.Events, next.History = t.state.Events, t.machine.recordRestore(&t.state, next, t.entry, s.by)
-			t.state, t.registry, t.replaced = *next, next.Registry.Txn(), true
-			t.addEvents(store.ClusterEvent{
-				Type:   store.Restored,
-				Reason: fmt.Sprintf("%d instances, requested by %s %s", next.Registry.Len(), s.by.UserAgent, s.by.Address),
-			})
-			return restoreResult(next.Restore.LastResult()), nil
-		}
-		staging = staging.Discard()
-	}
-	t.state.Hash.RemoveAll(t.state.Restore.Hash())
-	t.state.Hash.AddAll(staging.Hash())
-	t.state.Restore = staging
-	return Result{}, err
-}
-
-// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again.
-func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
-	if err := s.Validate(); err != nil { // A snapshot could not hold such a chunk.
-		return staging, err
-	}
-	next := uint64(len(staging.Chunks()))
-	switch {
-	case s.id == staging.LastResult().ID:
-		return staging, fmt.Errorf("%w: restore %s is finished", fault.ErrConflict, s.id)
-	case s.id != staging.ID() && s.number > 0:
-		return staging, errRestoreEnded(s.id)
-	case s.id != staging.ID():
-	case s.number < next && bytes.Equal(s.data, staging.Chunks()[s.number]):
-		return staging, nil
-	case s.number != next:
-		return staging, fmt.Errorf("%w: got chunk %d instead of chunk %d", fault.ErrConflict, s.number, next)
-	case next == maxChunks || staging.Size()+len(s.data) > MaxSnapshotSize:
-		return staging, fmt.Errorf("%w: a snapshot must not have more than %d bytes and %d chunks",
-			registry.ErrInvalid, MaxSnapshotSize, maxChunks)
-	}
-	return staging.Add(s.id, bytes.Clone(s.data)), nil // Raft may reuse the memory of the entry.
-}
-
-func errRestoreEnded(id string) error {
-	return fmt.Errorf("%w: restore %s is not in progress any more: it was aborted, or another restore has begun",
-		fault.ErrConflict, id)
-}
-
-// restoredState returns the state of the staged snapshot, without the history and the events of the cluster. All indexes are
-// those of the entry. There are no idempotency records, because they describe writes that the restore has undone.
-func restoredState(before *store.State, e *logEntry, s restoreStep) (*store.State, error) {
-	chunks := before.Restore.Chunks()
-	sum := sha256.New()
-	readers := make([]io.Reader, len(chunks))
-	for i, chunk := range chunks {
-		sum.Write(chunk) // never returns an error
-		readers[i] = bytes.NewReader(chunk)
-	}
-	if !bytes.Equal(sum.Sum(nil), s.data) {
-		return nil, fmt.Errorf("%w: the staged snapshot has another checksum than the one that was sent; nothing was changed, try again",
-			fault.ErrConflict)
-	}
-	next := &store.State{
-		Index: e.index, Term: e.term, Commands: before.Commands,
-		Idempotency: before.Idempotency.Clear(),
-	}
-	txn := catalog.NewState().Txn()
-	txn.FinishRestore(e.index)
-	txn.SetTime(e.proposedAt)
-	r, err := readStream(io.MultiReader(readers...), func(i *registry.Instance, _ snapshotService) {
-		i.CreateIndex, i.ModifyIndex, i.Incarnation = e.index, e.index, e.index
-		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
-		if i.Lease != nil {
-			i.LeaseIndex = e.index
-		}
-		for n := range i.Checks {
-			i.Checks[n].Preserved = false // The health checks decide it again.
-		}
-		txn.Restore(i)
-		next.Hash.Add(i)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
-	}
-	txn.RestoreRetained(r.retained)
-	next.Hash.AddAll(codec.RetainedHash(r.retained))
-	next.Registry = txn.Commit()
-	services := 0
-	for range next.Registry.Services() {
-		services++
-	}
-	next.Restore = before.Restore.Finish(store.RestoreResult{
-		ID: s.id, Index: e.index, Instances: next.Registry.Len(), Services: services,
-	})
-	next.Hash.AddAll(next.Restore.Hash())
-	return next, nil
-}
-
-func restoreResult(r store.RestoreResult) Result {
-	return Result{Index: r.Index, Restored: true, Instances: r.Instances, Services: r.Services}
-}
 
 // Restore replaces the state of all nodes with a snapshot, at the same index. The history names the client that requested it.
 // Call [Inspect] first: the nodes refuse a snapshot with another checksum than sum. Restore waits if there is no leader for a

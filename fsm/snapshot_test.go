@@ -3,42 +3,19 @@ package fsm
 import (
 	"bytes"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"io"
 	"slices"
 	"strings"
 	"testing"
-	"testing/iotest"
 
-	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 )
-
-func TestInspect(t *testing.T) {
-	m := populated(t, 7, 25)
-	b := backupOf(t, m)
-	backup, err := m.Backup()
-	if err != nil {
-		t.Fatal(err)
-	}
-	got, err := Inspect(bytes.NewReader(b))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := Summary{
-		Format: 1, ClusterID: "test-cluster", Index: 31, Term: 1, StateHash: backup.state.Hash.String(), Instances: 25,
-		Services: []ServiceSummary{{"service-00000", 16, 10}, {"service-00001", 26, 10}, {"service-00002", 31, 5}},
-		Bytes:    int64(len(b)), SHA256: sha256.Sum256(b),
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("summary (-want +got):\n%s", diff)
-	}
-}
 
 // An older program must not start on a state that it can not read.
 func TestStateKeepsNewestCommandVersion(t *testing.T) {
@@ -46,7 +23,9 @@ func TestStateKeepsNewestCommandVersion(t *testing.T) {
 	if got := populated(t, 1, 5).State().Commands; got != 1 {
 		t.Errorf("after entries of version 1 it is %d", got)
 	}
-	m := NewMachine(store.State{Registry: catalog.NewState(), Commands: newer}, newMachine().clusterID)
+	state := store.NewState()
+	state.Commands = newer
+	m := NewMachine(state, newMachine().clusterID)
 	mustApply(t, m, entryOf(101, writeOf(registerOp("later", "i0", "1"))))
 	restored := newMachine()
 	if err := restored.Restore(io.NopCloser(bytes.NewReader(backupOf(t, m)))); err != nil {
@@ -59,23 +38,8 @@ func TestStateKeepsNewestCommandVersion(t *testing.T) {
 	}
 }
 
-func TestBackupIsDeterministic(t *testing.T) {
-	m := populated(t, 1, 25)
-	backup, err := m.Backup()
-	if err != nil {
-		t.Fatal(err)
-	}
-	one := backupOf(t, m)
-	mustApply(t, m, entryOf(100, writeOf(registerOp("later", "i0", "1"))))
-	var other bytes.Buffer
-	n, err := backup.WriteTo(&other)
-	if err != nil || n != int64(other.Len()) || !bytes.Equal(one, other.Bytes()) {
-		t.Errorf("the second time: %d bytes counted, %d written, error %v", n, other.Len(), err)
-	}
-}
-
 // restream returns a stream of records with valid checksums and a valid trailer.
-func restream(t testing.TB, instances int, payloads ...[]byte) []byte {
+func restream(t testing.TB, payloads ...[]byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := codec.NewWriter(&b, maxRecordSize)
@@ -86,11 +50,7 @@ func restream(t testing.TB, instances int, payloads ...[]byte) []byte {
 			t.Fatal(err)
 		}
 	}
-	trailer, err := json.Marshal(snapshotTrailer{instances, sum.Sum(nil)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Append(append([]byte{kindTrailer}, trailer...)); err != nil {
+	if err := w.Append(sum.Sum([]byte{kindTrailer})); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
@@ -115,46 +75,47 @@ func payloadsOf(t testing.TB, stream []byte) [][]byte {
 
 func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 	good := payloadsOf(t, backupOf(t, populated(t, 1, 12)))
-	header, first, last := good[0], good[1:12], good[12:] // header; service, ten instances; service, two instances
-	transition := codec.AppendTransition(
-		[]byte("X12345678"),
-		&codec.Transition{Service: "a", ID: "b", Cause: &codec.Cause{Rule: operation.RuleRegistered}},
-	)
-	join := func(parts ...[][]byte) [][]byte {
-		var all [][]byte
-		for _, part := range parts {
-			all = append(all, part...)
-		}
-		return all
+	header, instances, services := good[:1], good[1:13], good[13:]
+	record := func(kind byte, key, value string) [][]byte {
+		return [][]byte{appendRecord(nil, kind, []byte(key), []byte(value))}
 	}
+	headerWith := func(old, next string) [][]byte { return [][]byte{bytes.Replace(good[0], []byte(old), []byte(next), 1)} }
+	service := func(name string) [][]byte { return record('S', name, "0123456789abcdef") }
+	transition := payloadsOf(t, stateBytes(t, populated(t, 1, 1)))[3:]
+	misplaced := record('I', "a\x00i", string(codec.AppendInstance(nil, &registry.Instance{Service: "b", ID: "i"})))
+	join := slices.Concat[[][]byte]
+	const wrongHash = "the state hash in the header does not match"
 	for name, c := range map[string]struct {
-		payloads  [][]byte
-		instances int
-		words     string
+		payloads [][]byte
+		words    string
 	}{
-		"nothing wrong":                     {good, 12, ""},
-		"the header is missing":             {good[1:], 12, "exactly one header"},
-		"the header comes twice":            {join(good[:1], good), 12, "exactly one header"},
-		"a newer format":                    {join([][]byte{bytes.Replace(header, []byte(`"format":1`), []byte(`"format":2`), 1)}, good[1:]), 12, "has format 2"},
-		"an instance is missing":            {good[:len(good)-1], 11, "the state hash in the header does not match"},
-		"and not counted":                   {good[:len(good)-1], 12, "11 instances instead of 12"},
-		"an instance comes twice":           {join(good, good[len(good)-1:]), 13, `instance "i1" of service "service-00001" comes after "i1"`},
-		"services in the wrong order":       {join(good[:1], last, first), 12, "comes after"},
-		"a service comes twice":             {join(good, last), 14, "comes after"},
-		"a service has no instance":         {join(good, [][]byte{[]byte(`S{"name":"z","index":1}`)}), 12, `"z" has no instance`},
-		"one in the middle has none":        {join(good[:1], [][]byte{[]byte(`S{"name":"a","index":1}`)}, good[1:]), 12, `"a" has no instance`},
-		"an instance among those of others": {join(good[:2], good[13:]), 2, "among those of"},
-		"a chunk of no restore":             {join(good, [][]byte{[]byte("Cchunk")}), 12, "belongs to no restore"},
-		"a chunk not in the hash":           {join(good, [][]byte{[]byte("Rr"), []byte("Cchunk")}), 12, "the state hash in the header does not match"},
-		"a restore not in the hash":         {join(good, [][]byte{[]byte(`F{"id":"r"}`)}), 12, "the state hash in the header does not match"},
-		"half a transition":                 {join(good, [][]byte{[]byte("X1234567")}), 12, "has no number"},
-		"a transition not in the hash":      {join(good, [][]byte{transition}), 12, "the state hash in the header does not match"},
-		"events not in the hash":            {join(good, [][]byte{[]byte(`E{"recorded":1}`)}), 12, "the state hash in the header does not match"},
-		"an unknown kind":                   {join(good, [][]byte{[]byte("?")}), 12, "unknown kind"},
-		"an empty record":                   {join(good, [][]byte{{}}), 12, "a record is empty"},
+		"nothing wrong":                     {good, ""},
+		"the header is missing":             {good[1:], "exactly one header"},
+		"the header comes twice":            {join(header, good), "exactly one header"},
+		"a newer format":                    {join(headerWith(`"format":1`, `"format":2`), good[1:]), "has format 2"},
+		"an instance is missing":            {join(headerWith(`"instances":12`, `"instances":11`), good[2:]), wrongHash},
+		"and not counted":                   {join(header, good[2:]), "11 instances instead of 12"},
+		"an instance comes twice":           {join(good[:2], good[1:]), `i0" of table instances comes after "service-00000\x00i0"`},
+		"instances in the wrong order":      {join(header, instances[10:], instances[:10], services), "comes after"},
+		"services in the wrong order":       {join(header, instances, services[1:], services[:1]), "but no record"},
+		"tables in the wrong order":         {join(header, transition, good[1:]), "comes after"},
+		"a service comes twice":             {join(good, services[1:]), "comes after"},
+		"a service is missing":              {good[:len(good)-1], "but no record"},
+		"a service has no instance":         {join(good, service("z")), `"z" has no instance`},
+		"one in the middle has none":        {join(header, instances, service("a"), services), `"a" has no instance`},
+		"an instance among those of others": {join(header, misplaced, good[1:]), "is misplaced"},
+		"a chunk of no restore":             {join(good, record('C', "staged/0000/", "chunk")), "belongs to no restore"},
+		"a chunk not in the hash":           {join(good, record('C', "staged/0000/r", "chunk")), wrongHash},
+		"a restore not in the hash":         {join(good, record('C', "last", `{"id":"r"}`)), wrongHash},
+		"half a transition":                 {join(good, record('X', "1234567", "")), "has no number"},
+		"a transition not in the hash":      {join(good, transition), wrongHash},
+		"events not in the hash":            {join(good, record('E', "events", `{"recorded":1}`)), wrongHash},
+		"an unknown kind":                   {join(good, record('?', "key", "")), "unknown kind"},
+		"a key that is cut off":             {join(good, [][]byte{{'X', 8}}), "has no key"},
+		"an empty record":                   {join(good, [][]byte{{}}), "a record is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := readSnapshot(bytes.NewReader(restream(t, c.instances, c.payloads...)))
+			_, _, err := readSnapshot(bytes.NewReader(restream(t, c.payloads...)), store.NewState().Loader())
 			if (err == nil) != (c.words == "") || err != nil && !strings.Contains(err.Error(), c.words) {
 				t.Errorf("read with error %v, want %q", err, c.words)
 			}
@@ -164,8 +125,8 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 
 func TestReadSnapshotRejectsRecordsAfterTrailer(t *testing.T) {
 	whole := backupOf(t, populated(t, 1, 3))
-	before := restream(t, 0, payloadsOf(t, whole)...)
-	empty := restream(t, 0)
+	before := restream(t, payloadsOf(t, whole)...)
+	empty := restream(t)
 	trailer := whole[len(before)-len(empty):] // both trailers are as long
 	if _, err := Inspect(bytes.NewReader(append(bytes.Clone(whole), trailer...))); err == nil ||
 		!strings.Contains(err.Error(), "after the trailer") {
@@ -192,7 +153,7 @@ func FuzzSnapshotRecord(f *testing.F) {
 		}
 		payloads := slices.Clone(good)
 		payloads[at] = payload
-		readAgain(t, restream(t, 3, payloads...))
+		readAgain(t, restream(t, payloads...))
 	})
 }
 
@@ -201,7 +162,7 @@ func FuzzSnapshotRecord(f *testing.F) {
 func readAgain(t *testing.T, b []byte) {
 	t.Helper()
 	_, inspected := Inspect(bytes.NewReader(b))
-	p, err := readSnapshot(bytes.NewReader(b))
+	p, _, err := readSnapshot(bytes.NewReader(b), store.NewState().Loader())
 	if (err == nil) != (inspected == nil) {
 		t.Fatalf("read with error %v, inspected with error %v", err, inspected)
 	}
@@ -210,37 +171,116 @@ func readAgain(t *testing.T, b []byte) {
 	}
 	m := newMachine()
 	m.setState(&p)
-	again, err := readSnapshot(bytes.NewReader(stateBytes(t, m)))
-	if err != nil || again.Hash != p.Hash || again.Registry.Len() != p.Registry.Len() {
+	again, _, err := readSnapshot(bytes.NewReader(stateBytes(t, m)), store.NewState().Loader())
+	if err != nil || again.Hash() != p.Hash() || again.Registry.Len() != p.Registry.Len() {
 		t.Fatalf(
 			"read again with error %v: %d instances and hash %s, then %d and %s",
 			err,
 			p.Registry.Len(),
-			p.Hash,
+			p.Hash(),
 			again.Registry.Len(),
-			again.Hash,
+			again.Hash(),
 		)
-	}
-}
-
-func TestInspectReturnsErrorsOfSource(t *testing.T) {
-	broken := errors.New("the disk is out")
-	b := backupOf(t, populated(t, 1, 3))
-	for _, cut := range []int{0, 5, len(b) - 5, len(b)} {
-		if _, err := Inspect(io.MultiReader(bytes.NewReader(b[:cut]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
-			t.Errorf("after %d bytes: error %v", cut, err)
-		}
 	}
 }
 
 func TestSnapshotKeepsTheTimeOfADeregistration(t *testing.T) {
 	m := populated(t, 1, 2)
 	mustApply(t, m, entryOf(7, writeOf(operation.Deregister{Service: "service-00000", ID: "i0"})))
-	state, err := readSnapshot(bytes.NewReader(backupOf(t, m)))
+	state, _, err := readSnapshot(bytes.NewReader(backupOf(t, m)), store.NewState().Loader())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := state.Registry.Service("service-00000").ChangedAt(); got.Time().Unix() != 7 {
 		t.Errorf("the service changed at %s, want second 7", got)
+	}
+}
+
+func TestSnapshotRoundTrip(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		entries := drawLog(t)
+		one := newMachine()
+		one.ApplyBatch(entries)
+		written := stateBytes(t, one)
+
+		other := newMachine()
+		other.ApplyBatch(drawLog(t)) // whatever it held before
+		if err := other.Restore(io.NopCloser(bytes.NewReader(written))); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(stateBytes(t, other), written) {
+			t.Fatal("the restored state differs")
+		}
+	})
+}
+
+func TestSnapshotDoesNotContainLaterWrites(t *testing.T) {
+	m := newMachine()
+	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
+	before := stateBytes(t, m)
+	taken, err := m.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustApply(t, m, entryOf(2, writeOf(operation.Deregister{Service: "orders", ID: "i1"})))
+	sink := &memorySink{}
+	if err := taken.Persist(sink); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(sink.Bytes(), before) || !sink.closed {
+		t.Error("the snapshot is not the state at which it was taken")
+	}
+}
+
+func TestNoSnapshotDuringReplay(t *testing.T) {
+	m := newMachine()
+	first, second := entryOf(1, writeOf(registerOp("orders", "i1", "1"))), entryOf(2, writeOf(registerOp("orders", "i2", "1")))
+	mustApply(t, m, first)
+	mustApply(t, m, second)
+
+	restarted := NewMachine(m.State(), m.clusterID)
+	restarted.Apply(first)
+	if _, err := restarted.Snapshot(); !errors.Is(err, errReplaying) {
+		t.Errorf("a snapshot in the middle of the replay: error %v", err)
+	}
+	restarted.Apply(second)
+	if _, err := restarted.Snapshot(); err != nil {
+		t.Errorf("no snapshot after the replay: %v", err)
+	}
+}
+
+func TestDamagedSnapshotStopsTheMachine(t *testing.T) {
+	whole := stateBytes(t, inTheMiddleOfARestore(t))
+	for at := range whole {
+		flipped := bytes.Clone(whole)
+		flipped[at] ^= 1 << (at % 8)
+		requireRefused(t, flipped)
+		requireRefused(t, whole[:at])
+	}
+	requireRefused(t, append(bytes.Clone(whole), whole...))
+	requireRefused(t, append(bytes.Clone(whole), 0))
+}
+
+// inTheMiddleOfARestore returns a machine whose snapshot has all kinds of records.
+func inTheMiddleOfARestore(t testing.TB) *Machine {
+	t.Helper()
+	m := newMachine()
+	backup := backupOf(t, populated(t, 1, 2))
+	apply(t, m, 1, stepsOf("first", backup, 300)...)
+	apply(t, m, 40, stepsOf("second", backup, 100)[:3]...)
+	mustApply(t, m, entryOf(50, writeOf(registerOp("orders", "i1", "1"))))
+	return m
+}
+
+func requireRefused(t *testing.T, damaged []byte) {
+	t.Helper()
+	m := newMachine()
+	if err := m.Restore(io.NopCloser(bytes.NewReader(damaged))); err == nil {
+		t.Fatal("a damaged snapshot was restored")
+	}
+	select {
+	case <-m.Failed():
+	default:
+		t.Fatal("the node was not stopped, and Raft would go on as if the snapshot were restored")
 	}
 }

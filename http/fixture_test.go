@@ -131,10 +131,10 @@ func (f *fixture) apply(ops ...operation.Operation) {
 
 // wantNoWrite returns a function that fails the test if the state has changed since the call of wantNoWrite.
 func (f *fixture) wantNoWrite() func() {
-	before := f.node.Machine.State().Hash
+	before := f.node.Machine.State().Hash()
 	return func() {
 		f.Helper()
-		if after := f.node.Machine.State().Hash; after != before {
+		if after := f.node.Machine.State().Hash(); after != before {
 			f.Errorf("the hash of the state changed from %s to %s, want no change", before, after)
 		}
 	}

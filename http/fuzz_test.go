@@ -32,11 +32,11 @@ func FuzzRegister(f *testing.F) {
 	shared := newFixture(f)
 	f.Fuzz(func(t *testing.T, body string) {
 		f := &fixture{t, shared.node, shared.server}
-		before := f.node.Machine.State().Hash
+		before := f.node.Machine.State().Hash()
 		r := f.call("PUT", instance1, body)
 		wantValidResponse(t, r)
 		if r.Code >= 400 {
-			if f.node.Machine.State().Hash != before {
+			if f.node.Machine.State().Hash() != before {
 				t.Fatalf("applied in spite of the error %s", r.Body)
 			}
 			return
@@ -58,10 +58,10 @@ func FuzzBatch(f *testing.F) {
 	shared := newFixture(f)
 	f.Fuzz(func(t *testing.T, body string) {
 		f := &fixture{t, shared.node, shared.server}
-		before := f.node.Machine.State().Hash
+		before := f.node.Machine.State().Hash()
 		r := f.call("POST", api.PathBatch, body)
 		wantValidResponse(t, r)
-		if r.Code >= 400 && f.node.Machine.State().Hash != before {
+		if r.Code >= 400 && f.node.Machine.State().Hash() != before {
 			t.Fatalf("applied in spite of the error %s", r.Body)
 		}
 	})

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	nethttp "net/http"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // listServices returns the numbers of instances of all services. With a filter, it counts only instances that match, and
@@ -132,7 +132,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 // transitions returns the transitions of all services, or of one, also of those without instances.
 func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	query := fsm.TransitionQuery{Service: p.name(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
+	query := history.Query{Service: p.name(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
 	query.Since, query.Until = p.period()
 	state, err := h.readOrPoll(w, r, p, node.Poll{Transitions: &query})
 	if err != nil {

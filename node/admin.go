@@ -33,7 +33,7 @@ func (n *Node) Self(context.Context, Caller) api.Self {
 		ClusterID:    state.ClusterID,
 		State:        raftState,
 		AppliedIndex: state.Index,
-		StateHash:    state.Hash.String(),
+		StateHash:    state.Hash().String(),
 		Age:          registry.Duration(age),
 		Version:      n.config.Version,
 		TargetIndex:  target,

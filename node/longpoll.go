@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // commitIndexInterval is how often the leader is asked for the end of the log while a caller waits for an unknown index.
@@ -18,8 +18,8 @@ type Poll struct {
 	After   uint64        // the index that the caller has
 	Timeout time.Duration // at most 10 minutes; the node adds up to a sixteenth
 
-	Service     string               // a change of this service
-	Transitions *fsm.TransitionQuery // or a transition that this query includes
+	Service     string         // a change of this service
+	Transitions *history.Query // or a transition that this query includes
 }
 
 // Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns at once if the index of the

@@ -8,13 +8,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/history"
 )
 
 // The tests of package http cover the methods of a single node. Those here need several nodes, or no front end.
@@ -79,7 +79,7 @@ func TestViewHasNoLaterTransitions(t *testing.T) {
 	view := read(t, c.leader, node.Consistency{})
 	write(t, c.leader, 0, operation.Deregister{Service: "web", ID: "a"})
 	got, err := view.History("web", "a")
-	if all := view.Transitions(fsm.TransitionQuery{}).Transitions; err != nil || len(got) != 1 || len(all) != 1 {
+	if all := view.Transitions(history.Query{}).Transitions; err != nil || len(got) != 1 || len(all) != 1 {
 		t.Errorf("got %+v and %+v, %v, want only the registration", got, all, err)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/history"
 )
 
 // defaultTransitions is the limit of a query that has none.
@@ -25,7 +25,7 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 }
 
 // Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
-func (v View) Transitions(q fsm.TransitionQuery) api.TransitionList {
+func (v View) Transitions(q history.Query) api.TransitionList {
 	q.UpTo, q.Limit = v.Index(), cmp.Or(q.Limit, defaultTransitions)
 	found := v.machine.Transitions(q)
 	list := api.TransitionList{Index: v.Index(), Transitions: apiTransitions(found.Transitions), More: found.More}
@@ -35,7 +35,7 @@ func (v View) Transitions(q fsm.TransitionQuery) api.TransitionList {
 	return list
 }
 
-func apiTransitions(transitions []*codec.Transition) []api.Transition {
+func apiTransitions(transitions []*history.Transition) []api.Transition {
 	list := make([]api.Transition, len(transitions))
 	for n, t := range transitions {
 		list[n] = api.Transition{
@@ -60,7 +60,7 @@ func apiTransitions(transitions []*codec.Transition) []api.Transition {
 }
 
 // evidence describes a cause in one text, such as "http: connection refused" or "port 8080 → 8081, checks".
-func evidence(c *codec.Cause) string {
+func evidence(c *history.Cause) string {
 	var parts []string
 	for _, change := range c.Changes {
 		part := change.Field

@@ -9,12 +9,12 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 const (
@@ -214,7 +214,7 @@ func (w *Watch) sendState(send Send, bookmark bool) error {
 // addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
 // that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
-	list := w.node.machine.Transitions(fsm.TransitionQuery{
+	list := w.node.machine.Transitions(history.Query{
 		Services: w.request.Services, After: after, UpTo: upTo, Limit: defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {

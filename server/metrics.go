@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/metric"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/store/history"
 )
 
 // registerMetrics registers the metrics of all parts except Raft and the API.
@@ -67,8 +67,8 @@ func (s *Server) registerMetrics() error {
 		metrics = append(metrics, metric.Counter("muster_checks_total", "Checks that this node ran.", labels,
 			func() uint64 { return s.checker.Outcomes(outcome) }))
 	}
-	for to := range operation.NumConditions {
-		for rule := operation.Rule(1); rule < operation.NumRules; rule++ {
+	for to := range history.NumConditions {
+		for rule := history.Rule(1); rule < history.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
 			metrics = append(metrics, metric.Counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
 				func() uint64 { return s.machine.TransitionCount(to, rule) }))

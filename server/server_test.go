@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -156,8 +157,8 @@ func (n *testNode) deregister(id string) {
 // state describes the state of the node, for comparisons. Each start adds events of the cluster, so it is without them.
 func (n *testNode) state() string {
 	state := n.machine.State()
-	state.Hash.RemoveAll(state.Events.Hash())
-	return fmt.Sprintf("%d instances, hash %s", state.Registry.Len(), state.Hash)
+	store.Set(&state, store.ClusterEvents{})
+	return fmt.Sprintf("%d instances, hash %s", state.Registry.Len(), state.Hash())
 }
 
 func leaderOf(t *testing.T, nodes []*testNode) (leader *testNode, followers []*testNode) {

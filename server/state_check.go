@@ -210,7 +210,7 @@ func (s *Server) lastStateCheck() *api.StateCheck {
 
 func (s *Server) stateHash() cluster.StateHash {
 	state := s.machine.State()
-	return cluster.StateHash{Index: state.Index, Hash: state.Hash.String()}
+	return cluster.StateHash{Index: state.Index, Hash: state.Hash().String()}
 }
 
 // checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark

@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/table"
 )
 
 // MaxClusterEvents is how many events of the cluster are kept.
@@ -79,6 +81,9 @@ type clusterEventsRecord struct {
 	Elections uint64         `json:"elections"` // number of those that are leader_elected
 	Events    []ClusterEvent `json:"events"`    // oldest first; never changed in place
 }
+
+// Events returns the events of the cluster.
+func (s State) Events() ClusterEvents { return Get[ClusterEvents](&s) }
 
 // Recorded returns the number of events since the cluster was formed, including those that are not kept any more.
 func (e ClusterEvents) Recorded() uint64 { return e.record.Recorded }
@@ -178,8 +183,19 @@ func (r clusterEventsRecord) appendTo(b []byte) []byte {
 	return b
 }
 
-// Encode returns the events for [DecodeClusterEvents].
-func (e ClusterEvents) Encode() []byte {
+// clusterEventsKey is the key of the only record.
+const clusterEventsKey = "events"
+
+// Segments implements [table.Content].
+func (e ClusterEvents) Segments() iter.Seq[table.Segment] {
+	return table.OneSegment(func(yield func(key, value []byte) bool) {
+		if e.record.Recorded > 0 {
+			yield([]byte(clusterEventsKey), e.encode())
+		}
+	})
+}
+
+func (e ClusterEvents) encode() []byte {
 	b, err := json.Marshal(e.record)
 	if err != nil {
 		panic(err) // impossible: Validate has checked the times
@@ -187,10 +203,13 @@ func (e ClusterEvents) Encode() []byte {
 	return b
 }
 
-// DecodeClusterEvents decodes what [ClusterEvents.Encode] returned.
-func DecodeClusterEvents(b []byte) (ClusterEvents, error) {
+// Load implements [Loadable].
+func (e ClusterEvents) Load(key, value []byte) (ClusterEvents, error) {
+	if string(key) != clusterEventsKey {
+		return e, fmt.Errorf("the key %q is invalid", key)
+	}
 	var r clusterEventsRecord
-	if err := json.Unmarshal(b, &r); err != nil {
+	if err := json.Unmarshal(value, &r); err != nil {
 		return ClusterEvents{}, fmt.Errorf("read the events of the cluster: %w", err)
 	}
 	if len(r.Events) > MaxClusterEvents {

@@ -38,7 +38,7 @@ func TestClusterEventsKeepRareEvents(t *testing.T) {
 }
 
 func TestClusterEventsRoundTrip(t *testing.T) {
-	if (ClusterEvents{}).Hash() != (State{}).Hash {
+	if (ClusterEvents{}).Hash() != (codec.Hash{}) {
 		t.Error("without events, the hash is not zero")
 	}
 	zone := time.FixedZone("somewhere", 3600)
@@ -46,12 +46,12 @@ func TestClusterEventsRoundTrip(t *testing.T) {
 		ClusterEvent{Type: NodeStarted, Time: time.Unix(1, 5).UTC(), StartedAt: time.Unix(7, 1).In(zone), Node: "n1"},
 		ClusterEvent{Type: LeaderElected, Reason: "\x00\u2028 <&>"},
 	)
-	got, err := DecodeClusterEvents(want.Encode())
+	got, err := ClusterEvents{}.Load([]byte(clusterEventsKey), want.encode())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Hash() != want.Hash() || got.Recorded() != 2 || got.Elections() != 1 || !slices.Equal(got.Encode(), want.Encode()) {
-		t.Errorf("got %s, want %s", got.Encode(), want.Encode())
+	if got.Hash() != want.Hash() || got.Recorded() != 2 || got.Elections() != 1 || !slices.Equal(got.encode(), want.encode()) {
+		t.Errorf("got %s, want %s", got.encode(), want.encode())
 	}
 	if got.Add(ClusterEvent{Type: NodeStopped}).Hash() != want.Add(ClusterEvent{Type: NodeStopped}).Hash() {
 		t.Error("after another event, the hashes differ")

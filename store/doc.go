@@ -1,13 +1,20 @@
-// Package store keeps the replicated state of a node: in memory as a [State], and on disk as a [Checkpoint].
+// Package store holds the replicated state of a node: a [State] is a fixed list of tables. Hashes, snapshots, backups,
+// restores and checkpoints are loops over that list. To add a table, write a type that implements [Loadable], and add a line
+// to the list in tables.go.
 //
-// The Raft log is the source of truth. A checkpoint is written in the background and may be older, so that a node does not
-// have to replay the whole log when it starts. It holds exactly one state: an interrupted save leaves the previous one, and
-// checksums, a count and a hash reveal any corruption.
+// This package and the following ones use no files:
 //
-// The other files of a node have packages of their own:
+//   - store/table: what all tables have in common
+//   - store/catalog: the tables of instances, services and maintenances
+//   - store/history: the table of transitions
 //
+// The files of a node have packages of their own:
+//
+//   - store/checkpoint: a recent state
 //   - store/raftlog: the Raft log, the term and vote, and the Raft snapshots
 //   - store/datadir: the lock on the data directory, and the quarantine for corrupted files
 //   - store/diskspace: the free space on the disk
 //   - store/boltfile: protection against corrupted bbolt files
+//
+// This package is part of the Muster server. It is not a stable API.
 package store

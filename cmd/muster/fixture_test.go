@@ -23,7 +23,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/memlog"
@@ -31,6 +30,7 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // result is what a finished command has printed, and its exit status.
@@ -253,8 +253,8 @@ func serveProblem(t *testing.T, p *api.Problem) string {
 // fakeCluster is an [http.Node] that commits writes in memory.
 type fakeCluster struct {
 	*catalog.Catalog
-	mu          sync.Mutex          // protects writes and transitions
-	transitions []*codec.Transition // the latest first
+	mu          sync.Mutex            // protects writes and transitions
+	transitions []*history.Transition // the latest first
 }
 
 // serveCluster returns the URL of a node with an empty registry.
@@ -300,31 +300,31 @@ func (c *fakeCluster) Submit(_ context.Context, w fsm.Write) (fsm.Result, error)
 		return fsm.Result{}, err
 	}
 	for change := range txn.ChangesFrom(0) {
-		from, to := operation.ConditionOf(change.Old), operation.ConditionOf(change.New)
-		i, cause := change.Instance(), &codec.Cause{Term: 3, By: codec.Client{Address: w.By.Address, UserAgent: "test (anna@host)"}}
-		cause.Rule, cause.Check, cause.Cause = operation.Explain(change)
+		from, to := history.ConditionOf(change.Old), history.ConditionOf(change.New)
+		i, cause := change.Instance(), new(history.Explain(change))
+		cause.Term, cause.By = 3, codec.Client{Address: w.By.Address, UserAgent: "test (anna@host)"}
 		if from == to && cause.Changes == nil {
 			continue
 		}
-		t := &codec.Transition{
+		t := &history.Transition{
 			Service: i.Service, ID: i.ID, Index: index, Time: int64(index) * 1e9, From: from, To: to, Cause: cause,
 		}
-		c.transitions = append([]*codec.Transition{t}, c.transitions...)
+		c.transitions = append([]*history.Transition{t}, c.transitions...)
 	}
 	c.Publish(txn.Commit(), txn.Changed())
 	return fsm.Result{Index: index, Results: results}, nil
 }
 
-func (c *fakeCluster) History(service, id string, _ uint64) []*codec.Transition {
+func (c *fakeCluster) History(service, id string, _ uint64) []*history.Transition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(c.transitions), func(t *codec.Transition) bool {
+	return slices.DeleteFunc(slices.Clone(c.transitions), func(t *history.Transition) bool {
 		return t.Service != service || t.ID != id
 	})
 }
 
 // Transitions ignores the times in the query.
-func (c *fakeCluster) Transitions(q fsm.TransitionQuery) (list fsm.TransitionList) {
+func (c *fakeCluster) Transitions(q history.Query) (list history.List) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range c.transitions {
@@ -365,12 +365,8 @@ func (c *fakeCluster) Drain(_ context.Context, service string, _ uint64, _ time.
 }
 
 func (c *fakeCluster) Backup() (fsm.Backup, error) {
-	state := store.State{Index: c.State().Index(), Term: 3, Registry: c.State()}
-	for service := range c.State().Services() {
-		for i := range service.Instances() {
-			state.Hash.Add(i)
-		}
-	}
+	state := store.NewState()
+	state.Index, state.Term, state.Registry = c.State().Index(), 3, c.State()
 	return fsm.NewMachine(state, c.ClusterID).Backup()
 }
 

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // gossipDelay is how long gossip takes at most to notice that a node has failed.
@@ -31,7 +31,7 @@ type testCluster struct {
 	term    uint64
 	leader  string // empty during an election
 	entries int
-	history []*codec.Transition // the latest last
+	history []*history.Transition // the latest last
 	answer  func(node, instance string) probe.Result
 	probes  map[string][]time.Time // by instance
 }
@@ -131,15 +131,14 @@ func (c *testCluster) apply(ops ...operation.Operation) ([]operation.Result, err
 }
 
 // transition returns the history entry for a change, or nil.
-func transition(c operation.Change, now time.Time) *codec.Transition {
-	from, to := operation.ConditionOf(c.Old), operation.ConditionOf(c.New)
+func transition(c operation.Change, now time.Time) *history.Transition {
+	from, to := history.ConditionOf(c.Old), history.ConditionOf(c.New)
 	if from == to {
 		return nil
 	}
-	cause := &codec.Cause{}
-	cause.Rule, cause.Check, cause.Cause = operation.Explain(c)
+	cause := new(history.Explain(c))
 	i := c.Instance()
-	return &codec.Transition{Service: i.Service, ID: i.ID, Time: now.UnixNano(), From: from, To: to, Cause: cause}
+	return &history.Transition{Service: i.Service, ID: i.ID, Time: now.UnixNano(), From: from, To: to, Cause: cause}
 }
 
 func tcpCheck() registry.Check {
@@ -212,13 +211,13 @@ func (c *testCluster) logEntries() int {
 	return c.entries
 }
 
-func (c *testCluster) transitions() []*codec.Transition {
+func (c *testCluster) transitions() []*history.Transition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.history)
 }
 
-func (c *testCluster) transitionsOf(service, id string, _ uint64) (history []*codec.Transition) {
+func (c *testCluster) transitionsOf(service, id string, _ uint64) (history []*history.Transition) {
 	for _, t := range slices.Backward(c.transitions()) {
 		if t.Service == service && t.ID == id {
 			history = append(history, t)
@@ -330,7 +329,7 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		c.expect(registry.Unhealthy, 30)
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
-			if cause.Rule != operation.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
+			if cause.Rule != history.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
 				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}
 		}

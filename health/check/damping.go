@@ -3,8 +3,7 @@ package check
 import (
 	"time"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/store/history"
 )
 
 const (
@@ -17,16 +16,16 @@ const (
 )
 
 // holdTime returns how long an instance must pass its checks before it returns, given its latest status changes.
-func holdTime(history []*codec.Transition) time.Duration {
+func holdTime(transitions []*history.Transition) time.Duration {
 	failures := 0
 	var last int64
-	for _, t := range history {
-		if t.To == operation.ConditionAbsent || t.Cause.Rule == operation.RuleRegistered && t.From != t.To {
+	for _, t := range transitions {
+		if t.To == history.ConditionAbsent || t.Cause.Rule == history.RuleRegistered && t.From != t.To {
 			break // Another process has registered since.
 		}
-		byCheck := t.Cause.Rule == operation.RuleCheckFailed || t.Cause.Rule == operation.RuleCheckTimeout
+		byCheck := t.Cause.Rule == history.RuleCheckFailed || t.Cause.Rule == history.RuleCheckTimeout
 		switch {
-		case t.To != operation.ConditionUnhealthy:
+		case t.To != history.ConditionUnhealthy:
 			continue
 		case !byCheck && failures == 0:
 			return 0 // The latest removal was by a user or an expired lease.

@@ -9,9 +9,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/history"
 )
 
 func TestFlappingInstanceIsDamped(t *testing.T) {
@@ -49,15 +48,15 @@ func TestFlappingInstanceIsDamped(t *testing.T) {
 }
 
 func TestHoldTime(t *testing.T) {
-	const failed, timedOut, passed = operation.RuleCheckFailed, operation.RuleCheckTimeout, operation.RuleCheckPassed
-	const reported, expired, deregistered = operation.RuleReported, operation.RuleLeaseExpired, operation.RuleDeregistered
+	const failed, timedOut, passed = history.RuleCheckFailed, history.RuleCheckTimeout, history.RuleCheckPassed
+	const reported, expired, deregistered = history.RuleReported, history.RuleLeaseExpired, history.RuleDeregistered
 	type at struct {
 		second int64
-		rule   operation.Rule
+		rule   history.Rule
 	}
 	for name, c := range map[string]struct {
-		history []at
-		want    time.Duration
+		transitions []at
+		want        time.Duration
 	}{
 		"no failure":              {nil, 0},
 		"two failures":            {[]at{{1, failed}, {2, passed}, {3, failed}}, 0},
@@ -71,23 +70,23 @@ func TestHoldTime(t *testing.T) {
 		"reported by a user":      {[]at{{1, reported}, {2, reported}, {3, reported}, {4, failed}}, 0},
 		"lease expired last":      {[]at{{1, failed}, {2, failed}, {3, failed}, {4, passed}, {9000, expired}}, 0},
 		"registered again":        {[]at{{1, failed}, {2, failed}, {3, failed}, {4, deregistered}, {5, failed}}, 0},
-		"another process":         {[]at{{1, failed}, {2, failed}, {3, failed}, {4, operation.RuleRegistered}, {5, failed}}, 0},
+		"another process":         {[]at{{1, failed}, {2, failed}, {3, failed}, {4, history.RuleRegistered}, {5, failed}}, 0},
 	} {
-		var history []*codec.Transition
-		for _, h := range slices.Backward(c.history) {
-			to := operation.ConditionUnhealthy
+		var transitions []*history.Transition
+		for _, h := range slices.Backward(c.transitions) {
+			to := history.ConditionUnhealthy
 			switch h.rule {
 			case passed:
-				to = operation.ConditionHealthy
-			case operation.RuleRegistered:
-				to = operation.ConditionUnknown
+				to = history.ConditionHealthy
+			case history.RuleRegistered:
+				to = history.ConditionUnknown
 			case deregistered:
-				to = operation.ConditionAbsent
+				to = history.ConditionAbsent
 			}
-			t := &codec.Transition{Time: h.second * int64(time.Second), To: to, Cause: &codec.Cause{Rule: h.rule}}
-			history = append(history, t)
+			t := &history.Transition{Time: h.second * int64(time.Second), To: to, Cause: &history.Cause{Rule: h.rule}}
+			transitions = append(transitions, t)
 		}
-		if got := holdTime(history); got != c.want {
+		if got := holdTime(transitions); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 const proposeTimeout = 5 * time.Second
@@ -25,7 +25,7 @@ type EvaluatorConfig struct {
 	State func() *catalog.State
 
 	// History returns the status changes of an instance up to an index, the latest first.
-	History func(service, id string, upTo uint64) []*codec.Transition
+	History func(service, id string, upTo uint64) []*history.Transition
 
 	// Propose writes operations to the Raft log if this node still leads the term.
 	Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
@@ -138,7 +138,7 @@ func (e *Evaluator) update(
 		Cause: operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
 	}
 	switch {
-	case r.TimedOut && operation.ConditionOf(i) == operation.ConditionHealthy:
+	case r.TimedOut && history.ConditionOf(i) == history.ConditionHealthy:
 		if limit := e.removals.add(state, i, now); limit > 0 {
 			update.Report = registry.Report{Status: registry.Warning, Output: fmt.Sprintf(
 				"%s; the instance stays in discovery, because timeouts may take out only %d instances of its service and zone within %s",

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // evaluatorTest is a registry with its history, and an evaluator.
@@ -20,11 +20,11 @@ type evaluatorTest struct {
 	*Evaluator
 	state   *catalog.State
 	now     time.Time
-	history map[string][]*codec.Transition // by instance ID, the latest first
+	history map[string][]*history.Transition // by instance ID, the latest first
 }
 
 func newEvaluatorTest(t testing.TB) *evaluatorTest {
-	history := map[string][]*codec.Transition{}
+	history := map[string][]*history.Transition{}
 	e := &evaluatorTest{TB: t, state: catalog.NewState(), now: time.Unix(1_000_000, 0), history: history}
 	e.newTerm()
 	return e
@@ -36,7 +36,7 @@ func (e *evaluatorTest) newTerm() {
 	e.removals = newRemovals(e.historyOf)
 }
 
-func (e *evaluatorTest) historyOf(_, id string, _ uint64) []*codec.Transition { return e.history[id] }
+func (e *evaluatorTest) historyOf(_, id string, _ uint64) []*history.Transition { return e.history[id] }
 
 func (e *evaluatorTest) apply(ops ...operation.Operation) {
 	txn := e.state.Txn()
@@ -45,7 +45,7 @@ func (e *evaluatorTest) apply(ops ...operation.Operation) {
 	}
 	for c := range txn.ChangesFrom(0) {
 		if t := transition(c, e.now); t != nil {
-			e.history[t.ID] = append([]*codec.Transition{t}, e.history[t.ID]...)
+			e.history[t.ID] = append([]*history.Transition{t}, e.history[t.ID]...)
 		}
 	}
 	e.state = txn.Commit()

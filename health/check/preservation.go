@@ -4,10 +4,9 @@ import (
 	"maps"
 	"time"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
 )
 
 // removalWindow is the time in which timeouts may take out at most a fifth of a group.
@@ -15,7 +14,7 @@ const removalWindow = time.Minute
 
 // removals limits how many instances timeouts take out of a service and zone.
 type removals struct {
-	history func(service, id string, upTo uint64) []*codec.Transition
+	history func(service, id string, upTo uint64) []*history.Transition
 	loaded  map[string]bool // services whose history was read
 	groups  map[removalGroup]*groupRemovals
 }
@@ -28,7 +27,7 @@ type groupRemovals struct {
 	index   uint64               // of the state in which they were counted
 }
 
-func newRemovals(history func(service, id string, upTo uint64) []*codec.Transition) *removals {
+func newRemovals(history func(service, id string, upTo uint64) []*history.Transition) *removals {
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
@@ -66,7 +65,7 @@ func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	r.loaded[service] = true
 	for i := range state.Service(service).Instances() {
 		for _, t := range r.history(service, i.ID, state.Index()) {
-			if t.Cause.Rule == operation.RuleCheckTimeout && t.To == operation.ConditionUnhealthy {
+			if t.Cause.Rule == history.RuleCheckTimeout && t.To == history.ConditionUnhealthy {
 				at := time.Unix(0, t.Time)
 				if at.After(now) {
 					at = now // The clock of the earlier leader was ahead.

@@ -9,9 +9,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/history"
 )
 
 func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
@@ -31,7 +31,7 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			c.expect(registry.Unhealthy, 10+8+6) // a fifth of those that were left, in each of three minutes
 			var removed []int64
 			for _, transition := range c.transitions() {
-				if transition.Cause.Rule == operation.RuleCheckTimeout {
+				if transition.Cause.Rule == history.RuleCheckTimeout {
 					removed = append(removed, transition.Time)
 				}
 			}
@@ -184,8 +184,8 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			removed, size := map[string]int{}, map[string]int{}
 			changed := map[string]bool{}
 			for _, i := range instances() {
-				isRemoval := func(t *codec.Transition) bool {
-					return t.Cause.Rule == operation.RuleCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
+				isRemoval := func(t *history.Transition) bool {
+					return t.Cause.Rule == history.RuleCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
 				}
 				was, err := before.Instance("payments", i.ID)
 				wasRemoved := slices.ContainsFunc(e.history[i.ID], isRemoval)

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // Digest identifies the document that a client registered, with 32 hexadecimal digits. It does not depend on what the
@@ -58,14 +57,6 @@ func (h *Hash) AddAll(other Hash) { h.combine(other, false) }
 
 // RemoveAll removes the records of another set. The set must contain all of them.
 func (h *Hash) RemoveAll(other Hash) { h.combine(other, true) }
-
-// RetainedHash returns the hash of a set of retained maintenances.
-func RetainedHash(all []*catalog.RetainedMaintenance) (h Hash) {
-	for _, m := range all {
-		h.AddBytes(AppendRetained([]byte("#maintenance\x00"), m))
-	}
-	return h
-}
 
 func instanceHash(i *registry.Instance) Hash {
 	return sha256.Sum256(AppendInstance(make([]byte, 0, 512), i))

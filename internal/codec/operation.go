@@ -88,35 +88,35 @@ func AppendOperation(b []byte, op operation.Operation) []byte {
 		o.service, o.id = op.Target()
 	}
 	start := len(b)
-	return endMessage(o.append(b), start, kind)
+	return EndMessage(o.append(b), start, kind)
 }
 
 func (o *operationFields) append(b []byte) []byte {
-	b = appendText(b, operationService, o.service)
-	b = appendText(b, operationID, o.id)
+	b = AppendText(b, operationService, o.service)
+	b = AppendText(b, operationID, o.id)
 	if o.instance != nil {
 		start := len(b)
-		b = endMessage(AppendInstance(b, o.instance), start, operationInstance)
+		b = EndMessage(AppendInstance(b, o.instance), start, operationInstance)
 	}
-	b = appendNumber(b, operationMatch, o.condition.Match)
+	b = AppendNumber(b, operationMatch, o.condition.Match)
 	b = appendBool(b, operationAbsent, o.condition.Absent)
-	b = appendText(b, operationCheck, o.check)
+	b = AppendText(b, operationCheck, o.check)
 	b = appendReport(b, operationReport, o.report)
 	b = appendMaintenance(b, operationMaintenance, o.maintenance)
-	b = appendNumber(b, operationIndex, o.index)
-	b = appendCause(b, operationCause, o.cause)
+	b = AppendNumber(b, operationIndex, o.index)
+	b = AppendCause(b, operationCause, o.cause)
 	b = appendBool(b, operationPreserved, o.preserved)
 	b = appendBool(b, operationTimedOut, o.timedOut)
-	b = appendText(b, operationRegistrationID, o.registrationID)
+	b = AppendText(b, operationRegistrationID, o.registrationID)
 	return appendBool(b, operationAgain, o.again)
 }
 
 // DecodeOperation decodes what [AppendOperation] has appended.
 func DecodeOperation(b []byte) (operation.Operation, error) {
 	var op operation.Operation
-	err := newMessage(b).each(func(f Field) error {
+	err := Decode(b, func(f Field) error {
 		o := operationFields{instance: new(registry.Instance)}
-		if err := f.message("operation", o.decode); err != nil {
+		if err := f.Message("operation", o.decode); err != nil {
 			return err
 		}
 		if op = o.operation(f.Number); op == nil {
@@ -136,31 +136,31 @@ func DecodeOperation(b []byte) (operation.Operation, error) {
 func (o *operationFields) decode(f Field) error {
 	switch f.Number {
 	case operationService:
-		return decodeText(f, "service", &o.service)
+		return DecodeText(f, "service", &o.service)
 	case operationID:
-		return decodeText(f, "id", &o.id)
+		return DecodeText(f, "id", &o.id)
 	case operationInstance:
-		return f.message("instance", instanceDecoder(o.instance))
+		return f.Message("instance", instanceDecoder(o.instance))
 	case operationMatch:
-		return decodeNumber(f, "match", &o.condition.Match)
+		return DecodeNumber(f, "match", &o.condition.Match)
 	case operationAbsent:
 		return f.bool("absent", &o.condition.Absent)
 	case operationCheck:
-		return decodeText(f, "check", &o.check)
+		return DecodeText(f, "check", &o.check)
 	case operationReport:
 		return decodeReport(f, "report", &o.report)
 	case operationMaintenance:
 		return decodeMaintenance(f, &o.maintenance)
 	case operationIndex:
-		return decodeNumber(f, "index", &o.index)
+		return DecodeNumber(f, "index", &o.index)
 	case operationCause:
-		return decodeCause(f, &o.cause)
+		return DecodeCause(f, &o.cause)
 	case operationPreserved:
 		return f.bool("preserved", &o.preserved)
 	case operationTimedOut:
 		return f.bool("timed_out", &o.timedOut)
 	case operationRegistrationID:
-		return decodeText(f, "registration_id", &o.registrationID)
+		return DecodeText(f, "registration_id", &o.registrationID)
 	case operationAgain:
 		return f.bool("again", &o.again)
 	}
@@ -204,7 +204,7 @@ const (
 func AppendResult(b []byte, r operation.Result) []byte {
 	if r.Instance != nil {
 		start := len(b)
-		b = endMessage(AppendInstance(b, r.Instance), start, resultInstance)
+		b = EndMessage(AppendInstance(b, r.Instance), start, resultInstance)
 	}
 	b = appendBool(b, resultCreated, r.Created)
 	return appendBool(b, resultChanged, r.Changed)
@@ -213,11 +213,11 @@ func AppendResult(b []byte, r operation.Result) []byte {
 // DecodeResult decodes what [AppendResult] has appended.
 func DecodeResult(b []byte) (operation.Result, error) {
 	var r operation.Result
-	err := newMessage(b).each(func(f Field) error {
+	err := Decode(b, func(f Field) error {
 		switch f.Number {
 		case resultInstance:
 			r.Instance = new(registry.Instance)
-			return f.message("instance", instanceDecoder(r.Instance))
+			return f.Message("instance", instanceDecoder(r.Instance))
 		case resultCreated:
 			return f.bool("created", &r.Created)
 		case resultChanged:

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -123,16 +124,17 @@ func TestRecordSizeLimit(t *testing.T) {
 func TestReaderMemoryDoesNotDependOnStoredLength(t *testing.T) {
 	header := binary.LittleEndian.AppendUint32(nil, 1<<31-1)
 	header = append(header, 0, 0, 0, 0, 'x')
-	allocated := testing.Benchmark(func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			if _, err := codec.NewReader(bytes.NewReader(header), 1<<31-1).Next(); !errors.Is(err, codec.ErrCorrupt) {
-				b.Fatalf("got error %v, want an ErrCorrupt", err)
-			}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	const runs = 100
+	for range runs {
+		if _, err := codec.NewReader(bytes.NewReader(header), 1<<31-1).Next(); !errors.Is(err, codec.ErrCorrupt) {
+			t.Fatalf("got error %v, want an ErrCorrupt", err)
 		}
-	}).AllocedBytesPerOp()
-	if allocated > 1<<16 {
-		t.Errorf("reading one byte took %d bytes of memory", allocated)
+	}
+	runtime.ReadMemStats(&after)
+	if allocated := (after.TotalAlloc - before.TotalAlloc) / runs; allocated > 1<<16 {
+		t.Errorf("reading one byte took %d bytes of memory, want at most 64 KiB", allocated)
 	}
 }
 

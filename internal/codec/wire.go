@@ -44,7 +44,10 @@ type message struct {
 	record string
 }
 
-func newMessage(record []byte) message { return message{bytes: record, record: string(record)} }
+// Decode is like [EachField], but the fields can be passed to [DecodeText]. It copies the record once for all its texts.
+func Decode(record []byte, visit func(Field) error) error {
+	return corrupt(message{bytes: record, record: string(record)}.each(visit))
+}
 
 func (m message) each(visit func(Field) error) error {
 	for rest := m.bytes; len(rest) > 0; {
@@ -82,16 +85,17 @@ func describe(n int) string {
 	return "malformed"
 }
 
-// check returns an error if the field has another wire type than it should.
-func (f Field) check(name string, wireType protowire.Type) error {
+// Check returns an error if the field has another wire type than it should.
+func (f Field) Check(name string, wireType protowire.Type) error {
 	if f.wireType != wireType {
 		return fmt.Errorf("%s: byte %d: the value has wire type %d instead of %d", name, f.offset, f.wireType, wireType)
 	}
 	return nil
 }
 
-func (f Field) message(name string, visit func(Field) error) error {
-	if err := f.check(name, protowire.BytesType); err != nil {
+// Message calls visit for each field of the message in f. The name of f appears in errors.
+func (f Field) Message(name string, visit func(Field) error) error {
+	if err := f.Check(name, protowire.BytesType); err != nil {
 		return err
 	}
 	if err := (message{bytes: f.Bytes, offset: f.offset, record: f.record}).each(visit); err != nil {
@@ -102,47 +106,49 @@ func (f Field) message(name string, visit func(Field) error) error {
 
 func (f Field) bool(name string, into *bool) error {
 	*into = f.Varint != 0
-	return f.check(name, protowire.VarintType)
+	return f.Check(name, protowire.VarintType)
 }
 
-func decodeText[T ~string](f Field, name string, into *T) error {
+// DecodeText decodes a field of [Decode]. The text shares memory with the other texts of the record.
+func DecodeText[T ~string](f Field, name string, into *T) error {
 	*into = T(f.record[f.offset : f.offset+len(f.Bytes)])
-	return f.check(name, protowire.BytesType)
+	return f.Check(name, protowire.BytesType)
 }
 
 func decodeTexts(f Field, name string, into *[]string) error {
 	var text string
-	err := decodeText(f, name, &text)
+	err := DecodeText(f, name, &text)
 	*into = append(*into, text)
 	return err
 }
 
-func decodeNumber[T ~int | ~int64 | ~uint64](f Field, name string, into *T) error {
+// DecodeNumber decodes a number that must fit into T.
+func DecodeNumber[T ~int | ~int64 | ~uint64](f Field, name string, into *T) error {
 	*into = T(f.Varint)
 	if uint64(*into) != f.Varint { // An int may have 32 bits.
 		return fmt.Errorf("%s: byte %d: %d is out of range", name, f.offset, int64(f.Varint))
 	}
-	return f.check(name, protowire.VarintType)
+	return f.Check(name, protowire.VarintType)
 }
 
-// decodeEnum decodes a number that must be below a limit.
-func decodeEnum[T ~uint8 | ~uint64](f Field, name string, into *T, limit int) error {
+// DecodeEnum decodes a number that must be below a limit.
+func DecodeEnum[T ~uint8 | ~uint64](f Field, name string, into *T, limit int) error {
 	if f.Varint >= uint64(limit) {
 		return fmt.Errorf("%s: byte %d: the value %d is unknown", name, f.offset, f.Varint)
 	}
 	*into = T(f.Varint)
-	return f.check(name, protowire.VarintType)
+	return f.Check(name, protowire.VarintType)
 }
 
 // decodePair adds a pair to a map.
 func decodePair(f Field, name string, pairs *map[string]string) error {
 	var key, value string
-	err := f.message(name, func(f Field) error {
+	err := f.Message(name, func(f Field) error {
 		switch f.Number {
 		case pairKey:
-			return decodeText(f, "key", &key)
+			return DecodeText(f, "key", &key)
 		case pairValue:
-			return decodeText(f, "value", &value)
+			return DecodeText(f, "value", &value)
 		}
 		return nil
 	})
@@ -156,9 +162,8 @@ func decodePair(f Field, name string, pairs *map[string]string) error {
 	return nil
 }
 
-// The append functions leave out zero values.
-
-func appendText[T ~string](b []byte, number protowire.Number, text T) []byte {
+// AppendText appends a field, unless the text is empty.
+func AppendText[T ~string](b []byte, number protowire.Number, text T) []byte {
 	if text == "" {
 		return b
 	}
@@ -173,7 +178,8 @@ func appendTexts(b []byte, number protowire.Number, texts []string) []byte {
 	return b
 }
 
-func appendNumber[T ~int | ~int64 | ~uint64 | ~uint8](b []byte, number protowire.Number, n T) []byte {
+// AppendNumber appends a field, unless n is zero.
+func AppendNumber[T ~int | ~int64 | ~uint64 | ~uint8](b []byte, number protowire.Number, n T) []byte {
 	if n == 0 {
 		return b
 	}
@@ -184,7 +190,7 @@ func appendBool(b []byte, number protowire.Number, yes bool) []byte {
 	if !yes {
 		return b
 	}
-	return appendNumber(b, number, 1)
+	return AppendNumber(b, number, 1)
 }
 
 const (
@@ -204,15 +210,15 @@ func appendPairs(b []byte, number protowire.Number, pairs map[string]string) []b
 	slices.Sort(keys)
 	for _, key := range keys {
 		start := len(b)
-		b = appendText(b, pairKey, key)
-		b = endMessage(appendText(b, pairValue, pairs[key]), start, number)
+		b = AppendText(b, pairKey, key)
+		b = EndMessage(AppendText(b, pairValue, pairs[key]), start, number)
 	}
 	return b
 }
 
-// endMessage makes the bytes from start on a message: it inserts the tag and the length before them. To move a short message
+// EndMessage makes the bytes from start on a message: it inserts the tag and the length before them. To move a short message
 // by a few bytes is faster than to encode it in another buffer. With a callback for the content, b would escape to the heap.
-func endMessage(b []byte, start int, number protowire.Number) []byte {
+func EndMessage(b []byte, start int, number protowire.Number) []byte {
 	var prefix [2 * binary.MaxVarintLen64]byte
 	p := protowire.AppendTag(prefix[:0], number, protowire.BytesType)
 	p = protowire.AppendVarint(p, uint64(len(b)-start))

@@ -53,9 +53,6 @@ func (c Change) Visible() bool {
 type Cause struct {
 	Evidence string   `json:"evidence,omitempty"` // for example the output of a check
 	SeenBy   []string `json:"seen_by,omitempty"`  // the IDs of the nodes that made the observation
-
-	// Changes are the fields in which a registration differs from the one that it replaced. Only [Explain] sets them.
-	Changes []FieldChange `json:"-"`
 }
 
 // Error reports which operation made a batch fail.

@@ -5,6 +5,8 @@
 // panics and memory faults that may still occur into errors.
 //
 // Keys and values are not checked. The packages that write them must add their own checksums.
+//
+// This package is part of the Muster server. It is not a stable API.
 package boltfile
 
 import (

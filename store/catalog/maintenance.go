@@ -2,11 +2,15 @@ package catalog
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"slices"
 	"sort"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -36,12 +40,11 @@ func (s *State) Retained() []*RetainedMaintenance { return s.retained }
 func (t *Txn) SetMaintenanceRetention(d time.Duration) { t.retention = d }
 
 // RestoreRetained sets the retained maintenances of a snapshot or checkpoint. They must be sorted.
-func (t *Txn) RestoreRetained(all []*RetainedMaintenance) { t.next.retained = all }
-
-// TakeRetainedChanges returns the retained maintenances that operations have added and removed since the last call.
-func (t *Txn) TakeRetainedChanges() (added, removed []*RetainedMaintenance) {
-	added, removed, t.added, t.removed = t.added, t.removed, nil, nil
-	return added, removed
+func (t *Txn) RestoreRetained(all []*RetainedMaintenance) {
+	t.next.retained, t.next.hashes.maintenances = all, codec.Hash{}
+	for _, m := range all {
+		t.next.hashes.maintenances.AddAll(m.hash())
+	}
 }
 
 // findRetained returns the position of the target of an operation among the retained maintenances.
@@ -83,7 +86,7 @@ func (t *Txn) updateRetained(c operation.Change) {
 		}
 		n, _ := t.findRetained(c.Op)
 		t.next.retained = slices.Insert(t.next.retained, n, m)
-		t.added = append(t.added, m)
+		t.next.hashes.maintenances.AddAll(m.hash())
 	}
 }
 
@@ -105,7 +108,45 @@ func (t *Txn) removeRetained(match func(*RetainedMaintenance) bool) {
 		if !match(m) {
 			return false
 		}
-		t.removed = append(t.removed, m)
+		t.next.hashes.maintenances.RemoveAll(m.hash())
 		return true
 	})
+}
+
+const (
+	retainedService protowire.Number = 1
+	retainedID      protowire.Number = 2
+	retainedReason  protowire.Number = 3
+	retainedUntil   protowire.Number = 4
+)
+
+// appendRetained appends the encoded maintenance of a deregistered instance to b.
+func appendRetained(b []byte, m *RetainedMaintenance) []byte {
+	b = codec.AppendText(b, retainedService, m.Service)
+	b = codec.AppendText(b, retainedID, m.ID)
+	b = codec.AppendText(b, retainedReason, m.Reason)
+	return codec.AppendNumber(b, retainedUntil, m.Until)
+}
+
+// decodeRetained decodes what [appendRetained] has appended.
+func decodeRetained(b []byte) (*RetainedMaintenance, error) {
+	m := new(RetainedMaintenance)
+	err := codec.Decode(b, func(f codec.Field) error {
+		switch f.Number {
+		case retainedService:
+			return codec.DecodeText(f, "service", &m.Service)
+		case retainedID:
+			return codec.DecodeText(f, "id", &m.ID)
+		case retainedReason:
+			return codec.DecodeText(f, "reason", &m.Reason)
+		case retainedUntil:
+			return codec.DecodeNumber(f, "until", &m.Until)
+		}
+		return nil
+	})
+	return m, err
+}
+
+func (m *RetainedMaintenance) hash() codec.Hash {
+	return sha256.Sum256(appendRetained([]byte("#maintenance\x00"), m))
 }

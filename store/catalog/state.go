@@ -8,6 +8,7 @@ import (
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,6 +20,7 @@ type State struct {
 	services  *iradix.Tree[*Service] // by name; none is empty
 	log       stateLog
 	retained  []*RetainedMaintenance
+	hashes    tableHashes
 }
 
 // NewState returns an empty State at index 0.
@@ -75,6 +77,7 @@ type serviceInfo struct {
 	name      string
 	index     uint64
 	changedAt registry.Time
+	hash      codec.Hash // of its record in the table of services; zero without instances
 	len       int
 	healthy   int
 	preserved int

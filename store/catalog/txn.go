@@ -24,9 +24,8 @@ type Txn struct {
 	changes  []operation.Change
 	now      registry.Time
 
-	retention      time.Duration
-	ownsRetained   bool                   // next.retained is a copy
-	added, removed []*RetainedMaintenance // see [Txn.TakeRetainedChanges]
+	retention    time.Duration
+	ownsRetained bool // next.retained is a copy
 }
 
 // Txn returns a transaction on the state, which itself does not change.
@@ -76,6 +75,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		s := t.store(c)
 		if c.Visible() {
 			s.index, s.changedAt = max(s.index, index), t.now
+			t.hashService(s)
 			change := instanceChange{id: c.Instance().ID, old: c.Old}
 			t.setChangeLog(s, s.changes.add(s.index, change, sizeOf(c.Old), t.generationLimit(s)))
 		}
@@ -112,7 +112,7 @@ func operationError(n int, ops []operation.Operation, err error) error {
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
 // SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an instance.
-// Operations and [Txn.Restore] also use it for [Service.ChangedAt].
+// Operations, [Txn.Restore] and [Txn.RestoreServiceIndex] also use it for [Service.ChangedAt].
 func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
@@ -145,15 +145,20 @@ func (t *Txn) Changed() []string {
 // [Txn.RestoreServiceIndex], and call [Txn.FinishRestore] at the end.
 func (t *Txn) Restore(i *registry.Instance) {
 	s := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
+	t.restoreService(s, i.ModifyIndex)
+}
+
+func (t *Txn) restoreService(s *serviceTxn, index uint64) {
 	s.changedAt = t.now
-	t.resetChangeLog(s, i.ModifyIndex)
+	t.resetChangeLog(s, index)
+	t.hashService(s)
 }
 
 // RestoreServiceIndex sets the index of a service that has instances, unless the index is lower. It can be higher than
 // that of all instances, because the last change may have removed one.
 func (t *Txn) RestoreServiceIndex(service string, index uint64) {
 	if t.services[service] != nil || t.base.Service(service) != nil {
-		t.resetChangeLog(t.service(service), index)
+		t.restoreService(t.service(service), index)
 	}
 }
 
@@ -223,7 +228,11 @@ func (t *Txn) store(c operation.Change) *serviceTxn {
 	s.count(c.Old, -1)
 	s.count(c.New, 1)
 	t.next.instances += s.len
+	if c.Old != nil {
+		t.next.hashes.instances.Remove(c.Old)
+	}
 	if c.New != nil {
+		t.next.hashes.instances.Add(c.New)
 		s.instances.Insert([]byte(c.New.ID), c.New)
 	} else {
 		s.instances.Delete([]byte(c.Old.ID))

@@ -1,7 +1,13 @@
+// Package checkpoint keeps a recent state of a node in a bbolt file, with a bucket for each table.
+//
+// The Raft log is the source of truth. A checkpoint is written in the background and may be older, so that a node does not
+// have to replay the whole log when it starts. It holds exactly one state: an interrupted save leaves the previous one, and
+// checksums, a count and a hash reveal any corruption.
+//
+// This package is part of the Muster server. It is not a stable API.
 package checkpoint
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,10 +18,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
-	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -43,20 +47,17 @@ const (
 	firstWrite = 2
 )
 
-// File is a file that holds one [store.State]. It must not be used concurrently.
+// File is a checkpoint. It holds one [store.State]. It must not be used concurrently.
 type File struct {
 	path        string
 	file        boltfile.File
 	db          *bbolt.DB
 	compactSize int64
 
-	// What the file contains. The registry of saved is nil.
-	loaded   bool // Load was called
-	saved    store.State
-	services []*savedService
-	retained []*catalog.RetainedMaintenance
-	header   []byte
-	failed   error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
+	// What the file contains.
+	saved  map[string]*savedTable // by name; nil until Load was called
+	header []byte
+	failed error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }
 
 // Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns [ErrInUse],
@@ -114,15 +115,15 @@ func (c *File) release() error {
 }
 
 // Load returns exactly the state that was saved last, or an empty state if there is none. It returns [ErrCorrupt] or
-// [ErrNewerFormat] if the content can't be used.
-func (c *File) Load() (store.State, error) {
-	s, header := store.NewState(), []byte(nil)
+// [ErrNewerFormat] if the content can't be used. The tables are passed to [store.NewState].
+func (c *File) Load(more ...store.Table) (store.State, error) {
+	s, header := store.NewState(more...), []byte(nil)
 	err := c.failed
 	if err == nil {
 		err = withRecover(func() error {
 			return c.db.View(func(tx *bbolt.Tx) (err error) {
 				if tx.ID() >= firstWrite { // Missing buckets could also be the result of corruption.
-					s, header, err = load(tx)
+					s, header, err = load(tx, s)
 				}
 				return err
 			})
@@ -131,16 +132,8 @@ func (c *File) Load() (store.State, error) {
 	if err != nil {
 		return store.State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
 	}
-	c.loaded = true
-	c.setSaved(s, header)
+	c.saved, c.header = describe(s), header
 	return s, nil
-}
-
-func (c *File) setSaved(s store.State, header []byte) {
-	c.services = savedServices(c.services, s.Registry)
-	c.retained = s.Registry.Retained()
-	s.Registry = nil
-	c.saved, c.header = s, header
 }
 
 // Save replaces the content of the file. When it returns, the state is on disk. If it fails or is interrupted, the file
@@ -148,8 +141,6 @@ func (c *File) setSaved(s store.State, header []byte) {
 //
 // Save writes only what has changed. To find it quickly, the state should share memory with the previous one. Sometimes Save
 // also compacts the file, which takes longer.
-//
-// The hash of the state must be correct. Otherwise [File.Load] reports that the file is corrupted.
 func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
 		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
@@ -161,7 +152,7 @@ func (c *File) save(s store.State) error {
 	switch {
 	case c.failed != nil:
 		return c.failed
-	case !c.loaded:
+	case c.saved == nil:
 		return errors.New("the checkpoint was not loaded")
 	case s.Registry.Index() != s.Index:
 		return fmt.Errorf("the state has index %d, but its registry has index %d", s.Index, s.Registry.Index())
@@ -170,65 +161,23 @@ func (c *File) save(s store.State) error {
 	if err != nil {
 		return err
 	}
-	err = withRecover(func() error {
-		return c.db.Update(func(tx *bbolt.Tx) error { return c.write(tx, s, header) })
-	})
+	var saved map[string]*savedTable
+	write := func(tx *bbolt.Tx) (err error) {
+		saved, err = c.write(tx, s, header)
+		return err
+	}
+	err = withRecover(func() error { return c.db.Update(write) })
 	if errors.Is(err, ErrCorrupt) {
 		c.failed = err
 	}
 	if err != nil {
 		return err
 	}
-	c.setSaved(s, header)
+	c.saved, c.header = saved, header
 	if c.needsCompaction() {
 		return c.compact()
 	}
 	return nil
-}
-
-// write replaces the saved state with the next one.
-func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) error {
-	meta, err := tx.CreateBucketIfNotExists([]byte(headerBucket))
-	if err != nil {
-		return err
-	}
-	old, services, retained := c.saved, c.services, c.retained
-	if !bytes.Equal(meta.Get([]byte(headerKey)), c.header) {
-		// The last save returned an error, but reached the disk. Its differences are unknown, so write everything.
-		old, services, retained = store.State{}, nil, nil
-		for _, name := range []string{registryBucket, retainedBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
-			if err := tx.DeleteBucket([]byte(name)); err != nil {
-				return err
-			}
-		}
-	}
-	records, err := tx.CreateBucketIfNotExists([]byte(registryBucket))
-	if err != nil {
-		return err
-	}
-	if len(services) == 0 {
-		records.FillPercent = 0.9 // The keys come in order, so no page has to be split.
-	}
-	if err := saveRegistry(records, services, next.Registry); err != nil {
-		return err
-	}
-	if err := saveRetained(tx, retained, next.Registry.Retained()); err != nil {
-		return err
-	}
-	if err := saveRestore(tx, old.Restore, next.Restore); err != nil {
-		return err
-	}
-	err = saveRing(tx, idempotencyBucket, old.Idempotency.Ring, next.Idempotency.Ring, codec.AppendIdempotencyRecord)
-	if err != nil {
-		return err
-	}
-	if err := saveRing(tx, historyBucket, old.History.Ring, next.History.Ring, codec.AppendTransition); err != nil {
-		return err
-	}
-	if err := saveEvents(tx, next.Events); err != nil {
-		return err
-	}
-	return meta.Put([]byte(headerKey), header)
 }
 
 func (c *File) needsCompaction() bool {

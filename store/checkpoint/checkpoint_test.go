@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,10 +23,13 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
+	"github.com/musterhq/muster/store/table"
 )
 
 func newPath(t testing.TB) string { return filepath.Join(t.TempDir(), "checkpoint.db") }
@@ -181,14 +186,14 @@ func changeRestore(t *rapid.T, s store.RestoreStaging) store.RestoreStaging {
 }
 
 func requireParts(t interface{ Fatalf(string, ...any) }, got, want store.State) {
-	history := func(h store.History) (lines []string) {
+	history := func(h history.History) (lines []string) {
 		for number, t := range h.Since(0) {
 			lines = append(lines, fmt.Sprintf("%d %s %s %+v", number, t.Service, t.ID, *t.Cause))
 		}
 		return lines
 	}
 	parts := func(s store.State) []any {
-		return []any{s.Hash, s.Restore, recordKeys(s.Idempotency), s.Idempotency.Next(), history(s.History), s.History.Next(), s.Events.All()}
+		return []any{s.Hash(), s.Restore(), recordKeys(s.Idempotency()), s.Idempotency().Next(), history(s.History()), s.History().Next(), s.Events().All()}
 	}
 	if diff := cmp.Diff(parts(want), parts(got), cmp.AllowUnexported(store.RestoreStaging{})); diff != "" {
 		t.Fatalf("state (-want +got):\n%s", diff)
@@ -208,15 +213,15 @@ func TestLoadReturnsAllParts(t *testing.T) {
 			requireParts(r, got, want)
 			want = got // whose chunks have other addresses than those that were saved
 			for range rapid.IntRange(0, 4).Draw(r, "saves") {
-				restore, idempotency, history := want.Restore, want.Idempotency, want.History
+				restore, idempotency, transitions := want.Restore(), want.Idempotency(), want.History()
 				for range rapid.IntRange(0, 4).Draw(r, "restore steps") {
 					restore = changeRestore(r, restore)
 				}
 				if rapid.IntRange(0, 5).Draw(r, "clear") == 0 {
-					idempotency, history = idempotency.Clear(), store.History{}.SkipTo(history.Next())
+					idempotency, transitions = store.IdempotencyRecords{}, history.History{}
 				}
 				idempotency = addRecords(idempotency, rapid.IntRange(0, 600).Draw(r, "writes"))
-				want = with(want, restore, idempotency, changeHistory(r, history))
+				want = with(want, restore, idempotency, changeHistory(r, transitions))
 				if c.header != nil && rapid.IntRange(0, 5).Draw(r, "failed save") == 0 {
 					c.header = []byte("of a save that failed")
 				}
@@ -236,7 +241,7 @@ func TestLoadReturnsAllParts(t *testing.T) {
 
 // A Raft snapshot replaces the state with one that shares no memory, but may have the same numbers and IDs.
 func TestSaveUnrelatedState(t *testing.T) {
-	other, _ := store.IdempotencyRecords{}.SkipTo(10).Add(newRecord("another"))
+	other, _ := recordsFrom(10).Add(newRecord("another"))
 	staging := store.RestoreStaging{}.Add("a", []byte("one")).Add("a", []byte("two"))
 	for name, next := range map[string]struct {
 		idempotency store.IdempotencyRecords
@@ -245,14 +250,14 @@ func TestSaveUnrelatedState(t *testing.T) {
 		"same length": {addRecords(other, 19), store.RestoreStaging{}.Add("a", []byte("uno")).Add("a", []byte("due"))},
 		"longer":      {addRecords(other, 30), staging.Add("a", []byte("three"))},
 		"shorter":     {addRecords(other, 5), store.RestoreStaging{}.Add("a", []byte("uno"))},
-		"older":       {addRecords(store.IdempotencyRecords{}.SkipTo(5), 25), store.RestoreStaging{}.Finish(store.RestoreResult{ID: "z", Index: 9})},
+		"older":       {addRecords(recordsFrom(5), 25), store.RestoreStaging{}.Finish(store.RestoreResult{ID: "z", Index: 9})},
 		"empty":       {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, s := open(t, newPath(t))
-			s = with(s, staging, addRecords(store.IdempotencyRecords{}.SkipTo(10), 20), store.History{})
+			s = with(s, staging, addRecords(recordsFrom(10), 20), history.History{})
 			save(t, c, s)
-			s = with(s, next.restore, next.idempotency, store.History{})
+			s = with(s, next.restore, next.idempotency, history.History{})
 			save(t, c, s)
 			requireParts(t, mustLoad(t, c), s)
 		})
@@ -311,9 +316,7 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	}
 	after := stateOf(txn.Commit())
 	c, _ := open(t, newPath(t))
-	save(t, c, before)
-	all := pagesWritten(c, func() { save(t, c, newState(1_000)) }) // equal, but without shared memory
-	save(t, c, before)
+	all := pagesWritten(c, func() { save(t, c, before) })
 	difference := pagesWritten(c, func() { save(t, c, after) })
 	nothing := pagesWritten(c, func() { save(t, c, after) })
 	requireState(t, mustLoad(t, c), after)
@@ -322,14 +325,14 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	}
 
 	var restore store.RestoreStaging
-	for n := range 40 {
+	for n := range 60 { // bbolt writes up to four neighbors of a new chunk again.
 		restore = restore.Add("a", bytes.Repeat([]byte{byte(n)}, 100_000))
 	}
-	s := with(after, restore, store.IdempotencyRecords{}, store.History{})
+	s := with(after, restore, store.IdempotencyRecords{}, history.History{})
 	all = pagesWritten(c, func() { save(t, c, s) })
-	s = with(s, restore.Add("a", make([]byte, 100_000)), store.IdempotencyRecords{}, store.History{})
+	s = with(s, restore.Add("a", make([]byte, 100_000)), store.IdempotencyRecords{}, history.History{})
 	if one := pagesWritten(c, func() { save(t, c, s) }); one > all/10 {
-		t.Errorf("pages written: %d for 40 chunks, %d for one more", all, one)
+		t.Errorf("pages written: %d for 60 chunks, %d for one more; want at most a tenth", all, one)
 	}
 }
 
@@ -343,7 +346,7 @@ func TestFailedSaveChangesNothing(t *testing.T) {
 	c.db.MaxSize = 1
 	lost := changeState(before, random, 300)
 	requireError(t, c.Save(lost), berrors.ErrMaxSizeReached, path)
-	if c.saved.Index != before.Index {
+	if c.saved["instances"].hash != catalog.InstanceTable(before.Registry).Hash() {
 		t.Error("the checkpoint counts the state as saved")
 	}
 	c.db.MaxSize = 0
@@ -362,7 +365,10 @@ func TestSaveAfterFailedSaveThatReachedTheDisk(t *testing.T) {
 	lost := changeState(before, random, 200)
 	header, err := encodeHeader(lost)
 	if err == nil {
-		err = c.db.Update(func(tx *bbolt.Tx) error { return c.write(tx, lost, header) })
+		err = c.db.Update(func(tx *bbolt.Tx) error {
+			_, err := c.write(tx, lost, header)
+			return err
+		})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -697,8 +703,6 @@ func BenchmarkSave(b *testing.B) {
 						if n++; n%1_000 == 0 {
 							next := i.Clone()
 							next.ModifyIndex++
-							s.Hash.Remove(i)
-							s.Hash.Add(next)
 							txn.Restore(next)
 						}
 					}
@@ -737,6 +741,38 @@ func BenchmarkOpenAndLoad(b *testing.B) {
 	for b.Loop() {
 		if s, err := readFile(path); err != nil || s.Registry.Len() != benchmarkInstances {
 			b.Fatal(err)
+		}
+	}
+}
+
+// countingTable counts how often its segments are read. Its hash differs for each number of segments.
+type countingTable struct {
+	segments int
+	reads    *int
+}
+
+func (c countingTable) Hash() codec.Hash { return codec.Hash{byte(c.segments)} }
+
+func (c countingTable) Load(_, _ []byte) (countingTable, error) { return c, errors.ErrUnsupported }
+
+func (c countingTable) Segments() iter.Seq[table.Segment] {
+	var all []table.Segment
+	for n := range c.segments {
+		records := func(func(key, value []byte) bool) { *c.reads++ }
+		all = append(all, table.Segment{Start: string(numberKey(uint64(n))), Version: n, Records: records})
+	}
+	return slices.Values(all)
+}
+
+func TestSaveReadsOnlyChangedSegments(t *testing.T) {
+	c, _ := open(t, newPath(t))
+	s := store.NewState(store.NewTable[countingTable](store.Schema{Kind: 'c', Name: "counting"}))
+	// A new segment also changes where the previous one ends.
+	for _, step := range []struct{ segments, want int }{{100, 100}, {100, 0}, {101, 2}} {
+		reads := 0
+		store.Set(&s, countingTable{step.segments, &reads})
+		if save(t, c, s); reads != step.want {
+			t.Errorf("%d of %d segments were read, want %d", reads, step.segments, step.want)
 		}
 	}
 }

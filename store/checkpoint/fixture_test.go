@@ -2,11 +2,13 @@ package checkpoint
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"go.etcd.io/bbolt"
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
@@ -14,29 +16,39 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
+	"github.com/musterhq/muster/store/table"
 )
 
 func stateOf(r *catalog.State) store.State {
-	s := store.State{ClusterID: "01J0CLUSTER", Index: r.Index(), Term: 3 + r.Index()/10, Registry: r}
-	for service := range r.Services() {
-		for i := range service.Instances() {
-			s.Hash.Add(i)
-		}
-	}
-	s.Hash.AddAll(codec.RetainedHash(s.Registry.Retained()))
+	s := store.NewState()
+	s.ClusterID, s.Index, s.Term, s.Registry = "01J0CLUSTER", r.Index(), 3+r.Index()/10, r
 	return s
 }
 
+// recordsFrom returns an empty table whose first record gets a number.
+func recordsFrom(number uint64) (r store.IdempotencyRecords) {
+	r.Ring, _ = r.SkipTo(numberKey(number), 1)
+	return r
+}
+
+func numberKey(number uint64) []byte { return table.AppendNumber(nil, number) }
+
+// put writes a value with its checksum.
+func put(bucket *bbolt.Bucket, key, value []byte) error {
+	return bucket.Put(key, codec.AppendChecksummed(nil, value))
+}
+
 // with returns the state at the next index with other parts, and with another event of the cluster.
-func with(s store.State, restore store.RestoreStaging, idempotency store.IdempotencyRecords, history store.History) store.State {
-	events := s.Events.Add(store.ClusterEvent{Type: store.NodeStarted, Index: s.Index + 1, RaftID: "r1"})
+func with(s store.State, restore store.RestoreStaging, idempotency store.IdempotencyRecords, transitions history.History) store.State {
+	events := s.Events().Add(store.ClusterEvent{Type: store.NodeStarted, Index: s.Index + 1, RaftID: "r1"})
 	txn := s.Registry.Txn()
 	txn.SetIndex(s.Index + 1)
 	next := stateOf(txn.Commit())
-	next.Restore, next.Idempotency, next.History, next.Events = restore, idempotency, history, events
-	for _, hash := range []codec.Hash{restore.Hash(), idempotency.Hash(), history.Hash(), events.Hash()} {
-		next.Hash.AddAll(hash)
-	}
+	store.Set(&next, restore)
+	store.Set(&next, idempotency)
+	store.Set(&next, transitions)
+	store.Set(&next, events)
 	return next
 }
 
@@ -94,8 +106,8 @@ func newState(n int) store.State {
 func requireState(t testing.TB, got, want store.State) {
 	t.Helper()
 	content := func(s store.State) map[string]string {
-		m := map[string]string{"": fmt.Sprint(s.ClusterID, s.Index, s.Term, s.Hash, s.Commands,
-			s.Restore.ID(), len(s.Restore.Chunks()), s.Restore.LastResult(), s.Idempotency.Next(), s.History.Next())}
+		m := map[string]string{"": fmt.Sprint(s.ClusterID, s.Index, s.Term, s.Hash(), s.Commands,
+			s.Restore().ID(), len(s.Restore().Chunks()), s.Restore().LastResult(), s.Idempotency().Next(), s.History().Next())}
 		for service := range s.Registry.Services() {
 			m[service.Name()] = fmt.Sprint(service.Index(), service.ChangedAt())
 			for i := range service.Instances() {
@@ -104,8 +116,8 @@ func requireState(t testing.TB, got, want store.State) {
 		}
 		return m
 	}
-	if diff := cmp.Diff(content(want), content(got)); diff != "" {
-		t.Fatalf("state (-want +got):\n%s", diff)
+	if want, got := content(want), content(got); !maps.Equal(want, got) {
+		t.Fatalf("state (-want +got):\n%s", cmp.Diff(want, got))
 	}
 }
 
@@ -116,8 +128,8 @@ func addRecords(r store.IdempotencyRecords, n int) store.IdempotencyRecords {
 	return r
 }
 
-func newRecord(key string) *codec.IdempotencyRecord {
-	return &codec.IdempotencyRecord{Key: key, Index: 7, Effects: []codec.Effect{codec.EffectCreated | codec.EffectChanged, 0}}
+func newRecord(key string) *store.IdempotencyRecord {
+	return &store.IdempotencyRecord{Key: key, Index: 7, Effects: []store.Effect{store.EffectCreated | store.EffectChanged, 0}}
 }
 
 func recordKeys(r store.IdempotencyRecords) (keys []string) {
@@ -127,18 +139,20 @@ func recordKeys(r store.IdempotencyRecords) (keys []string) {
 	return keys
 }
 
-func newTransition(n uint64) *codec.Transition {
-	return &codec.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: operation.ConditionHealthy}
+func newTransition(n uint64) *history.Transition {
+	return &history.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: history.ConditionHealthy}
 }
 
 // changeHistory adds and removes random transitions.
-func changeHistory(t *rapid.T, h store.History) store.History {
+func changeHistory(t *rapid.T, h history.History) history.History {
 	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next()), codec.Cause{Rule: operation.RuleRegistered, Term: h.Next() / 10})
+		h = h.Add(newTransition(h.Next()), history.Cause{Rule: history.RuleRegistered, Term: h.Next() / 10})
 	}
 	for range rapid.IntRange(0, 50).Draw(t, "removed") {
 		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
-			h = h.Remove(number)
+			if number < h.Next()-1 {
+				h = h.Remove(number)
+			}
 			break
 		}
 	}

@@ -1,4 +1,6 @@
 // Package datadir manages the data directory of a node: its lock, and the quarantine for files that can't be used.
+//
+// This package is part of the Muster server. It is not a stable API.
 package datadir
 
 import (

@@ -2,6 +2,8 @@
 //
 // A node whose disk is full can't write its Raft log and must end. So a part of the disk is reserved: when less is free, the
 // node rejects new writes and gives up leadership, but can still store what other nodes replicate to it.
+//
+// This package is part of the Muster server. It is not a stable API.
 package diskspace
 
 import (

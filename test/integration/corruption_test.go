@@ -31,8 +31,6 @@ func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 	txn := state.Registry.Txn()
 	txn.Restore(after)
 	txn.SetIndex(state.Index)
-	state.Hash.Remove(before)
-	state.Hash.Add(after)
 	state.Registry = txn.Commit()
 	if err := errors.Join(file.Save(state), file.Close()); err != nil {
 		t.Fatal(err)

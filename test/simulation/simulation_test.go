@@ -255,9 +255,9 @@ func (s *simulation) awaitSameState() {
 func (s *simulation) compareStates() error {
 	first := s.nodes[0].process().machine.State()
 	for _, n := range s.nodes[1:] {
-		if state := n.process().machine.State(); state.Index != first.Index || state.Hash != first.Hash {
+		if state := n.process().machine.State(); state.Index != first.Index || state.Hash() != first.Hash() {
 			return fmt.Errorf("%s has state %s at index %d, n1 has %s at index %d",
-				n.config.Name, state.Hash, state.Index, first.Hash, first.Index)
+				n.config.Name, state.Hash(), state.Index, first.Hash(), first.Index)
 		}
 	}
 	for service := range first.Registry.Services() {
@@ -275,10 +275,10 @@ func (s *simulation) compareStates() error {
 func (s *simulation) checkHash(state store.State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if hash, ok := s.hashes[state.Index]; ok && hash != state.Hash && !s.t.Failed() {
-		s.t.Errorf("round %d: two nodes have different states at index %d: %s and %s", s.round, state.Index, hash, state.Hash)
+	if hash, ok := s.hashes[state.Index]; ok && hash != state.Hash() && !s.t.Failed() {
+		s.t.Errorf("round %d: two nodes have different states at index %d: %s and %s", s.round, state.Index, hash, state.Hash())
 	}
-	s.hashes[state.Index] = state.Hash
+	s.hashes[state.Index] = state.Hash()
 }
 
 // logBuffer keeps the last lines of a log.

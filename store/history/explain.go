@@ -1,4 +1,4 @@
-package operation
+package history
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -37,37 +38,37 @@ func (r Rule) String() string {
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.
 const MaxEvidenceBytes = 256
 
-// Explain returns the reason for a change, and the name of the check if the change is about one. The result is a part of the
+// Explain returns the reason for a change, without the client and the term. The result is a part of the
 // replicated state, so it must be the same on all nodes.
-func Explain(change Change) (rule Rule, check string, cause Cause) {
+func Explain(change operation.Change) (cause Cause) {
 	switch op := change.Op.(type) {
 	case nil:
-		rule, cause.Changes = RuleRestored, changedFields(change.Old, change.New)
-	case Register:
-		rule, cause.Changes = RuleRegistered, changedFields(change.Old, change.New)
-	case Deregister:
-		rule = RuleDeregistered
-	case ReportHealth:
-		rule, check, cause.Evidence = RuleReported, op.Check, op.Report.Output
-	case SetMaintenance:
-		rule, cause.Evidence = RuleMaintenance, op.Maintenance.Reason
-	case ExpireLease:
-		rule, cause = RuleLeaseExpired, op.Cause
-	case ReviveLease:
-		rule, cause = RuleLeaseRevived, op.Cause
-	case DeregisterExpired:
-		rule, cause = RuleLeaseReaped, op.Cause
-	case UpdateCheck:
-		rule, check, cause = RuleCheckPassed, op.Check, op.Cause
+		cause.Rule, cause.Changes = RuleRestored, changedFields(change.Old, change.New)
+	case operation.Register:
+		cause.Rule, cause.Changes = RuleRegistered, changedFields(change.Old, change.New)
+	case operation.Deregister:
+		cause.Rule = RuleDeregistered
+	case operation.ReportHealth:
+		cause.Rule, cause.Check, cause.Evidence = RuleReported, op.Check, op.Report.Output
+	case operation.SetMaintenance:
+		cause.Rule, cause.Evidence = RuleMaintenance, op.Maintenance.Reason
+	case operation.ExpireLease:
+		cause.Rule, cause.Cause = RuleLeaseExpired, op.Cause
+	case operation.ReviveLease:
+		cause.Rule, cause.Cause = RuleLeaseRevived, op.Cause
+	case operation.DeregisterExpired:
+		cause.Rule, cause.Cause = RuleLeaseReaped, op.Cause
+	case operation.UpdateCheck:
+		cause.Rule, cause.Check, cause.Cause = RuleCheckPassed, op.Check, op.Cause
 		if op.Report.Status == registry.Unhealthy {
-			rule = RuleCheckFailed
+			cause.Rule = RuleCheckFailed
 			if op.TimedOut {
-				rule = RuleCheckTimeout
+				cause.Rule = RuleCheckTimeout
 			}
 		}
 	}
 	cause.Evidence = truncate(cause.Evidence, MaxEvidenceBytes)
-	return rule, check, cause
+	return cause
 }
 
 // FieldChange is a difference between two registrations of an instance.
@@ -136,40 +137,6 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 		changes = append(changes[:maxFieldChanges:maxFieldChanges], FieldChange{Field: "…"})
 	}
 	return changes
-}
-
-// Condition summarizes an instance in its history. The numbers are part of the replicated state.
-type Condition uint8
-
-// The conditions.
-const (
-	ConditionAbsent Condition = iota // not registered
-	ConditionHealthy
-	ConditionUnhealthy
-	ConditionUnknown
-	ConditionMaintenance // with any status
-
-	NumConditions // one more than the highest condition
-)
-
-// ConditionOf returns the condition of an instance, which may be nil.
-func ConditionOf(i *registry.Instance) Condition {
-	switch {
-	case i == nil:
-		return ConditionAbsent
-	case i.Maintenance.Enabled:
-		return ConditionMaintenance
-	case i.Status == registry.Healthy:
-		return ConditionHealthy
-	case i.Status == registry.Unhealthy:
-		return ConditionUnhealthy
-	default:
-		return ConditionUnknown
-	}
-}
-
-func (c Condition) String() string {
-	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
 }
 
 // sameSet reports whether two lists without duplicates have the same elements in any order.

@@ -1,4 +1,4 @@
-package operation_test
+package history
 
 import (
 	"fmt"
@@ -21,12 +21,12 @@ func TestExplainReplacedRegistration(t *testing.T) {
 		Metadata: map[string]string{"version": strings.Repeat("é", 100)}, Lease: &registry.Lease{TTL: 15e9},
 		Checks: []registry.Check{{Type: registry.CheckTCP}},
 	}
-	explain := func(old, next registry.Instance) []operation.FieldChange {
+	explain := func(old, next registry.Instance) []FieldChange {
 		before, after := old.Normalize(), next.Normalize()
-		_, _, cause := operation.Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
+		cause := Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
 		return cause.Changes
 	}
-	want := []operation.FieldChange{
+	want := []FieldChange{
 		{Field: "address", Old: "10.0.0.7", New: "10.0.0.8"},
 		{Field: "port", Old: "8080", New: "8081"},
 		{Field: "zone", New: "a"},
@@ -45,7 +45,7 @@ func TestExplainReplacedRegistration(t *testing.T) {
 	}
 	next = old
 	next.Metadata = map[string]string{"version": strings.Repeat("é", 100), "old": ""}
-	want = []operation.FieldChange{{Field: "metadata.version", Old: "2.3.1", New: strings.Repeat("é", 24)}}
+	want = []FieldChange{{Field: "metadata.version", Old: "2.3.1", New: strings.Repeat("é", 24)}}
 	if diff := cmp.Diff(want, explain(old, next)); diff != "" {
 		t.Error(diff)
 	}
@@ -74,7 +74,7 @@ func TestExplainNamesEveryField(t *testing.T) {
 			before := old.Normalize()
 			after := before.Normalize()
 			change(&after)
-			_, _, cause := operation.Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
+			cause := Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
 			if len(cause.Changes) != 1 {
 				t.Errorf("got the changes %v", cause.Changes)
 			}

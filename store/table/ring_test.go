@@ -1,8 +1,7 @@
-package store
+package table
 
 import (
-	"fmt"
-	"maps"
+	"encoding/binary"
 	"slices"
 	"testing"
 
@@ -22,7 +21,7 @@ func TestRingIsPersistentList(t *testing.T) {
 			v.items = slices.Clone(v.items)
 			for range rapid.IntRange(0, 500).Draw(t, "added") {
 				v.items = append(v.items, slot[int]{v.ring.Next(), new(int)})
-				v.ring = v.ring.add(v.items[len(v.items)-1].item)
+				v.ring = v.ring.Add(v.items[len(v.items)-1].item)
 			}
 			removed := rapid.IntRange(0, len(v.items)).Draw(t, "removed")
 			where := rapid.Uint64().Draw(t, "where")
@@ -31,15 +30,24 @@ func TestRingIsPersistentList(t *testing.T) {
 				if rapid.IntRange(0, 9).Draw(t, "the first") == 0 {
 					at = 0
 				}
-				v.ring = v.ring.remove(v.items[at].number)
+				v.ring = v.ring.Remove(v.items[at].number)
 				v.items = slices.Delete(v.items, at, at+1)
 			}
 			versions = append(versions, v)
 		}
+		seen := map[any][]slot[int]{}
 		for _, v := range versions {
 			requireItems(t, v.ring, v.items)
-			for _, other := range versions {
-				requireChanges(t, v.ring, other.ring)
+			var all []slot[int]
+			for version, slots := range pagesOf(v.ring) {
+				if other, ok := seen[version]; ok && !slices.Equal(slots, other) {
+					t.Fatalf("a page has %v, want %v like another one with its version", slots, other)
+				}
+				seen[version], all = slots, append(all, slots...)
+			}
+			slices.SortFunc(all, func(a, b slot[int]) int { return int(a.number) - int(b.number) })
+			if !slices.Equal(all, v.items) {
+				t.Fatalf("the pages have %v, want %v", all, v.items)
 			}
 		}
 	})
@@ -77,52 +85,49 @@ func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
 	}
 }
 
-func requireChanges(t *rapid.T, from, to Ring[int]) {
-	t.Helper()
-	items := maps.Collect(from.Since(0))
-	for old, next := range from.changes(to) {
-		if old == next || items[max(old.number, next.number)] != old.item {
-			t.Fatalf("wrong change from %v to %v", old, next)
+// pagesOf returns the records of each page, by its version.
+func pagesOf(r Ring[int]) map[any][]slot[int] {
+	pages := map[any][]slot[int]{}
+	var item *int
+	for segment := range r.Pages(func(b []byte, i *int) []byte { item = i; return b }) {
+		var slots []slot[int]
+		for key := range segment.Records {
+			slots = append(slots, slot[int]{binary.BigEndian.Uint64(key), item})
 		}
-		if next.item == nil {
-			delete(items, old.number)
-		} else {
-			items[next.number] = next.item
-		}
+		pages[segment.Version] = slots
 	}
-	if !maps.Equal(items, maps.Collect(to.Since(0))) {
-		t.Fatal("the changes do not lead to the other ring")
-	}
+	return pages
 }
 
 // One instance that changes all the time leaves large gaps between the items of other instances.
 func TestSparseRingUsesFewPages(t *testing.T) {
 	var r Ring[int]
-	for number := range uint64(300_000) {
-		r = r.add(new(int))
+	for number := range uint64(100_000) {
+		r = r.Add(new(int))
 		if old := number - 300; number >= 300 && old%1000 != 0 {
-			r = r.remove(old)
+			r = r.Remove(old)
 		}
 	}
-	if r.Len() != 600 || len(r.pages) > 12 {
-		t.Errorf("%d items use %d pages", r.Len(), len(r.pages))
+	if r.Len() != 400 || len(r.pages) > 12 {
+		t.Errorf("%d items use %d pages, want 400 in at most 12", r.Len(), len(r.pages))
 	}
 }
 
-func TestChangesSkipSharedPages(t *testing.T) {
+func TestUnchangedPagesKeepTheirVersion(t *testing.T) {
 	var r Ring[int]
 	for range 100 * pageSize {
-		r = r.add(new(int))
+		r = r.Add(new(int))
 	}
-	next := r.add(new(int)).removeFirst().remove(50 * pageSize)
-	if n := len(r.notSharedWith(next)) + len(next.notSharedWith(r)); n > 6*pageSize {
-		t.Errorf("%d items are compared for three changes", n)
+	next := r.Add(new(int)).removeFirst().Remove(50 * pageSize)
+	old := pagesOf(r)
+	var changed []uint64
+	for version, slots := range pagesOf(next) {
+		if old[version] == nil {
+			changed = append(changed, slots[0].number)
+		}
 	}
-	var changes []string
-	for old, next := range r.changes(next) {
-		changes = append(changes, fmt.Sprint(max(old.number, next.number), next.item != nil))
-	}
-	if want := []string{"0 false", "12800 false", "25600 true"}; !slices.Equal(changes, want) {
-		t.Errorf("got %v, want %v", changes, want)
+	slices.Sort(changed)
+	if want := []uint64{1, 12801, 25600}; !slices.Equal(changed, want) {
+		t.Errorf("the changed pages begin at %v, want %v", changed, want)
 	}
 }

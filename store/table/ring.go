@@ -1,6 +1,8 @@
-package store
+package table
 
 import (
+	"encoding/binary"
+	"errors"
 	"iter"
 	"slices"
 	"sort"
@@ -13,7 +15,7 @@ const pageSize = 256
 // and are never used again, so a number means the same item on all nodes.
 //
 // A ring is immutable: its methods return a changed copy, which shares most pages with the original. It can be read by any
-// number of goroutines, but only one at a time may call add. The zero value is empty.
+// number of goroutines, but only one at a time may call Add. The zero value is empty.
 type Ring[T any] struct {
 	pages []*page[T] // in the order of their numbers; only the last one may be empty
 	skip  int        // removed slots at the start of the first page
@@ -109,15 +111,16 @@ func (r Ring[T]) find(number uint64) (k, n int) {
 	return k, n
 }
 
-// newest returns the last item, or nil if it was removed.
-func (r Ring[T]) newest() *T {
+// Newest returns the last item, or nil if it was removed.
+func (r Ring[T]) Newest() *T {
 	if len(r.pages) == 0 || r.tail == 0 {
 		return nil
 	}
 	return r.pages[len(r.pages)-1].slots[r.tail-1].item
 }
 
-func (r Ring[T]) add(item *T) Ring[T] {
+// Add adds an item with the next number.
+func (r Ring[T]) Add(item *T) Ring[T] {
 	last := len(r.pages) - 1
 	switch {
 	case last < 0 || r.tail == pageSize:
@@ -148,8 +151,8 @@ func (r Ring[T]) removeFirst() Ring[T] {
 	return r
 }
 
-// remove removes the item with the given number, which must exist.
-func (r Ring[T]) remove(number uint64) Ring[T] {
+// Remove removes the item with the given number, which must exist.
+func (r Ring[T]) Remove(number uint64) Ring[T] {
 	k, n := r.find(number)
 	if k == 0 && n == 0 {
 		return r.removeFirst()
@@ -168,7 +171,7 @@ func (r Ring[T]) remove(number uint64) Ring[T] {
 }
 
 // replace replaces n pages from page k with one page that has the given slots. Without slots it removes the pages, except at
-// the end: a page that is already shared as a full one must not become the last page, which add would fill.
+// the end: a page that is already shared as a full one must not become the last page, which Add would fill.
 func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	last := k+n == len(r.pages)
 	own := &page[T]{filled: len(a) + len(b)}
@@ -187,46 +190,40 @@ func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	return r
 }
 
-// changes returns the differences to another ring, in the order of their numbers. A slot is zero if its ring lacks the item.
-func (r Ring[T]) changes(next Ring[T]) iter.Seq2[slot[T], slot[T]] {
-	number := func(s slot[T]) uint64 { return s.number }
-	return func(yield func(slot[T], slot[T]) bool) {
-		for o, n := range Merge(r.notSharedWith(next), slices.Values(next.notSharedWith(r)), number, number) {
-			if o != n && !yield(o, n) {
+// Pages returns a segment for each page. The keys are the numbers of the items.
+func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
+	return func(yield func(Segment) bool) {
+		var key, value []byte
+		for k := range r.pages {
+			slots := r.slots(k)
+			if len(slots) == 0 {
+				continue
+			}
+			records := func(yield func(key, value []byte) bool) {
+				for _, s := range slots {
+					key, value = AppendNumber(key[:0], s.number), encode(value[:0], s.item)
+					if !yield(key, value) {
+						return
+					}
+				}
+			}
+			version := [2]*slot[T]{&slots[0], &slots[len(slots)-1]} // A used slot never changes.
+			if !yield(Segment{Start: string(AppendNumber(nil, slots[0].number)), Records: records, Version: version}) {
 				return
 			}
 		}
 	}
 }
 
-// notSharedWith returns the slots of all pages that the other ring does not share, so that changes need not compare the
-// rest.
-func (r Ring[T]) notSharedWith(other Ring[T]) (slots []slot[T]) {
-	type extent struct {
-		first *slot[T]
-		size  int
+// SkipTo prepares the ring for the record with a key of [Ring.Pages], by making its number the next one. It returns an error
+// if the key is invalid, or if the ring has maxItems already.
+//
+// The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the records
+// would use that number again.
+func (r Ring[T]) SkipTo(key []byte, maxItems int) (Ring[T], error) {
+	if len(key) != NumberSize || r.count >= maxItems {
+		return r, errors.New("a record has no number, or there are too many")
 	}
-	shared := make(map[extent]bool, len(other.pages))
-	for k := range other.pages {
-		if s := other.slots(k); len(s) > 0 {
-			shared[extent{&s[0], len(s)}] = true
-		}
-	}
-	for k := range r.pages {
-		if s := r.slots(k); len(s) > 0 && !shared[extent{&s[0], len(s)}] {
-			slots = append(slots, s...)
-		}
-	}
-	return slots
-}
-
-// Changes returns the items that differ in another ring. A removed item is nil.
-func (r Ring[T]) Changes(next Ring[T]) iter.Seq2[uint64, *T] {
-	return func(yield func(uint64, *T) bool) {
-		for o, n := range r.changes(next) {
-			if !yield(max(o.number, n.number), n.item) {
-				return
-			}
-		}
-	}
+	r.next = max(r.next, binary.BigEndian.Uint64(key))
+	return r, nil
 }

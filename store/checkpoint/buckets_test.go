@@ -10,13 +10,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/bbolt"
-	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/history"
 )
 
 // newContent returns the content of a file with dozens of pages after several saves, and its state.
@@ -136,7 +134,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 	s := newState(30)
 	s = with(s,
 		store.RestoreStaging{}.Finish(store.RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).Add("b", []byte("two")),
-		addRecords(store.IdempotencyRecords{}, 3), store.History{}.Add(newTransition(0), codec.Cause{Rule: operation.RuleRegistered}))
+		addRecords(store.IdempotencyRecords{}, 3), history.History{}.Add(newTransition(0), history.Cause{Rule: history.RuleRegistered}))
 	instance, err := s.Registry.Instance("service-00001", "10.0.0.15:8080")
 	if err != nil {
 		t.Fatal(err)
@@ -145,9 +143,8 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 	other.ID, other.Port = "other", 1
 	changed := instance.Clone()
 	changed.Port++
-	key, otherKey := instanceKey(instance.Service, instance.ID), instanceKey(other.Service, other.ID)
+	key, otherKey := []byte(instance.Service+"\x00"+instance.ID), []byte(other.Service+"\x00"+other.ID)
 	instances := map[string][]byte{"other": codec.AppendInstance(nil, other), "changed": codec.AppendInstance(nil, changed)}
-	record := codec.AppendIdempotencyRecord(nil, newRecord("x"))
 
 	type change = func(b *bbolt.Bucket) error
 	remove := func(key []byte) change { return func(b *bbolt.Bucket) error { return b.Delete(key) } }
@@ -164,30 +161,30 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 		change change
 		want   string
 	}{
-		"instance missing":       {registryBucket, remove(key), "the file has 29 instances"},
-		"additional instance":    {registryBucket, set(otherKey, instances["other"]), "the file has 31 instances"},
-		"changed instance":       {registryBucket, set(key, instances["changed"]), "and the hash"},
-		"instance misplaced":     {registryBucket, set(key, instances["other"]), `"service-00001" is misplaced`},
-		"instance flipped":       {registryBucket, flip(key), "checksum"},
-		"service missing":        {registryBucket, remove(serviceKey("service-00001")), "is misplaced"},
-		"service flipped":        {registryBucket, flip(serviceKey("service-00001")), "checksum"},
-		"service without number": {registryBucket, set(serviceKey("service-00001"), []byte("index")), "5 bytes instead of 16"},
-		"restore meta missing":   {restoreBucket, remove([]byte(restoreMetaKey)), ""},
-		"restore meta flipped":   {restoreBucket, flip([]byte(restoreMetaKey)), "checksum"},
-		"chunk missing":          {restoreBucket, remove(numberKey(0)), "and the hash"},
-		"last chunk missing":     {restoreBucket, remove(numberKey(1)), "and the hash"},
-		"chunk flipped":          {restoreBucket, flip(numberKey(1)), "checksum"},
-		"record missing":         {idempotencyBucket, remove(numberKey(1)), "and the hash"},
-		"record flipped":         {idempotencyBucket, flip(numberKey(1)), "checksum"},
-		"next record missing":    {idempotencyBucket, remove([]byte(nextKey)), ""},
-		"record after the next":  {idempotencyBucket, set(numberKey(9), record), "is invalid"},
-		"transition missing":     {historyBucket, remove(numberKey(0)), "and the hash"},
-		"transition flipped":     {historyBucket, flip(numberKey(0)), "checksum"},
-		"events missing":         {eventsBucket, remove([]byte(eventsKey)), ""},
-		"events flipped":         {eventsBucket, flip([]byte(eventsKey)), "checksum"},
-		"header missing":         {headerBucket, remove([]byte(headerKey)), "header"},
-		"header flipped":         {headerBucket, flip([]byte(headerKey)), "header"},
-		"header without JSON":    {headerBucket, set([]byte(headerKey), []byte("{")), "header"},
+		"instance missing":        {"instances", remove(key), "there are 29 instances"},
+		"additional instance":     {"instances", set(otherKey, instances["other"]), "there are 31 instances"},
+		"changed instance":        {"instances", set(key, instances["changed"]), "the state hash"},
+		"instance misplaced":      {"instances", set(key, instances["other"]), `"service-00001" is misplaced`},
+		"instance flipped":        {"instances", flip(key), "checksum"},
+		"service missing":         {"services", remove([]byte("service-00001")), "but no record"},
+		"changed service":         {"services", set([]byte("service-00001"), make([]byte, 16)), "the state hash"},
+		"service flipped":         {"services", flip([]byte("service-00001")), "checksum"},
+		"service without number":  {"services", set([]byte("service-00001"), []byte("index")), "5 bytes instead of 16"},
+		"restore meta missing":    {"restore", remove([]byte("last")), ""},
+		"restore meta flipped":    {"restore", flip([]byte("last")), "checksum"},
+		"chunk missing":           {"restore", remove([]byte("staged/0000/b")), "belongs to no restore"},
+		"last chunk missing":      {"restore", remove([]byte("staged/0001/b")), "the state hash"},
+		"chunk flipped":           {"restore", flip([]byte("staged/0001/b")), "checksum"},
+		"record missing":          {"idempotency", remove(numberKey(1)), "the state hash"},
+		"record flipped":          {"idempotency", flip(numberKey(1)), "checksum"},
+		"record without a number": {"idempotency", set([]byte("next"), nil), "has no number"},
+		"transition missing":      {"history", remove(numberKey(0)), "the state hash"},
+		"transition flipped":      {"history", flip(numberKey(0)), "checksum"},
+		"events missing":          {"events", remove([]byte("events")), ""},
+		"events flipped":          {"events", flip([]byte("events")), "checksum"},
+		"header missing":          {headerBucket, remove([]byte(headerKey)), "header"},
+		"header flipped":          {headerBucket, flip([]byte(headerKey)), "header"},
+		"header without JSON":     {headerBucket, set([]byte(headerKey), []byte("{")), "header"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := newPath(t)
@@ -200,7 +197,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 			requireError(t, err, ErrCorrupt, path, test.want)
 		})
 	}
-	for _, bucket := range []string{headerBucket, registryBucket, restoreBucket, idempotencyBucket, historyBucket, eventsBucket} {
+	for _, bucket := range []string{headerBucket, "services", "instances", "restore", "idempotency", "history", "events"} {
 		t.Run("bucket missing: "+bucket, func(t *testing.T) {
 			c, _ := open(t, newPath(t))
 			save(t, c, s)
@@ -249,7 +246,7 @@ func TestHeaderFormat(t *testing.T) {
 	s.Index, s.Commands = 1<<64-1, 2
 	b, err := encodeHeader(s)
 	want := `{"format":1,"min_reader":1,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,"state_hash":"` +
-		s.Hash.String() + `","instances":3,"commands":2}`
+		s.Hash().String() + `","instances":3,"commands":2}`
 	if got := string(b[4:]); got != want || err != nil {
 		t.Errorf("got  %s\nwant %s, %v", got, want, err)
 	}
@@ -257,39 +254,4 @@ func TestHeaderFormat(t *testing.T) {
 	if err != nil || h.Index != s.Index || h.Commands != 2 {
 		t.Errorf("got %+v, %v", h, err)
 	}
-}
-
-func TestMerge(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		type item struct {
-			key   string
-			value int
-		}
-		maps1 := rapid.MapOfN(rapid.StringN(0, 2, 2), rapid.IntRange(1, 2), 0, 8)
-		old, next := maps1.Draw(t, "old"), maps1.Draw(t, "next")
-		sorted := func(m map[string]int) (items []item) {
-			for _, key := range slices.Sorted(maps.Keys(m)) {
-				items = append(items, item{key, m[key]})
-			}
-			return items
-		}
-		got, want := map[string][2]int{}, map[string][2]int{}
-		last := ""
-		byKey := func(i item) string { return i.key }
-		for o, n := range store.Merge(sorted(old), slices.Values(sorted(next)), byKey, byKey) {
-			key := max(o.key, n.key)
-			if len(got) > 0 && key <= last {
-				t.Fatalf("%q comes after %q", key, last)
-			}
-			got[key], last = [2]int{o.value, n.value}, key
-		}
-		for _, m := range []map[string]int{old, next} {
-			for key := range m {
-				want[key] = [2]int{old[key], next[key]}
-			}
-		}
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatalf("pairs (-want +got):\n%s", diff)
-		}
-	})
 }

@@ -1,0 +1,237 @@
+package catalog
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"weak"
+
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/table"
+)
+
+// tableHashes has the hashes of the three tables in a [State].
+type tableHashes struct{ instances, services, maintenances codec.Hash }
+
+func (h *tableHashes) sum() codec.Hash {
+	sum := h.instances
+	sum.AddAll(h.services)
+	sum.AddAll(h.maintenances)
+	return sum
+}
+
+// HashChange returns what the transaction has added so far to the hashes of the three tables.
+func (t *Txn) HashChange() codec.Hash {
+	change := t.next.hashes.sum()
+	change.RemoveAll(t.base.hashes.sum())
+	return change
+}
+
+// appendKey appends the key of an instance or its maintenance. The zero byte keeps the keys of a service together.
+func appendKey(b []byte, service, id string) []byte {
+	return append(append(append(b, service...), 0), id...)
+}
+
+type instanceTable struct{ *State }
+
+// InstanceTable returns the table of instances. It has a segment for each service.
+func InstanceTable(s *State) table.Content { return instanceTable{s} }
+
+func (t instanceTable) Hash() codec.Hash { return t.hashes.instances }
+
+func (t instanceTable) Segments() iter.Seq[table.Segment] {
+	return func(yield func(table.Segment) bool) {
+		var key, value []byte
+		for service := range t.Services() {
+			records := func(yield func(key, value []byte) bool) {
+				for i := range service.Instances() {
+					key, value = appendKey(key[:0], i.Service, i.ID), codec.AppendInstance(value[:0], i)
+					if !yield(key, value) {
+						return
+					}
+				}
+			}
+			// The pointer is weak: after a deployment, the previous versions of all instances would need as much memory as the
+			// current ones.
+			if !yield(table.Segment{Start: service.name, Records: records, Version: weak.Make(service)}) {
+				return
+			}
+		}
+	}
+}
+
+type serviceTable struct{ *State }
+
+// ServiceTable returns the table of services. A record has the index and the time of the last change.
+func ServiceTable(s *State) table.Content { return serviceTable{s} }
+
+func (t serviceTable) Hash() codec.Hash { return t.hashes.services }
+
+func (t serviceTable) Segments() iter.Seq[table.Segment] {
+	return table.OneSegment(func(yield func(key, value []byte) bool) {
+		var key, value []byte
+		for s := range t.Services() {
+			key, value = append(key[:0], s.name...), appendService(value[:0], s.index, s.changedAt)
+			if !yield(key, value) {
+				return
+			}
+		}
+	})
+}
+
+func appendService(b []byte, index uint64, changedAt registry.Time) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, index), uint64(changedAt))
+}
+
+func serviceHash(name string, index uint64, changedAt registry.Time) codec.Hash {
+	b := append(make([]byte, 0, 128), "#service\x00"...)
+	return sha256.Sum256(append(appendService(b, index, changedAt), name...))
+}
+
+// hashService updates the hash of the table after a service has changed.
+func (t *Txn) hashService(s *serviceTxn) {
+	t.next.hashes.services.RemoveAll(s.hash)
+	s.hash = codec.Hash{}
+	if s.len > 0 {
+		s.hash = serviceHash(s.name, s.index, s.changedAt)
+	}
+	t.next.hashes.services.AddAll(s.hash)
+}
+
+type maintenanceTable struct{ *State }
+
+// MaintenanceTable returns the table of retained maintenances.
+func MaintenanceTable(s *State) table.Content { return maintenanceTable{s} }
+
+func (t maintenanceTable) Hash() codec.Hash { return t.hashes.maintenances }
+
+func (t maintenanceTable) Segments() iter.Seq[table.Segment] {
+	return table.OneSegment(func(yield func(key, value []byte) bool) {
+		for _, m := range t.retained {
+			if !yield(appendKey(nil, m.Service, m.ID), appendRetained(nil, m)) {
+				return
+			}
+		}
+	})
+}
+
+// Loader checks the records of the three tables and builds a [State]. The records of each table must be sorted by key, and
+// the instances must come before the services.
+type Loader struct {
+	// If Visit is set, it gets the instances and may keep and change them. The state then has no instances and services.
+	Visit func(*registry.Instance)
+
+	txn       *Txn
+	visited   codec.Hash
+	instances int
+	services  []ServiceSummary // of the instances
+	complete  int              // number of services whose own record was added
+	retained  []*RetainedMaintenance
+}
+
+// ServiceSummary describes a service in a snapshot.
+type ServiceSummary struct {
+	Name      string `json:"name"`
+	Index     uint64 `json:"index"` // of the last change
+	Instances int    `json:"instances"`
+}
+
+// NewLoader returns a loader without records.
+func NewLoader() *Loader { return &Loader{txn: NewState().Txn(), services: []ServiceSummary{}} }
+
+func checkKey(key []byte, service, id string) error {
+	if !registry.ValidName(service) || !registry.ValidName(id) {
+		return fmt.Errorf("instance %q of service %q has an invalid name", id, service)
+	}
+	if !bytes.Equal(key, appendKey(make([]byte, 0, 128), service, id)) {
+		return fmt.Errorf("instance %q of service %q is misplaced", id, service)
+	}
+	return nil
+}
+
+// AddInstance adds a record of [InstanceTable].
+func (l *Loader) AddInstance(key, value []byte) error {
+	i, err := codec.DecodeInstance(value)
+	if err == nil {
+		err = checkKey(key, i.Service, i.ID)
+	}
+	if err != nil {
+		return err
+	}
+	if n := len(l.services); n == 0 || l.services[n-1].Name != i.Service {
+		l.services = append(l.services, ServiceSummary{Name: strings.Clone(i.Service)}) // The name is a part of the record.
+	}
+	l.services[len(l.services)-1].Instances++
+	l.instances++
+	if l.Visit == nil {
+		l.txn.store(operation.Change{New: i})
+	} else {
+		l.visited.Add(i)
+		l.Visit(i)
+	}
+	return nil
+}
+
+// AddService adds a record of [ServiceTable].
+func (l *Loader) AddService(key, value []byte) error {
+	switch {
+	case len(value) != 16:
+		return fmt.Errorf("a service has %d bytes instead of 16", len(value))
+	case l.complete == len(l.services) || string(key) < l.services[l.complete].Name:
+		return fmt.Errorf("service %q has no instance", key)
+	case string(key) != l.services[l.complete].Name:
+		return l.errMissingService()
+	}
+	s, changedAt := &l.services[l.complete], registry.Time(binary.BigEndian.Uint64(value[8:]))
+	s.Index = binary.BigEndian.Uint64(value)
+	l.complete++
+	if l.Visit == nil {
+		l.txn.now = changedAt
+		l.txn.RestoreServiceIndex(s.Name, s.Index)
+	} else {
+		l.visited.AddAll(serviceHash(s.Name, s.Index, changedAt))
+	}
+	return nil
+}
+
+func (l *Loader) errMissingService() error {
+	return fmt.Errorf("service %q has instances, but no record", l.services[l.complete].Name)
+}
+
+// AddMaintenance adds a record of [MaintenanceTable].
+func (l *Loader) AddMaintenance(key, value []byte) error {
+	if len(l.retained) == MaxRetained || len(value) > 4*registry.MaxReasonBytes {
+		return errors.New("a retained maintenance is too large, or there are too many")
+	}
+	m, err := decodeRetained(value)
+	if err != nil {
+		return err
+	}
+	l.retained = append(l.retained, m)
+	return checkKey(key, m.Service, m.ID)
+}
+
+// Services returns the services that were added, sorted by name.
+func (l *Loader) Services() []ServiceSummary { return l.services }
+
+// VisitedHash returns the hash of the records that the state lacks because of Visit.
+func (l *Loader) VisitedHash() codec.Hash { return l.visited }
+
+// Finish returns the state at an index. It returns an error if a service is missing, or if the number of instances differs.
+func (l *Loader) Finish(index uint64, instances int) (*State, error) {
+	if l.complete < len(l.services) {
+		return nil, l.errMissingService()
+	}
+	if l.instances != instances {
+		return nil, fmt.Errorf("there are %d instances instead of %d", l.instances, instances)
+	}
+	l.txn.RestoreRetained(l.retained)
+	l.txn.FinishRestore(index)
+	return l.txn.Commit(), nil
+}

@@ -1,0 +1,110 @@
+package history
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+// recorder records changes of numbered instances. Change n has the index n, and is proposed in second n.
+type recorder struct {
+	index   Index
+	history History
+}
+
+func newRecorder() *recorder {
+	r := new(recorder)
+	r.index.Reset(r.history)
+	return r
+}
+
+// version returns an instance with a port, or nil for port 0.
+func version(n, port int) *registry.Instance {
+	if port == 0 {
+		return nil
+	}
+	return &registry.Instance{Service: "orders", ID: strconv.Itoa(n), Port: port, ModifyIndex: uint64(port)}
+}
+
+func (r *recorder) record(op operation.Operation, old, next *registry.Instance) {
+	n := r.history.Next() + 1
+	r.history = r.index.Record(r.history, Origin{Index: n, ProposedAt: time.Unix(int64(n), 0)}, operation.Change{Old: old, New: next, Op: op})
+}
+
+func (r *recorder) rules(n int) (rules []Rule) {
+	for _, t := range r.index.OfInstance(r.history, "orders", strconv.Itoa(n), math.MaxUint64) {
+		rules = append(rules, t.Cause.Rule)
+	}
+	return rules
+}
+
+// wantConsistent loads the records of the history, and compares the result and its index with the recorder.
+func (r *recorder) wantConsistent(t *testing.T, transitions int) {
+	t.Helper()
+	var loaded History
+	var err error
+	for segment := range r.history.Segments() {
+		for key, value := range segment.Records {
+			if loaded, err = loaded.Load(key, value); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if loaded.Len() != transitions || loaded.Hash() != r.history.Hash() || loaded.Next() != r.history.Next() {
+		t.Errorf("loaded %d transitions below %d with the hash %s, want %d below %d with %s",
+			loaded.Len(), loaded.Next(), loaded.Hash(), transitions, r.history.Next(), r.history.Hash())
+	}
+	var fresh Index
+	fresh.Reset(loaded)
+	same := func(a, b *instanceHistory) bool { return slices.EqualFunc(a.numbers[:], b.numbers[:], slices.Equal) }
+	if !maps.EqualFunc(fresh.instances, r.index.instances, same) {
+		t.Errorf("the index has %d instances, want the same %d as a new one", len(r.index.instances), len(fresh.instances))
+	}
+}
+
+func TestHistoryRemovesOldestTransitions(t *testing.T) {
+	r := newRecorder()
+	for n := range MaxTransitions {
+		r.record(operation.Register{}, nil, version(n, 1))
+	}
+	if got := r.rules(0); len(got) != 1 {
+		t.Fatalf("the first instance has the transitions %v, want its registration", got)
+	}
+	for n := 512; n < 1024; n++ {
+		r.record(operation.Deregister{}, version(n, 1), nil)
+	}
+	both := []Rule{RuleDeregistered, RuleRegistered}
+	for n, want := range map[int][]Rule{0: nil, 511: nil, 512: both, 1023: both, 1024: {RuleRegistered}} {
+		if got := r.rules(n); !slices.Equal(got, want) {
+			t.Errorf("instance %d has the transitions %v, want %v", n, got, want)
+		}
+	}
+	begin := time.Unix(513, 0)
+	for since, want := range map[time.Time]time.Time{{}: begin, begin: {}} {
+		if got := r.index.Select(r.history, Query{Service: "another", Since: since}).CompleteSince; !got.Equal(want) {
+			t.Errorf("a query since %s is complete since %s, want %s", since, got, want)
+		}
+	}
+	r.record(operation.Register{}, version(0, 1), version(0, 2)) // Updates come on top of the limit.
+	r.wantConsistent(t, MaxTransitions+1)
+}
+
+func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
+	r := newRecorder()
+	const instances = MaxUpdates/MaxUpdatesPerInstance + 100
+	for port := range MaxUpdatesPerInstance + 1 {
+		for n := range instances {
+			r.record(operation.Register{}, version(n, port), version(n, port+1))
+		}
+	}
+	if n := len(r.rules(0)); n != MaxUpdatesPerInstance { // One of its updates was the oldest.
+		t.Errorf("%d transitions of the first instance are kept, want %d", n, MaxUpdatesPerInstance)
+	}
+	r.wantConsistent(t, MaxUpdates+instances)
+}
