@@ -50,7 +50,7 @@ func TestBackupIsDeterministic(t *testing.T) {
 	var other bytes.Buffer
 	n, err := backup.WriteTo(&other)
 	if err != nil || n != int64(other.Len()) || !bytes.Equal(one, other.Bytes()) {
-		t.Errorf("the second time: %d bytes counted, %d written, error %v", n, other.Len(), err)
+		t.Errorf("the second time: %d bytes counted, %d written, error %v; want the same bytes as the first time", n, other.Len(), err)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestInspectReturnsErrorsOfSource(t *testing.T) {
 	b := backupOf(t, populated(t, 1, 3))
 	for _, cut := range []int{0, 5, len(b) - 5, len(b)} {
 		if _, err := Inspect(io.MultiReader(bytes.NewReader(b[:cut]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
-			t.Errorf("after %d bytes: error %v", cut, err)
+			t.Errorf("after %d bytes: error %v; want the error of the source", cut, err)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestBackupDoesNotContainStagedRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if summary.Index != m.Applied() || summary.Instances != 5 || summary.ClusterID != "test-cluster" {
-		t.Errorf("the backup: %+v", summary)
+		t.Errorf("the backup: %+v; want 5 instances of test-cluster at the applied index", summary)
 	}
 	without := newMachine()
 	if err := without.Restore(io.NopCloser(bytes.NewReader(backupOf(t, m)))); err != nil {

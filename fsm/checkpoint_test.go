@@ -38,18 +38,18 @@ func TestCheckpointIsWrittenAtIntervals(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(checkpoint.saved); n < 9 || n > 10 {
-			t.Errorf("saved %d times in fifty seconds", n)
+			t.Errorf("saved %d times in fifty seconds; want 9 or 10", n)
 		}
 		time.Sleep(time.Hour) // of nothing
 		synctest.Wait()
 		if n := len(checkpoint.saved); n > 11 {
-			t.Errorf("saved %d times, most of them without a change", n)
+			t.Errorf("saved %d times, most of them without a change; want at most 11", n)
 		}
 		index++
 		mustApply(t, m, entryOf(index, writeOf(registerOp("orders", "last", "1"))))
 		stop()
 		if err := <-done; err != nil || checkpoint.saved[len(checkpoint.saved)-1] != index {
-			t.Errorf("at the end: error %v, saved %v", err, checkpoint.saved)
+			t.Errorf("at the end: error %v, saved %v; want the last index", err, checkpoint.saved)
 		}
 	})
 }
@@ -66,7 +66,7 @@ func TestSlowCheckpointDelaysTheNext(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(checkpoint.saved); n < 2 || n > 3 {
-			t.Errorf("saved %d times in a minute, a second each", n)
+			t.Errorf("saved %d times in a minute, a second each; want 2 or 3", n)
 		}
 		stop()
 		if err := <-done; err != nil {
@@ -82,7 +82,7 @@ func TestCheckpointErrorIsReturned(t *testing.T) {
 		go func() { done <- m.RunCheckpoints(t.Context(), checkpoint) }()
 		mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
 		if err := <-done; !errors.Is(err, checkpoint.err) || len(checkpoint.saved) != 1 {
-			t.Errorf("error %v after %d tries", err, len(checkpoint.saved))
+			t.Errorf("error %v after %d tries; want the error of the first try", err, len(checkpoint.saved))
 		}
 	})
 }

@@ -16,11 +16,11 @@ func TestClusterEventsAreRecordedOnce(t *testing.T) {
 	elected := store.ClusterEvent{Type: store.LeaderElected, Node: "n1", RaftID: "r1"}
 	none := uint64(0)
 	if got := mustApply(t, m, eventsEntry(t, 51, &none, elected))[0]; got.err != nil || got.outcome.Index != 51 {
-		t.Errorf("the first command returned %+v", got)
+		t.Errorf("the first command returned %+v; want index 51", got)
 	}
 	// The leader has not received the result, and sends the event again.
 	if got := mustApply(t, m, eventsEntry(t, 52, &none, elected))[0]; !errors.Is(got.err, fault.ErrConflict) {
-		t.Errorf("the repeated command returned %+v", got)
+		t.Errorf("the repeated command returned %+v; want ErrConflict", got)
 	}
 	mustApply(t, m, eventsEntry(t, 53, nil, store.ClusterEvent{Type: store.NodeStopped, Node: "n2"}))
 	wantConsistent(t, m)
@@ -43,7 +43,7 @@ func TestRestoreKeepsClusterEvents(t *testing.T) {
 	wantConsistent(t, m)
 	events := m.ClusterEvents().All()
 	if len(events) != 2 || events[0].Node != "n1" || events[1].Type != store.Restored || events[1].Index != m.Applied() {
-		t.Errorf("after the restore, the events are %+v", events)
+		t.Errorf("after the restore, the events are %+v; want the start of n1 and the restore", events)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestInvalidClusterEventsAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if keys, version, err := m.CheckCommand(valid); err != nil || len(keys) > 0 || version != 1 {
-		t.Errorf("the command has the keys %q and version %d, error %v", keys, version, err)
+		t.Errorf("the command has the keys %q and version %d, error %v; want no keys and version 1", keys, version, err)
 	}
 	for _, invalid := range [][]byte{
 		command(kindClusterEvents, []byte(`{"events":[{}]}`)),

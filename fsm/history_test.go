@@ -96,10 +96,10 @@ func TestHistoryOfAnInstance(t *testing.T) {
 		t.Errorf("the history (-want +got):\n%s", diff)
 	}
 	if n := len(m.History("orders", "i1", 10)); n != 6 {
-		t.Errorf("up to index 10 it tells of %d transitions", n)
+		t.Errorf("up to index 10 it tells of %d transitions; want 6", n)
 	}
 	if lines := historyLines(m, "orders", "i2"); lines != nil {
-		t.Errorf("of an instance that never was it tells %v", lines)
+		t.Errorf("of an instance that never was it tells %v; want nothing", lines)
 	}
 	wantConsistent(t, m)
 }
@@ -110,7 +110,7 @@ func TestEvidenceIsTruncatedBetweenCharacters(t *testing.T) {
 	mustApply(t, m, entryOf(2, writeOf(reportOp("i1", "", registry.Unhealthy, "x"+strings.Repeat("é", 500)))))
 	evidence := m.History("orders", "i1", 2)[0].Cause.Evidence
 	if want := "x" + strings.Repeat("é", (history.MaxEvidenceBytes-1)/2); evidence != want {
-		t.Errorf("%d bytes: %q", len(evidence), evidence)
+		t.Errorf("%d bytes: %q; want the whole characters within the limit", len(evidence), evidence)
 	}
 }
 
@@ -130,10 +130,10 @@ func TestFlappingInstanceKeepsHistoryOfOthers(t *testing.T) {
 	kept := m.History("orders", "restless", last)
 	if len(kept) != history.MaxTransitionsPerInstance || kept[0].Index != last ||
 		kept[len(kept)-1].Index != last-history.MaxTransitionsPerInstance+1 {
-		t.Errorf("%d transitions are kept, the oldest from index %d", len(kept), kept[len(kept)-1].Index)
+		t.Errorf("%d transitions are kept, the oldest from index %d; want the newest 100", len(kept), kept[len(kept)-1].Index)
 	}
 	if n := len(m.History("orders", "quiet", last)); n != 1 {
-		t.Errorf("of the quiet one %d are kept", n)
+		t.Errorf("of the quiet one %d are kept; want 1", n)
 	}
 	wantConsistent(t, m)
 }
@@ -234,7 +234,7 @@ func TestRestoreIsInHistory(t *testing.T) {
 		if newest.Index == index {
 			got = fmt.Sprintf("%s to %s, %s", newest.From, newest.To, newest.Cause.Rule)
 			if newest.Cause.By.Address != "10.0.0.7" || newest.Time != time.Unix(int64(index), 0).UnixNano() {
-				t.Errorf("%s: by %v at %d", id, newest.Cause.By, newest.Time)
+				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.Cause.By, newest.Time)
 			}
 		}
 		if got != want {
@@ -243,7 +243,7 @@ func TestRestoreIsInHistory(t *testing.T) {
 	}
 	events := m.ClusterEvents().All()
 	if want := "3 instances, requested by muster 10.0.0.7"; events[len(events)-1].Reason != want {
-		t.Errorf("the last event is %+v", events[len(events)-1])
+		t.Errorf("the last event is %+v; want the restore with its client", events[len(events)-1])
 	}
 	wantConsistent(t, m)
 }
@@ -280,18 +280,18 @@ func TestHistoryHasUpdates(t *testing.T) {
 		"1 at 1s, term 1: absent to healthy, registered",
 	}
 	if diff := cmp.Diff(want, historyLines(m, "orders", "i1")); diff != "" {
-		t.Error(diff)
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{"metadata.version 2-3", "metadata.version 1-2"}, changesOf(m, "i1")); diff != "" {
-		t.Error(diff)
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 	for _, tr := range m.History("orders", "i1", 7) {
 		if tr.Cause.By != by {
-			t.Errorf("transition %d is by %v", tr.Index, tr.Cause.By)
+			t.Errorf("transition %d is by %v; want the client of the write", tr.Index, tr.Cause.By)
 		}
 	}
 	if got := m.TransitionCount(history.ConditionHealthy, history.RuleRegistered); got != 2 {
-		t.Errorf("%d registrations to healthy were counted", got)
+		t.Errorf("%d registrations to healthy were counted; want 2", got)
 	}
 	wantConsistent(t, m)
 }
@@ -318,7 +318,7 @@ func TestRepeatedUpdatesKeepOthers(t *testing.T) {
 	ports := slices.DeleteFunc(slices.Clone(changes), func(c string) bool { return !strings.HasPrefix(c, "port") })
 	if len(changes) != history.MaxUpdatesPerInstance || changes[0] != "metadata.load 99-100" ||
 		!slices.Equal(ports, []string{"port 2-3", "port 1-2"}) {
-		t.Errorf("got %v", changes)
+		t.Errorf("got %v; want 10 with the newest load and both ports", changes)
 	}
 	if lines := historyLines(m, "orders", "i1"); !strings.Contains(lines[len(lines)-1], "absent to healthy") {
 		t.Errorf("the registration is missing: %v", lines)
@@ -361,7 +361,7 @@ func TestTransitions(t *testing.T) {
 				got = append(got, tr.Index)
 			}
 			if fmt.Sprint(got) != test.want || list.More != test.more || !list.CompleteSince.IsZero() {
-				t.Errorf("got %v, %+v", got, list)
+				t.Errorf("got %v, %+v; want %s, More %t and a complete history", got, list, test.want, test.more)
 			}
 		})
 	}

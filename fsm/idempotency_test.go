@@ -33,10 +33,10 @@ func TestRepeatedWriteGetsTheSameResult(t *testing.T) {
 		t.Fatal(first.err, again.err)
 	}
 	if diff := cmp.Diff(first.outcome, again.outcome); diff != "" {
-		t.Error(diff)
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if at := m.Catalog().State().Service("orders").Index(); at != 5 {
-		t.Errorf("the service changed again, at %d", at)
+		t.Errorf("the service changed again, at %d; want 5", at)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestRepeatedWriteGetsTheSameError(t *testing.T) {
 	for _, r := range []reply{first, again} {
 		if !errors.Is(r.err, registry.ErrInstanceNotFound) && !errors.Is(r.err, registry.ErrServiceNotFound) ||
 			r.outcome.Index != 1 {
-			t.Errorf("at %d: %v", r.outcome.Index, r.err)
+			t.Errorf("at %d: %v; want not found at 1", r.outcome.Index, r.err)
 		}
 	}
 	if m.Catalog().State().Len() != 1 {
@@ -64,7 +64,7 @@ func TestRepeatedBatchErrorNamesThePosition(t *testing.T) {
 	again := mustApply(t, m, entryOf(2, w))[0]
 	op, ok := errors.AsType[*operation.Error](again.err)
 	if !ok || op.Position != 1 {
-		t.Errorf("the error is %v", again.err)
+		t.Errorf("the error is %v; want one at position 1", again.err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestIdempotencyKeyOfAnotherWriteIsRefused(t *testing.T) {
 	mustApply(t, m, entryOf(1, keyed("k1", createOp("orders", "i1"))))
 	other := mustApply(t, m, entryOf(2, keyed("k1", createOp("orders", "i2"))))[0]
 	if !errors.Is(other.err, fault.ErrConflict) || fault.IsUnknown(other.err) {
-		t.Errorf("the error is %v", other.err)
+		t.Errorf("the error is %v; want ErrConflict", other.err)
 	}
 	if m.Catalog().State().Len() != 1 {
 		t.Error("it was applied")
@@ -85,7 +85,7 @@ func TestRepeatedWriteInOneEntryAppliesOnce(t *testing.T) {
 	w := keyed("k1", createOp("orders", "i1"))
 	both := mustApply(t, m, entryOf(1, w, w))
 	if both[0].err != nil || both[1].err != nil || !both[1].outcome.Results[0].Created {
-		t.Errorf("%+v", both)
+		t.Errorf("got %+v; want two results with Created", both)
 	}
 }
 
@@ -105,14 +105,14 @@ func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
 	t.Run("the same document: as it stands", func(t *testing.T) {
 		again := mustApply(t, m, entryOf(3, keyed("k1", register)))[0].outcome.Results[0].Instance
 		if again.Status != registry.Unhealthy || again.ModifyIndex != 2 {
-			t.Errorf("%+v", again)
+			t.Errorf("got %+v; want unhealthy at index 2", again)
 		}
 	})
 	mustApply(t, m, entryOf(4, writeOf(registerOp("orders", "i1", "2"))))
 	t.Run("another document by now: as it was sent", func(t *testing.T) {
 		again := mustApply(t, m, entryOf(5, keyed("k1", register)))[0].outcome.Results[0].Instance
 		if again.Metadata["version"] != "1" || again.ModifyIndex != 1 {
-			t.Errorf("%+v", again)
+			t.Errorf("got %+v; want version 1 at index 1", again)
 		}
 	})
 	mustApply(t, m, entryOf(6, writeOf(operation.Deregister{Service: "orders", ID: "i1"})))
@@ -120,7 +120,7 @@ func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
 		again := mustApply(t, m, entryOf(7, keyed("k1", register), keyed("k2", report)))
 		if again[0].outcome.Results[0].Instance.ModifyIndex != 1 || again[1].err != nil ||
 			again[1].outcome.Results[0].Instance.ID != "i1" {
-			t.Errorf("%+v", again)
+			t.Errorf("got %+v; want i1 at index 1 twice", again)
 		}
 	})
 	if m.Catalog().State().Len() != 0 {
@@ -153,7 +153,7 @@ func TestIdempotencyRecordsSurviveSnapshotsAndCheckpoints(t *testing.T) {
 					t.Fatalf("entry %d, write %d: %d, %v; and was %d, %v", half+n, i, r.outcome.Index, r.err, want.outcome.Index, want.err)
 				}
 				if diff := cmp.Diff(want.outcome.Results, r.outcome.Results); diff != "" {
-					t.Fatal(diff)
+					t.Fatalf("(-want +got):\n%s", diff)
 				}
 			}
 		}
@@ -173,7 +173,7 @@ func TestRestoreClearsIdempotencyRecords(t *testing.T) {
 	}
 	again := mustApply(t, m, entryOf(state.Index()+1, w))[0]
 	if again.err != nil || again.outcome.Index != state.Index()+1 || m.Catalog().State().Service("orders") == nil {
-		t.Errorf("%+v", again)
+		t.Errorf("got %+v; want the write applied anew", again)
 	}
 }
 
@@ -185,6 +185,6 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	if m.records[fmt.Sprintf("before-%024d", 0)] != nil || m.records[fmt.Sprintf("before-%024d", 1)] == nil ||
 		m.records["1"] == nil ||
 		len(m.records) != store.MaxIdempotencyRecords {
-		t.Errorf("%d keys are remembered", len(m.records))
+		t.Errorf("%d keys are remembered; want all but the oldest", len(m.records))
 	}
 }

@@ -107,7 +107,7 @@ func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 			mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
 			m.ApplyBatch([]*raft.Log{bad, entryOf(3, writeOf(registerOp("orders", "i3", "1")))})
 			if err := <-m.Failed(); !errors.Is(err, errUnreadable) {
-				t.Errorf("failed with %v", err)
+				t.Errorf("failed with %v; want errUnreadable", err)
 			}
 			if m.Applied() != 1 {
 				t.Errorf("applied up to %d: what follows an unread entry must not be applied", m.Applied())
@@ -182,7 +182,7 @@ func TestStoppedMachineAppliesAndWritesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := m.HashAt(1); !ok || m.Healthy() != nil {
-		t.Fatalf("before Stop, HashAt(1) = %v and Healthy() = %v", ok, m.Healthy())
+		t.Fatalf("before Stop, HashAt(1) = %v and Healthy() = %v; want true and nil", ok, m.Healthy())
 	}
 	m.Stop(errCorrupted)
 	m.Stop(errors.New("a second reason"))
@@ -190,20 +190,20 @@ func TestStoppedMachineAppliesAndWritesNothing(t *testing.T) {
 		t.Errorf("Healthy() = %v, want the first reason", err)
 	}
 	if answer := m.Apply(entryOf(2, writeOf(registerOp("orders", "i2", "1")))); answer != nil || m.Applied() != 1 {
-		t.Errorf("Apply() = %v, and the state is at index %d", answer, m.Applied())
+		t.Errorf("Apply() = %v, and the state is at index %d; want nil and 1", answer, m.Applied())
 	}
 	if _, ok := m.HashAt(1); ok {
 		t.Error("HashAt returned the hash of a corrupted state")
 	}
 	if _, err := m.Backup(); !errors.Is(err, errCorrupted) {
-		t.Errorf("Backup() = %v", err)
+		t.Errorf("Backup() = %v; want errCorrupted", err)
 	}
 	if _, err := m.Snapshot(); !errors.Is(err, errCorrupted) {
-		t.Errorf("Snapshot() = %v", err)
+		t.Errorf("Snapshot() = %v; want errCorrupted", err)
 	}
 	sink := &memorySink{}
 	if err := begun.Persist(sink); !errors.Is(err, errCorrupted) || sink.closed {
-		t.Errorf("a snapshot begun before Stop: Persist() = %v, closed: %v", err, sink.closed)
+		t.Errorf("a snapshot begun before Stop: Persist() = %v, closed: %v; want errCorrupted and false", err, sink.closed)
 	}
 }
 
@@ -239,7 +239,7 @@ func wantFloor(t *testing.T, m *Machine, service string) {
 	t.Helper()
 	s := m.Catalog().State()
 	if s.ChangeLogFloor() != s.Index() {
-		t.Errorf("the state is at %d and its history begins at %d", s.Index(), s.ChangeLogFloor())
+		t.Errorf("the state is at %d and its history begins at %d; want the same index", s.Index(), s.ChangeLogFloor())
 	}
 	if _, complete := s.Service(service).DiffSince(s.Service(service).Index() - 1); complete {
 		t.Error("a service claims to know what was before it was loaded")
@@ -251,7 +251,7 @@ func TestRestoredStateHasNoChangeHistory(t *testing.T) {
 	m := newMachine()
 	mustApply(t, m, entryOf(10, writeOf(registerOp("service-00000", "i0", "1"))))
 	if floor := m.Catalog().State().ChangeLogFloor(); floor != 0 {
-		t.Errorf("the history of a machine that saw everything begins at %d", floor)
+		t.Errorf("the history of a machine that saw everything begins at %d; want 0", floor)
 	}
 
 	fetched := newMachine()

@@ -38,7 +38,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(&want, got, cmp.AllowUnexported(logEntry{})); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("(-want +got):\n%s", diff)
 		}
 	})
 }
@@ -54,11 +54,11 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 			flipped := bytes.Clone(whole)
 			flipped[at] ^= 1 << bit
 			if _, err := decodeEntry(flipped); !errors.Is(err, errUnreadable) {
-				t.Fatalf("bit %d of byte %d flipped: error %v", bit, at, err)
+				t.Fatalf("bit %d of byte %d flipped: error %v; want errUnreadable", bit, at, err)
 			}
 		}
 		if _, err := decodeEntry(whole[:at]); !errors.Is(err, errUnreadable) {
-			t.Fatalf("cut to %d bytes: error %v", at, err)
+			t.Fatalf("cut to %d bytes: error %v; want errUnreadable", at, err)
 		}
 	}
 }
@@ -82,16 +82,16 @@ func TestCheckCommand(t *testing.T) {
 	write := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "i2"})
 	keys, version, err := m.CheckCommand(write.Command())
 	if err != nil || !slices.Equal(keys, write.Keys()) || version != write.MinVersion() {
-		t.Errorf("a write has the keys %q and version %d, error %v", keys, version, err)
+		t.Errorf("a write has the keys %q and version %d, error %v; want those of the write", keys, version, err)
 	}
 	step := restoreStep{id: "r", kind: stepChunk, data: []byte("x")}
 	if keys, _, err := m.CheckCommand(step.Command()); err != nil || len(keys) > 0 {
-		t.Errorf("a step of a restore has the keys %q, error %v", keys, err)
+		t.Errorf("a step of a restore has the keys %q, error %v; want none", keys, err)
 	}
 	invalid := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders"})
 	_, _, err = m.CheckCommand(invalid.Command())
 	if op, ok := errors.AsType[*operation.Error](err); !ok || op.Position != 1 || !errors.Is(err, registry.ErrInvalid) {
-		t.Errorf("an invalid write is refused with %v", err)
+		t.Errorf("an invalid write is refused with %v; want ErrInvalid at position 1", err)
 	}
 	for name, command := range map[string][]byte{
 		"nothing": nil, "two writes": append(write.Command(), write.Command()...), "a write and a step": append(write.Command(), step.Command()...),

@@ -113,10 +113,10 @@ func TestReadersSeeTheOldStateUntilTheCommit(t *testing.T) {
 		}
 	}
 	if hash, ok := m.HashAt(m.Applied()); !ok || hash != m.State().Hash() {
-		t.Errorf("the hash after the last chunk is %s, %t", hash, ok)
+		t.Errorf("the hash after the last chunk is %s, %t; want that of the state", hash, ok)
 	}
 	if before := m.Catalog().State(); before.Len() != 2 || before.Service("gone") == nil {
-		t.Fatalf("before the commit readers see %d instances", before.Len())
+		t.Fatalf("before the commit readers see %d instances; want the 2 old ones", before.Len())
 	}
 
 	apply(t, m, 100, steps[len(steps)-1])
@@ -128,7 +128,7 @@ func TestReadersSeeTheOldStateUntilTheCommit(t *testing.T) {
 		}
 	}
 	if after := m.Catalog().State(); after.Len() != 20 || after.Service("gone") != nil {
-		t.Errorf("after the commit readers see %d instances", after.Len())
+		t.Errorf("after the commit readers see %d instances; want the 20 restored ones", after.Len())
 	}
 }
 
@@ -137,7 +137,7 @@ func TestWritesBeforeCommitInOneBatchArePublished(t *testing.T) {
 	watcher := m.Catalog().Subscribe("short-lived")
 	steps := stepsOf("r", backupOf(t, newMachine()), 1<<10)
 	if len(steps) != 2 {
-		t.Fatalf("an empty snapshot has %d steps", len(steps))
+		t.Fatalf("an empty snapshot has %d steps; want 2", len(steps))
 	}
 	m.ApplyBatch([]*raft.Log{
 		stepEntry(1, steps[0]),
@@ -147,7 +147,7 @@ func TestWritesBeforeCommitInOneBatchArePublished(t *testing.T) {
 	})
 	<-watcher.C()
 	if state := m.Catalog().State(); state.Len() != 1 || state.Service("orders").Index() != 4 || state.Index() != 4 {
-		t.Errorf("%d instances at index %d", state.Len(), state.Index())
+		t.Errorf("%d instances at index %d; want 1 at 4", state.Len(), state.Index())
 	}
 	wantConsistent(t, m)
 }
@@ -207,7 +207,7 @@ func TestCommitOfDamagedSnapshotDiscardsIt(t *testing.T) {
 			before := m.Catalog().State().Service("orders")
 			r := apply(t, m, 2, c...)
 			if !errors.Is(r.err, fault.ErrConflict) || r.outcome.Restored {
-				t.Fatalf("committed with %+v, error %v", r.outcome, r.err)
+				t.Fatalf("committed with %+v, error %v; want ErrConflict", r.outcome, r.err)
 			}
 			if m.Catalog().State().Service("orders") != before || m.current.Load().Restore().ID() != "" {
 				t.Error("something was changed, or is still staged")
@@ -252,10 +252,10 @@ func TestNewRestoreDiscardsUnfinishedOne(t *testing.T) {
 	apply(t, m, 1, first[:3]...)
 	apply(t, m, 10, second[0])
 	if s := m.current.Load().Restore(); s.ID() != "second" || len(s.Chunks()) != 1 {
-		t.Fatalf("%d chunks of %q are staged", len(s.Chunks()), s.ID())
+		t.Fatalf("%d chunks of %q are staged; want 1 of second", len(s.Chunks()), s.ID())
 	}
 	if r := apply(t, m, 20, first[3]); !errors.Is(r.err, fault.ErrConflict) {
-		t.Errorf("the first goes on, with error %v", r.err)
+		t.Errorf("the first goes on, with error %v; want ErrConflict", r.err)
 	}
 	if r := apply(t, m, 30, second[1:]...); r.err != nil {
 		t.Error(r.err)
@@ -273,7 +273,7 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 		err,
 		registry.ErrInvalid,
 	) {
-		t.Errorf("chunk %d is staged, with error %v", store.MaxStagedChunks, err)
+		t.Errorf("chunk %d is staged, with error %v; want ErrInvalid", store.MaxStagedChunks, err)
 	}
 	large := s
 	for large.Size()+maxChunkSize <= MaxSnapshotSize {
@@ -283,7 +283,7 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 		err,
 		registry.ErrInvalid,
 	) {
-		t.Errorf("beyond %d bytes a chunk is staged, with error %v", MaxSnapshotSize, err)
+		t.Errorf("beyond %d bytes a chunk is staged, with error %v; want ErrInvalid", MaxSnapshotSize, err)
 	}
 }
 
@@ -312,11 +312,11 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 	entry := stepEntry(7, want).Data
 	c, err := decodeEntry(entry)
 	if err != nil || !cmp.Equal(c.operations, []Operation{want}, cmp.AllowUnexported(want)) {
-		t.Errorf("it came back as %+v, error %v", c, err)
+		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
 	}
 	for name, s := range map[string]restoreStep{"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1}} {
 		if _, err := decodeEntry(stepEntry(7, s).Data); !errors.Is(err, errUnreadable) {
-			t.Errorf("a step %s: error %v", name, err)
+			t.Errorf("a step %s: error %v; want errUnreadable", name, err)
 		}
 	}
 }

@@ -101,10 +101,10 @@ func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 	t.Helper()
 	state := m.Catalog().State()
 	if err != nil || restored.Instances != 2000 || restored.Services != 1 || restored.Index != state.Service("orders").Index() {
-		t.Errorf("restored %+v, error %v; the state is at %d", restored, err, state.Index())
+		t.Errorf("restored %+v, error %v; the state is at %d; want 2000 instances of one service", restored, err, state.Index())
 	}
 	if state.Len() != 2000 {
-		t.Errorf("the state has %d instances", state.Len())
+		t.Errorf("the state has %d instances; want 2000", state.Len())
 	}
 	if s := m.current.Load().Restore(); s.Size() > 0 {
 		t.Errorf("%d bytes are still staged", s.Size())
@@ -114,7 +114,7 @@ func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 func wantUntouched(t *testing.T, m *Machine, restored Result) {
 	t.Helper()
 	if state := m.Catalog().State(); state.Len() != 1 || state.Service("old") == nil || restored.Restored {
-		t.Errorf("the state has %d instances, and %+v is said", state.Len(), restored)
+		t.Errorf("the state has %d instances, and %+v is said; want the old instance and no restore", state.Len(), restored)
 	}
 }
 
@@ -166,10 +166,10 @@ func TestRestoreWithoutALeaderFails(t *testing.T) {
 	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want ErrNoLeader with a known outcome", err)
 		}
 		if took := time.Since(began); took < stepPatience || took > stepPatience+stepTimeout+abortTimeout+electionLimit {
-			t.Errorf("it took %s", took)
+			t.Errorf("it took %s; want stepPatience and at most the timeouts more", took)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestRestoreIsUnknownWithoutResultOfCommit(t *testing.T) {
 	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want an unknown outcome", err)
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestRestoreIsUnknownIfAnyCommitAttemptWas(t *testing.T) {
 	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want an unknown outcome", err)
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestAbortDecidesUnknownCommit(t *testing.T) {
 		}, func(t *testing.T, m *Machine, restored Result, err error) {
 			wantUntouched(t, m, restored)
 			if !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
-				t.Errorf("error %v", err)
+				t.Errorf("error %v; want ErrTimeout with a known outcome", err)
 			}
 		})
 	})
@@ -242,7 +242,7 @@ func TestLaterRestoreReplacesEarlierOne(t *testing.T) {
 	}, func(t *testing.T, m *Machine, restored Result, err error) {
 		wantUntouched(t, m, restored)
 		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want ErrConflict with a known outcome", err)
 		}
 		if s := m.current.Load().Restore(); s.ID() != "other" {
 			t.Errorf("%q is staged: the loser dropped what is not its own", s.ID())
@@ -271,7 +271,7 @@ func TestRestoreIsUnknownIfAnotherFollowedAtOnce(t *testing.T) {
 			t.Fatal("the other restore did not go through")
 		}
 		if !fault.IsUnknown(err) || !errors.Is(err, fault.ErrConflict) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want ErrConflict with an unknown outcome", err)
 		}
 	})
 }
@@ -301,7 +301,7 @@ func TestCanceledRestoreLeavesNoChunks(t *testing.T) {
 		}))
 		restored, err := Restore(ctx, log.propose, codec.Client{}, source, sha256.Sum256(snapshot))
 		if staged == 0 || !errors.Is(err, stopping) || fault.IsUnknown(err) {
-			t.Errorf("staged %d bytes, then error %v", staged, err)
+			t.Errorf("staged %d bytes, then error %v; want some bytes and the cause of the cancellation", staged, err)
 		}
 		wantUntouched(t, log.machine, restored)
 		if s := log.machine.current.Load().Restore(); s.ID() != "" {
@@ -393,7 +393,7 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 	}
 	loaded, err := again.Load()
 	if err := errors.Join(err, again.Close()); err != nil || loaded.Index != 80 || loaded.Hash() != m.State().Hash() {
-		t.Errorf("the checkpoint holds index %d, %v", loaded.Index, err)
+		t.Errorf("the checkpoint holds index %d, %v; want the state at 80", loaded.Index, err)
 	}
 	if _, err := loaded.Registry.Instance("orders", "i1"); !errors.Is(err, registry.ErrServiceNotFound) {
 		t.Errorf("of before the restore it still has: %v", err)
@@ -445,7 +445,7 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	for _, m := range []*Machine{NewMachine(state, leader.clusterID), installed, restored} {
 		wantConsistent(t, m)
 		if diff := cmp.Diff(want, m.State().Registry.Retained()); diff != "" {
-			t.Error(diff)
+			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
 }

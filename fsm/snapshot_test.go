@@ -21,7 +21,7 @@ import (
 func TestStateKeepsNewestCommandVersion(t *testing.T) {
 	const newer = CommandVersion + 1
 	if got := populated(t, 1, 5).State().Commands; got != 1 {
-		t.Errorf("after entries of version 1 it is %d", got)
+		t.Errorf("after entries of version 1 it is %d; want 1", got)
 	}
 	state := store.NewState()
 	state.Commands = newer
@@ -130,7 +130,7 @@ func TestReadSnapshotRejectsRecordsAfterTrailer(t *testing.T) {
 	trailer := whole[len(before)-len(empty):] // both trailers are as long
 	if _, err := Inspect(bytes.NewReader(append(bytes.Clone(whole), trailer...))); err == nil ||
 		!strings.Contains(err.Error(), "after the trailer") {
-		t.Errorf("a second trailer: error %v", err)
+		t.Errorf("a second trailer: error %v; want one about records after the trailer", err)
 	}
 }
 
@@ -164,7 +164,7 @@ func readAgain(t *testing.T, b []byte) {
 	_, inspected := Inspect(bytes.NewReader(b))
 	p, _, err := readSnapshot(bytes.NewReader(b), store.NewState().Loader())
 	if (err == nil) != (inspected == nil) {
-		t.Fatalf("read with error %v, inspected with error %v", err, inspected)
+		t.Fatalf("read with error %v, inspected with error %v; want both or neither to fail", err, inspected)
 	}
 	if err != nil {
 		return
@@ -241,7 +241,7 @@ func TestNoSnapshotDuringReplay(t *testing.T) {
 	restarted := NewMachine(m.State(), m.clusterID)
 	restarted.Apply(first)
 	if _, err := restarted.Snapshot(); !errors.Is(err, errReplaying) {
-		t.Errorf("a snapshot in the middle of the replay: error %v", err)
+		t.Errorf("a snapshot in the middle of the replay: error %v; want errReplaying", err)
 	}
 	restarted.Apply(second)
 	if _, err := restarted.Snapshot(); err != nil {

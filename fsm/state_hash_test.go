@@ -16,7 +16,7 @@ func TestStateHashesDoNotDependOnBatches(t *testing.T) {
 			a, known := one.HashAt(entry.Index)
 			b, ok := other.HashAt(entry.Index)
 			if !known || !ok || a != b {
-				t.Fatalf("the hashes after entry %d: %s (%v) and %s (%v)", entry.Index, a, known, b, ok)
+				t.Fatalf("the hashes after entry %d: %s (%v) and %s (%v); want equal ones", entry.Index, a, known, b, ok)
 			}
 		}
 		if _, ok := one.HashAt(entries[len(entries)-1].Index + 1); ok {
@@ -32,7 +32,7 @@ func TestOldestStateHashesAreForgotten(t *testing.T) {
 	}
 	for _, index := range []uint64{keptHashes + 2, 2*keptHashes + 2, 3 * keptHashes} {
 		if hash, ok := h.get(index); !ok || hash[0] != byte(index) {
-			t.Errorf("the hash after entry %d: %v, %v", index, hash, ok)
+			t.Errorf("the hash after entry %d: %v, %v; want the one that was added", index, hash, ok)
 		}
 	}
 	for _, index := range []uint64{2, keptHashes, keptHashes + 3, 3*keptHashes + 2} {

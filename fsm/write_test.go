@@ -15,13 +15,13 @@ func TestWriteIsAtomic(t *testing.T) {
 	m := newMachine()
 	both := mustApply(t, m, entryOf(7, writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "missing"})))[0]
 	if !errors.Is(both.err, registry.ErrInstanceNotFound) {
-		t.Errorf("error %v", both.err)
+		t.Errorf("error %v; want ErrInstanceNotFound", both.err)
 	}
 	if position, ok := errors.AsType[*operation.Error](both.err); !ok || position.Position != 1 {
 		t.Errorf("the error does not name the second operation: %v", both.err)
 	}
 	if m.Catalog().State().Len() != 0 || m.Applied() != 7 {
-		t.Errorf("%d instances at index %d", m.Catalog().State().Len(), m.Applied())
+		t.Errorf("%d instances at index %d; want 0 at 7", m.Catalog().State().Len(), m.Applied())
 	}
 }
 
@@ -44,11 +44,11 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 
 	for _, term := range []uint64{1, 3} {
 		if r, i := decided(60+term, term); !errors.Is(r.err, fault.ErrNoLeader) || fault.IsUnknown(r.err) || i.Expired {
-			t.Errorf("decided in term %d and applied in term 2: error %v, expired: %t", term, r.err, i.Expired)
+			t.Errorf("decided in term %d and applied in term 2: error %v, expired: %t; want ErrNoLeader and false", term, r.err, i.Expired)
 		}
 	}
 	if r, i := decided(70, 2); r.err != nil || !i.Expired || i.Status != registry.Unhealthy {
-		t.Errorf("decided and applied in term 2: error %v, %+v", r.err, i)
+		t.Errorf("decided and applied in term 2: error %v, %+v; want an expired instance", r.err, i)
 	}
 }
 

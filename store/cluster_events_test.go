@@ -21,7 +21,7 @@ func TestClusterEventsKeepRareEvents(t *testing.T) {
 		events = events.Add(ClusterEvent{Type: NodeStarted, RaftID: "r3", Version: fmt.Sprint(n)})
 	}
 	if n := len(events.All()); n != MaxClusterEvents || events.Recorded() != 3*MaxClusterEvents+2 || events.Elections() != 1 {
-		t.Errorf("%d events are kept, %d were recorded, %d elections", n, events.Recorded(), events.Elections())
+		t.Errorf("%d events are kept, %d were recorded, %d elections; want 500, 1502 and 1", n, events.Recorded(), events.Elections())
 	}
 	for _, want := range []ClusterEvent{
 		{Type: LeaderElected, RaftID: "r1", Term: 2},
@@ -82,7 +82,7 @@ func TestHashCoversAllFieldsOfAClusterEvent(t *testing.T) {
 func TestClusterEventHasALimit(t *testing.T) {
 	for reason, valid := range map[string]bool{"": true, strings.Repeat("x", maxClusterEvent): false} {
 		if err := (ClusterEvent{Type: Restored, Reason: reason}).Validate(); (err == nil) != valid {
-			t.Errorf("an event with a reason of %d bytes: %v", len(reason), err)
+			t.Errorf("an event with a reason of %d bytes: %v; want an error only above the limit", len(reason), err)
 		}
 	}
 	if err := (ClusterEvent{}).Validate(); err == nil {

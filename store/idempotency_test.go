@@ -36,7 +36,7 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	full := addRecords(IdempotencyRecords{}, MaxIdempotencyRecords)
 	next, removed := full.Add(newRecord("one more"))
 	if removed == nil || removed.Key != "k0" || next.First() != 1 || next.Next() != MaxIdempotencyRecords+1 {
-		t.Fatalf("removed %+v, left are %d to %d", removed, next.First(), next.Next())
+		t.Fatalf("removed %+v, left are %d to %d; want only k0 removed", removed, next.First(), next.Next())
 	}
 	next = addRecords(next, 1000)
 	var want codec.Hash
@@ -78,7 +78,7 @@ func TestIdempotencyRecordRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("(-want +got):\n%s", diff)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func FuzzDecodeIdempotencyRecord(f *testing.F) {
 		}
 		again, err := decodeIdempotencyRecord(appendIdempotencyRecord(nil, r))
 		if err != nil || !cmp.Equal(r, again) {
-			t.Fatalf("%+v became %+v, error %v", r, again, err)
+			t.Fatalf("%+v became %+v, error %v; want no change", r, again, err)
 		}
 	})
 }
@@ -106,7 +106,7 @@ func TestRegistryErrorsHaveCodes(t *testing.T) {
 		registry.ErrCheckNotFound, registry.ErrPreconditionFailed,
 	} {
 		if refusal := ErrorCodeOf(&operation.Error{Position: 3, Err: err}); !errors.Is(refusal.Err(), err) {
-			t.Errorf("%v became %v", err, refusal.Err())
+			t.Errorf("%v became %v; want no change", err, refusal.Err())
 		}
 	}
 }

@@ -76,7 +76,7 @@ func TestAddBytesDoesNotDependOnParts(t *testing.T) {
 	parts.AddBytes([]byte("#chunk"), []byte(" 1"))
 	other.AddBytes([]byte("#chunk 2"))
 	if whole != parts || whole == other || whole == (codec.Hash{}) {
-		t.Errorf("whole %s, in parts %s, another one %s", whole, parts, other)
+		t.Errorf("whole %s, in parts %s, another one %s; want only the first two equal", whole, parts, other)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestHashOfEmptySetIsZero(t *testing.T) {
 	h := hashOf([]*registry.Instance{full()})
 	h.Remove(full())
 	if h != (codec.Hash{}) {
-		t.Errorf("the empty set hashes to %s", h)
+		t.Errorf("the empty set hashes to %s; want zero", h)
 	}
 }
 

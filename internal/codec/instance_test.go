@@ -83,7 +83,7 @@ func TestDifferentInstancesHaveDifferentBytes(t *testing.T) {
 		one, two := anyInstance().Draw(t, "one"), anyInstance().Draw(t, "two")
 		equal := cmp.Equal(one, two, cmpopts.EquateEmpty())
 		if same := bytes.Equal(codec.AppendInstance(nil, one), codec.AppendInstance(nil, two)); same != equal {
-			t.Fatalf("instances equal: %t, bytes equal: %t", equal, same)
+			t.Fatalf("instances equal: %t, bytes equal: %t; want both the same", equal, same)
 		}
 	})
 }

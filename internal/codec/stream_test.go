@@ -94,7 +94,7 @@ func TestReaderDetectsCutRecords(t *testing.T) {
 		_, err := readAll(bytes.NewReader(whole[:cut]))
 		if between := slices.Contains(boundaries, cut); between != (err == nil) ||
 			err != nil && !errors.Is(err, codec.ErrCorrupt) {
-			t.Fatalf("cut at %d, between records: %t, error %v", cut, between, err)
+			t.Fatalf("cut at %d, between records: %t, error %v; want an error only within a record", cut, between, err)
 		}
 	})
 }

@@ -237,7 +237,7 @@ func TestFileIsLocked(t *testing.T) {
 		t.Error("a new file does not count as created")
 	}
 	if _, err := bbolt.Open(path, 0o600, &bbolt.Options{OpenFile: second.Open}); !errors.Is(err, ErrInUse) {
-		t.Errorf("got error %v", err)
+		t.Errorf("got error %v; want ErrInUse", err)
 	}
 	second.Release()
 	if err := db.Close(); err != nil {
@@ -273,6 +273,6 @@ func TestWithRecover(t *testing.T) {
 	requireCorrupt(t, WithRecover(func() error { panic("a panic") }), "a panic")
 	failed := errors.New("failed")
 	if err := WithRecover(func() error { return failed }); !errors.Is(err, failed) {
-		t.Errorf("got error %v", err)
+		t.Errorf("got error %v; want that of the function", err)
 	}
 }

@@ -106,7 +106,7 @@ func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
 		}
 	})
 	if total < 150 {
-		t.Errorf("only %d flipped bits were detected", total)
+		t.Errorf("only %d flipped bits were detected; want at least 150", total)
 	}
 }
 
@@ -252,6 +252,6 @@ func TestHeaderFormat(t *testing.T) {
 	}
 	h, err := decodeHeader(b)
 	if err != nil || h.Index != s.Index || h.Commands != 2 {
-		t.Errorf("got %+v, %v", h, err)
+		t.Errorf("got %+v, %v; want the encoded index and version", h, err)
 	}
 }

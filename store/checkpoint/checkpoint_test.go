@@ -93,7 +93,7 @@ func TestOpenCreatesFile(t *testing.T) {
 	c, s := open(t, path)
 	info, err := os.Stat(path)
 	if err != nil || info.Mode().Perm() != 0o600 || !c.Created() {
-		t.Errorf("mode %v, %v, created %v", info.Mode(), err, c.Created())
+		t.Errorf("mode %v, %v, created %v; want a new file with mode 0600", info.Mode(), err, c.Created())
 	}
 	requireState(t, s, store.NewState())
 
@@ -267,11 +267,11 @@ func TestSaveUnrelatedState(t *testing.T) {
 func TestLoadedStateHasNoHistoryOfChanges(t *testing.T) {
 	c, s := open(t, newPath(t))
 	if floor := s.Registry.ChangeLogFloor(); floor != 0 {
-		t.Errorf("the history of an empty state begins at %d", floor)
+		t.Errorf("the history of an empty state begins at %d; want 0", floor)
 	}
 	save(t, c, newState(20))
 	if s := mustLoad(t, c); s.Index != 20 || s.Registry.ChangeLogFloor() != 20 {
-		t.Errorf("the history of a state at %d begins at %d", s.Index, s.Registry.ChangeLogFloor())
+		t.Errorf("the history of a state at %d begins at %d; want 20 for both", s.Index, s.Registry.ChangeLogFloor())
 	}
 }
 
@@ -321,7 +321,7 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	nothing := pagesWritten(c, func() { save(t, c, after) })
 	requireState(t, mustLoad(t, c), after)
 	if nothing >= difference || difference > all/4 {
-		t.Errorf("pages written: %d for everything, %d for the difference, %d for nothing", all, difference, nothing)
+		t.Errorf("pages written: %d for everything, %d for the difference, %d for nothing; want at most a quarter for the difference, and less for nothing", all, difference, nothing)
 	}
 
 	var restore store.RestoreStaging
@@ -593,7 +593,7 @@ func TestMostlyEmptyFileIsCompacted(t *testing.T) {
 		save(t, c, small)
 		save(t, c, small)
 		if size := fileSize(t, path); size > large/compactRatio {
-			t.Errorf("the file has %d bytes for 5000 instances, and %d bytes for 100", large, size)
+			t.Errorf("the file has %d bytes for 5000 instances, and %d bytes for 100; want at most a quarter", large, size)
 		}
 		requireState(t, mustLoad(t, c), small)
 		_, err := Open(path)
@@ -647,7 +647,7 @@ func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
 	}
 	requireState(t, mustLoad(t, c), s)
 	if compactions < 3 || largest > 16<<20 {
-		t.Errorf("the file was compacted %d times and grew to %d bytes", compactions, largest)
+		t.Errorf("the file was compacted %d times and grew to %d bytes; want at least 3 times and at most 16 MiB", compactions, largest)
 	}
 }
 
@@ -661,7 +661,7 @@ func TestUnfinishedCompaction(t *testing.T) {
 	}
 	small := newState(1)
 	if err := c.Save(small); err == nil || !strings.Contains(err.Error(), path+compactSuffix) {
-		t.Errorf("got error %v", err)
+		t.Errorf("got error %v; want one that names the new file", err)
 	}
 	requireState(t, mustLoad(t, c), small) // Only the compaction has failed.
 	err := errors.Join(c.Close(), os.RemoveAll(path+compactSuffix), os.WriteFile(path+compactSuffix, []byte("half"), 0o600))

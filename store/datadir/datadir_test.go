@@ -23,13 +23,13 @@ func TestOpenCreatesPrivateDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "var", "muster")
 	d := open(t, path)
 	if mode, exposed, err := d.Exposed(); mode != 0o700 || exposed || err != nil {
-		t.Errorf("mode %v, exposed %v, %v", mode, exposed, err)
+		t.Errorf("mode %v, exposed %v, %v; want 0700 and false", mode, exposed, err)
 	}
 	if err := os.Chmod(path, 0o750); err != nil {
 		t.Fatal(err)
 	}
 	if mode, exposed, err := d.Exposed(); mode != 0o750 || !exposed || err != nil {
-		t.Errorf("mode %v, exposed %v, %v", mode, exposed, err)
+		t.Errorf("mode %v, exposed %v, %v; want 0750 and true", mode, exposed, err)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestOpenNamesUnusableDirectory(t *testing.T) {
 	}
 	for _, path := range []string{file, taken} {
 		if _, err := Open(path); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("got error %v", err)
+			t.Errorf("got error %v; want one with the path", err)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestQuarantine(t *testing.T) {
 		}
 		content, err := os.ReadFile(moved)
 		if string(content) != "content" || !strings.HasPrefix(filepath.Base(moved), "state.db-") {
-			t.Errorf("%s has the content %q, %v", moved, content, err)
+			t.Errorf("%s has the content %q, %v; want that of the moved file", moved, content, err)
 		}
 		if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the file is still there: %v", err)
@@ -90,7 +90,7 @@ func TestQuarantine(t *testing.T) {
 		t.Error(err)
 	}
 	if entries, err := os.ReadDir(filepath.Join(dir, quarantineName)); err != nil || len(entries) != 3 {
-		t.Errorf("the quarantine has %v, %v", entries, err)
+		t.Errorf("the quarantine has %v, %v; want 3 entries", entries, err)
 	}
 	if _, err := Quarantine(dir, folder); err == nil {
 		t.Error("a missing folder was moved")

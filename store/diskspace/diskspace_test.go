@@ -81,7 +81,7 @@ func TestDiskIsFullBelowTheReserve(t *testing.T) {
 		} {
 			d.set(test.free, nil)
 			if err := m.Err(); errors.Is(err, fault.ErrDiskFull) != test.full {
-				t.Errorf("step %d, %d bytes free: %v", step, test.free, err)
+				t.Errorf("step %d, %d bytes free: %v; want ErrDiskFull: %t", step, test.free, err, test.full)
 			}
 		}
 		d.requireLogged(t, "nearly full", 2)
@@ -106,13 +106,13 @@ func TestFullDiskIsKnownAtOnce(t *testing.T) {
 func TestDefaultReserve(t *testing.T) {
 	withMonitor(t, 0, 300*mib, func(t *testing.T, _ *fakeDisk, m *Monitor) {
 		if u := m.Latest(); u.Reserve != 256*mib {
-			t.Errorf("the reserve of 10 GiB is %d", u.Reserve)
+			t.Errorf("the reserve of 10 GiB is %d; want 256 MiB", u.Reserve)
 		}
 	})
 	small := func(string) (free, total uint64, err error) { return 1 << 29, 1 << 30, nil }
 	m, err := newMonitor("/data", 0, slog.New(slog.DiscardHandler), small)
 	if u := m.Latest(); err != nil || u.Reserve != (1<<30)/20 {
-		t.Errorf("the reserve of 1 GiB is %d, %v", u.Reserve, err)
+		t.Errorf("the reserve of 1 GiB is %d, %v; want a twentieth", u.Reserve, err)
 	}
 }
 
@@ -139,10 +139,10 @@ func TestMeasureRealDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if u := m.Latest(); u.Total == 0 || u.Free > u.Total {
-		t.Errorf("%+v", u)
+		t.Errorf("got %+v; want a total that includes the free space", u)
 	}
 	_, err = NewMonitor("/not/there", 1, slog.New(slog.DiscardHandler))
 	if err == nil || !strings.Contains(err.Error(), "/not/there") {
-		t.Errorf("got error %v", err)
+		t.Errorf("got error %v; want one with the path", err)
 	}
 }

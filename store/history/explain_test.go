@@ -38,16 +38,16 @@ func TestExplainReplacedRegistration(t *testing.T) {
 		{Field: "…"}, // metadata.version
 	}
 	if diff := cmp.Diff(want, explain(old, next)); diff != "" {
-		t.Error(diff)
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if got := explain(old, old); got != nil {
-		t.Errorf("a repeated registration has the changes %v", got)
+		t.Errorf("a repeated registration has the changes %v; want none", got)
 	}
 	next = old
 	next.Metadata = map[string]string{"version": strings.Repeat("é", 100), "old": ""}
 	want = []FieldChange{{Field: "metadata.version", Old: "2.3.1", New: strings.Repeat("é", 24)}}
 	if diff := cmp.Diff(want, explain(old, next)); diff != "" {
-		t.Error(diff)
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestExplainNamesEveryField(t *testing.T) {
 			change(&after)
 			cause := Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
 			if len(cause.Changes) != 1 {
-				t.Errorf("got the changes %v", cause.Changes)
+				t.Errorf("got the changes %v; want one", cause.Changes)
 			}
 		})
 	}

@@ -50,7 +50,7 @@ func TestTransitionsShareTheirCause(t *testing.T) {
 	}
 	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).Add(newTransition(2), cause("n2"))
 	if h.At(0).Cause != h.At(1).Cause || h.At(1).Cause == h.At(2).Cause {
-		t.Errorf("%p, %p, %p", h.At(0).Cause, h.At(1).Cause, h.At(2).Cause)
+		t.Errorf("got %p, %p, %p; want only the first two causes shared", h.At(0).Cause, h.At(1).Cause, h.At(2).Cause)
 	}
 }
 

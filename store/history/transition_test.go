@@ -40,7 +40,7 @@ func TestTransitionRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
-			t.Fatal(diff)
+			t.Fatalf("(-want +got):\n%s", diff)
 		}
 		if want.From.String() == "" || want.Cause.Rule.String() == "" {
 			t.Fatal("it has no words for what it holds")
@@ -56,7 +56,7 @@ func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
 	none.ID = ""
 	for _, bad := range []Transition{rule, condition, none} {
 		if _, err := decodeTransition(appendTransition(nil, &bad)); !errors.Is(err, codec.ErrCorrupt) {
-			t.Errorf("%+v was read with the error %v", bad, err)
+			t.Errorf("%+v was read with the error %v; want ErrCorrupt", bad, err)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func FuzzDecodeTransition(f *testing.F) {
 		}
 		again, err := decodeTransition(appendTransition(nil, tr))
 		if err != nil || !cmp.Equal(tr, again, cmpopts.EquateEmpty()) {
-			t.Fatalf("%+v became %+v, error %v", tr, again, err)
+			t.Fatalf("%+v became %+v, error %v; want no change", tr, again, err)
 		}
 	})
 }

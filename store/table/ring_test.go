@@ -81,7 +81,7 @@ func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
 		t.Fatalf("got %d items from %d (Len %d), want %d from %d", len(got), r.First(), r.Len(), len(want), first)
 	}
 	if limit := 4 + 4*r.Len()/pageSize; len(r.pages) > limit {
-		t.Fatalf("%d items use %d pages", r.Len(), len(r.pages))
+		t.Fatalf("%d items use %d pages; want them a quarter full", r.Len(), len(r.pages))
 	}
 }
 
