@@ -17,8 +17,8 @@ import (
 // Otherwise drains would wait for the watch.
 func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		n := startNode(t, cluster)
 		c := newClient(t, func(c *Config) { c.Linger = 10 * time.Second }, n)
 		ended := func() int {
 			n.mu.Lock()
@@ -26,7 +26,7 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 			return len(n.ended)
 		}
 		for _, service := range []string{"a", "b"} {
-			w.put(service, "i", registry.Healthy)
+			cluster.put(service, "i", registry.Healthy)
 			if _, err := c.Discover(limited(t), service); err != nil {
 				t.Fatal(err)
 			}
@@ -47,9 +47,9 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 // A change is acknowledged when all consumers ask for the next one, or at once if there are none.
 func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
 		confirmed := func(index uint64) func() error {
 			return func() error {
@@ -61,20 +61,20 @@ func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 		}
 		step := 0
 		var removed uint64
-		for _, err := range c.Watch(limited(t), "payments") {
+		for _, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil {
 				t.Fatal(err)
 			}
 			switch step++; step {
 			case 1:
-				removed = w.put("payments", "p2", registry.Healthy)
-				w.put("elsewhere", "e", registry.Healthy)
+				removed = cluster.put("payments", "p2", registry.Healthy)
+				cluster.put("elsewhere", "e", registry.Healthy)
 			case 2:
 				time.Sleep(100 * time.Millisecond) // the change must not be acknowledged yet
 				if confirmed(removed)() == nil {
 					t.Fatal("acknowledged before the consumer was done")
 				}
-				w.put("payments", "p3", registry.Healthy)
+				cluster.put("payments", "p3", registry.Healthy)
 			case 3:
 				testutil.Eventually(t, 10*time.Second, confirmed(removed))
 				return
@@ -86,9 +86,9 @@ func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 // Drains wait for the acknowledgement, and no later event would trigger another one.
 func TestFailedAcknowledgementIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		index := w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		index := cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		var refused atomic.Int32
 		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
 			return strings.HasSuffix(r.URL.Path, "/ack") && refused.Add(1) <= 3 && refuse(to, r)
@@ -108,9 +108,9 @@ func TestFailedAcknowledgementIsRepeated(t *testing.T) {
 
 func TestAcknowledgementsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		var refused atomic.Int32
 		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
 			if strings.HasSuffix(r.URL.Path, "/ack") {
@@ -136,7 +136,7 @@ func TestAcknowledgementsBackOff(t *testing.T) {
 // Otherwise drains would wait for the client.
 func TestCloseEndsTheWatchOnTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newWorld("C1"))
+		n := startNode(t, newCluster(t, "C1"))
 		c := newClient(t, nil, n)
 		go func() {
 			for range c.Watch(t.Context(), "payments") {

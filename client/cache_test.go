@@ -142,13 +142,13 @@ func TestCallersGetTheirOwnSlices(t *testing.T) {
 // The connection may fail between events of one index.
 func TestIncompleteEventsAreDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		index := w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		index := cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
 		var broken atomic.Bool
 		told := 0
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil {
 				continue // no node answers until the stream is open again
 			}
@@ -158,12 +158,13 @@ func TestIncompleteEventsAreDiscarded(t *testing.T) {
 						return false
 					}
 					ghost := &registry.Instance{Service: "payments", ID: "ghost", Status: registry.Healthy}
+					to.Header().Set(api.HeaderCluster, cluster.id)
 					stream := json.NewEncoder(to)
 					_ = stream.Encode(map[string]any{"event": api.EventHello, "data": api.Hello{Watch: "w1"}})
 					_ = stream.Encode(map[string]any{"event": api.EventDelta, "data": api.Delta{
 						Service: "payments", Index: index + 1, Upserted: []*registry.Instance{ghost},
 					}})
-					w.put("payments", "p2", registry.Healthy) // delivered by the next stream
+					cluster.put("payments", "p2", registry.Healthy) // delivered by the next stream
 					return true
 				})
 				continue
@@ -212,13 +213,13 @@ func steps() *rapid.Generator[[]step] {
 
 // observed runs steps and checks a client after each.
 type observed struct {
-	world *world
-	nodes []*node
-	c     *Client
-	ctx   context.Context // of the story
-	leave map[string]context.CancelFunc
-	wrong []error
-	seen  map[string]uint64
+	cluster *testCluster
+	nodes   []*testNode
+	c       *Client
+	ctx     context.Context // of the story
+	leave   map[string]context.CancelFunc
+	wrong   []error
+	seen    map[string]uint64
 }
 
 // do runs a step.
@@ -226,13 +227,15 @@ func (o *observed) do(s step) {
 	n := o.nodes[s.Node]
 	switch s.What {
 	case "put":
-		o.world.put(s.Service, s.ID, registry.Healthy)
+		o.cluster.put(s.Service, s.ID, registry.Healthy)
 	case "sick":
-		o.world.put(s.Service, s.ID, registry.Unhealthy)
+		o.cluster.put(s.Service, s.ID, registry.Unhealthy)
 	case "remove":
-		o.world.remove(s.Service, s.ID)
-	case "hold", "release":
-		n.hold(s.What == "hold")
+		o.cluster.remove(s.Service, s.ID)
+	case "hold":
+		n.member.Pause()
+	case "release":
+		n.member.Resume()
 	case "drop":
 		n.CloseClientConnections()
 	case "break":
@@ -320,28 +323,27 @@ func described(instances []registry.Instance) []string {
 
 // at returns the state of a service at an index.
 func (o *observed) at(service string, index uint64) []string {
-	o.world.mu.Lock()
-	defer o.world.mu.Unlock()
+	o.cluster.mu.Lock()
+	defer o.cluster.mu.Unlock()
 	var all []registry.Instance
-	for _, i := range o.world.history[index][service] {
-		all = append(all, i)
+	if s := o.cluster.states[index].Service(service); s != nil {
+		all = valuesOf(slices.Collect(s.Instances()))
 	}
-	slices.SortFunc(all, func(a, b registry.Instance) int { return int(a.ID[0]) - int(b.ID[0]) })
 	return described(all)
 }
 
 // end repairs all nodes and checks that the client reaches the newest state.
 func (o *observed) end() {
 	for _, n := range o.nodes {
-		n.hold(false)
+		n.member.Resume()
 		n.breaksAfter(0)
 	}
-	o.world.put("a", "end", registry.Healthy)
+	o.cluster.put("a", "end", registry.Healthy)
 	for _, service := range storyServices {
 		_, _ = o.c.Discover(o.ctx, service)
 	}
 	time.Sleep(90 * time.Second) // the maximum penalty of a node
-	newest := uint64(len(o.world.history) - 1)
+	newest := o.cluster.leader.Node.Applied()
 	o.look()
 	for _, service := range storyServices {
 		found, err := o.c.Discover(o.ctx, service)
@@ -364,12 +366,12 @@ func TestCacheIsAlwaysConsistent(t *testing.T) {
 		all := steps().Draw(r, "steps")
 		var wrong error
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld("C1")
+			cluster := newCluster(t, "C1")
 			o := &observed{
-				world: w,
-				nodes: []*node{startNode(t, w), startNode(t, w), startNode(t, w)},
-				leave: map[string]context.CancelFunc{},
-				seen:  map[string]uint64{},
+				cluster: cluster,
+				nodes:   []*testNode{startNode(t, cluster), startNode(t, cluster), startNode(t, cluster)},
+				leave:   map[string]context.CancelFunc{},
+				seen:    map[string]uint64{},
 			}
 			o.ctx = t.Context()
 			o.c = newClient(t, func(c *Config) { c.Linger = 5 * time.Minute }, o.nodes...)

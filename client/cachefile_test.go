@@ -18,10 +18,10 @@ import (
 )
 
 // keep runs a client until it has saved payments in its cache file.
-func keep(t *testing.T, n *node, file string) {
+func keep(t *testing.T, n *testNode, file string) {
 	t.Helper()
 	c := newClient(t, func(c *Config) { c.CacheFile = file }, n)
-	for _, err := range c.Watch(limited(t), "payments") {
+	for _, err := range watchUntilBreak(t, c, "payments") {
 		if err == nil {
 			break
 		}
@@ -33,9 +33,9 @@ func keep(t *testing.T, n *node, file string) {
 
 func TestCacheFileAnswersWhileNoNodeDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		file := filepath.Join(t.TempDir(), "cache")
 		keep(t, n, file)
 		if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
@@ -52,7 +52,7 @@ func TestCacheFileAnswersWhileNoNodeDoes(t *testing.T) {
 			t.Errorf("age %v, known: %v, want an age of up to a minute", age, ok)
 		}
 		told := 0
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if told++; told == 1 && (err != nil || len(s.Instances) != 1) {
 				t.Errorf("first element: %+v, %v, want one instance", s, err)
 			}
@@ -88,14 +88,14 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 
 func TestStreamContinuesFromCacheFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		file := filepath.Join(t.TempDir(), "cache")
 		keep(t, n, file)
-		w.put("payments", "p2", registry.Healthy)
+		cluster.put("payments", "p2", registry.Healthy)
 		c := newClient(t, func(c *Config) { c.CacheFile = file }, n)
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -111,16 +111,16 @@ func TestStreamContinuesFromCacheFile(t *testing.T) {
 
 func TestCacheFileOfAnotherClusterIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		file := filepath.Join(t.TempDir(), "cache")
 		keep(t, n, file)
-		other := newWorld("C2")
+		other := newCluster(t, "C2")
 		other.put("payments", "q1", registry.Healthy)
 		keepAfter := startNode(t, other)
 		c := newClient(t, func(c *Config) { c.CacheFile = file }, keepAfter)
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err == nil && idsOf(s.Instances)[0] == "q1" {
 				break
 			}
@@ -135,9 +135,9 @@ func TestCacheFileOfAnotherClusterIsReplaced(t *testing.T) {
 
 func TestDamagedCacheFileIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		file := filepath.Join(t.TempDir(), "cache")
 		keep(t, n, file)
 		whole, err := os.ReadFile(file)

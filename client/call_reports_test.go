@@ -13,16 +13,15 @@ import (
 
 func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newWorld("c1"))
+		cluster := newCluster(t, "c1")
+		n := startNode(t, cluster)
 		reports := make(chan api.CallReport, 100)
-		n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+		n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
 			var body api.HeartbeatRequest
-			if r.URL.Path != api.PathHeartbeats || json.NewDecoder(r.Body).Decode(&body) != nil {
-				return false
+			if r.URL.Path == api.PathHeartbeats && json.Unmarshal(peekBody(r), &body) == nil {
+				reports <- body.Calls[0]
 			}
-			reports <- body.Calls[0]
-			_ = json.NewEncoder(w).Encode(api.HeartbeatResponse{})
-			return true
+			return false
 		})
 		c := newClient(t, nil, n)
 		want := func(service string, periods ...int) {
@@ -38,9 +37,7 @@ func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
 		want("ledger", 3, 6, 12, 24)
 
 		synctest.Wait()
-		n.mu.Lock()
-		n.leader = c.config.Addrs[0]
-		n.mu.Unlock()
+		cluster.log.SetLeader(n.member)
 		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The answer names the new leader.
 		want("ledger", 6)
 	})
@@ -49,7 +46,7 @@ func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
 func TestCallerIsTheFirstRegisteredService(t *testing.T) {
 	for configured, want := range map[string]string{"": "web", "shop": "shop"} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newClient(t, func(c *Config) { c.Caller = configured }, startNode(t, newWorld("c1")))
+			c := newClient(t, func(c *Config) { c.Caller = configured }, startNode(t, newCluster(t, "c1")))
 			for _, service := range []string{"web", "admin"} {
 				instance := registry.Instance{Service: service, Address: "127.0.0.1", Port: 80}
 				if _, err := c.Register(t.Context(), instance, InBackground()); err != nil {

@@ -62,7 +62,7 @@ func TestTLSConfig(t *testing.T) {
 // TestMain and synctest fail if a goroutine is left.
 func TestCloseReturnsWhileNodesHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newWorld("C1"))
+		n := startNode(t, newCluster(t, "C1"))
 		n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
 			_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
 			<-r.Context().Done()
@@ -110,9 +110,9 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 
 func TestTooManyServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		c := newClient(t, nil, startNode(t, w))
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		c := newClient(t, nil, startNode(t, cluster))
 		c.cache.mu.Lock()
 		for n := range maxServices {
 			name := "s" + time.Duration(n).String()
@@ -124,7 +124,7 @@ func TestTooManyServices(t *testing.T) {
 			}
 		}
 		c.cache.mu.Unlock()
-		for _, err := range c.Watch(limited(t), "payments") {
+		for _, err := range watchUntilBreak(t, c, "payments") {
 			if !errors.Is(err, ErrTooMany) {
 				t.Errorf("got %v, want %v", err, ErrTooMany)
 			}
@@ -144,21 +144,20 @@ func TestTooManyServices(t *testing.T) {
 // A registration may be closed after its client. The connection for that must not stay open.
 func TestClosedClientKeepsNoConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
-		network := networkOf(n)
-		dial := network.DialContext
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
+		transport := &http.Transport{}
 		var open atomic.Int32
-		network.DialContext = func(ctx context.Context, kind, address string) (net.Conn, error) {
-			conn, err := dial(ctx, kind, address)
+		transport.DialContext = func(ctx context.Context, kind, address string) (net.Conn, error) {
+			conn, err := network.DialContext(ctx, kind, address)
 			if err == nil {
 				open.Add(1)
 				conn = &countedConn{Conn: conn, closed: sync.OnceFunc(func() { open.Add(-1) })}
 			}
 			return conn, err
 		}
-		c := newClient(t, func(c *Config) { c.Transport = network }, n)
+		c := newClient(t, func(c *Config) { c.Transport = transport }, n)
 		_ = c.Close()
 		if _, err := api.Do(t.Context(), c.calls, api.Discover("payments", api.Query{})); err != nil {
 			t.Error(err)
@@ -166,7 +165,7 @@ func TestClosedClientKeepsNoConnections(t *testing.T) {
 		synctest.Wait()
 		if still := open.Load(); still != 0 {
 			t.Errorf("%d connections are open, want 0", still)
-			network.CloseIdleConnections()
+			transport.CloseIdleConnections()
 		}
 	})
 }

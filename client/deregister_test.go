@@ -9,7 +9,7 @@ import (
 )
 
 func TestFailedRegisterIsTakenBack(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
 			f.onApplied = func(r *http.Request, _ string) error {
 				if r.Method == http.MethodPut {
@@ -33,7 +33,7 @@ func TestFailedRegisterIsTakenBack(t *testing.T) {
 
 // A delayed copy of the registration must not be applied after the deregistration.
 func TestDelayedRegistrationIsNotAppliedAfterClose(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
 			f.onRequest = func(r *http.Request, body string) error {
 				if r.Method != http.MethodPut {
@@ -43,7 +43,7 @@ func TestDelayedRegistrationIsNotAppliedAfterClose(t *testing.T) {
 				late := r.Clone(context.Background())
 				go func() {
 					time.Sleep(30 * time.Second)
-					f.answer(late, []byte(body))
+					f.deliver(late, []byte(body))
 				}()
 				return hang(r.Context())
 			}
@@ -62,13 +62,13 @@ func TestDelayedRegistrationIsNotAppliedAfterClose(t *testing.T) {
 
 // Here the earlier registration was given up, could not be taken back, and was repeated.
 func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
 			f.onRequest = func(r *http.Request, body string) error {
 				if r.Method == http.MethodPut {
 					f.set(func() { f.onRequest, f.away = nil, true })
 					late := r.Clone(context.Background())
-					time.AfterFunc(time.Hour, func() { f.answer(late, []byte(body)) })
+					time.AfterFunc(2*time.Minute, func() { f.deliver(late, []byte(body)) })
 				}
 				return hang(r.Context())
 			}
@@ -83,7 +83,7 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 		if err := mustRegister(t, c, payments("p1")).Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(2 * time.Hour)
+		time.Sleep(2 * time.Minute)
 		if f.has("p1") {
 			t.Error("the instance was registered again")
 		}
@@ -92,7 +92,7 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 
 // Register must not report success, because a closed client sends no heartbeats.
 func TestRegisterFailsIfTheClientIsClosedMeanwhile(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
 			f.onApplied = func(*http.Request, string) error { return c.Close() }
 		})
@@ -103,9 +103,9 @@ func TestRegisterFailsIfTheClientIsClosedMeanwhile(t *testing.T) {
 }
 
 func TestCloseOfMissingInstanceSucceeds(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
-		f.forget("p1")
+		f.remove("payments", "p1")
 		if err := r.Close(t.Context()); err != nil || r.Status().State != Deregistered {
 			t.Errorf("got %v, %+v, want a deregistered instance", err, r.Status())
 		}
@@ -113,7 +113,7 @@ func TestCloseOfMissingInstanceSucceeds(t *testing.T) {
 }
 
 func TestClientCloseDoesNotDeregister(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		if err := c.Close(); err != nil || !f.has("p1") || r.Status().State != Abandoned {
 			t.Errorf("got %v %+v, want an abandoned instance that is still registered", err, r.Status())

@@ -29,7 +29,7 @@ func awaitCovered(t *testing.T, c *Client, service string) {
 	})
 }
 
-func discovers(n *node) int {
+func discovers(n *testNode) int {
 	count := 0
 	for _, r := range n.requests() {
 		if strings.Contains(r, "/v1/services/") {
@@ -41,10 +41,10 @@ func discovers(n *node) int {
 
 func TestDiscoverUsesTheCacheAfterTheFirstCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p2", registry.Unhealthy)
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p2", registry.Unhealthy)
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
 		found, err := c.Discover(limited(t), "payments")
 		if err != nil || !slices.Equal(idsOf(found), []string{"p1"}) {
@@ -60,7 +60,7 @@ func TestDiscoverUsesTheCacheAfterTheFirstCall(t *testing.T) {
 		if discovers(n) != asked {
 			t.Errorf("a node was asked %d times although the service is cached", discovers(n)-asked)
 		}
-		w.put("payments", "p3", registry.Healthy)
+		cluster.put("payments", "p3", registry.Healthy)
 		testutil.Eventually(t, 10*time.Second, func() error {
 			if found, _ := c.Discover(t.Context(), "payments"); len(found) != 2 {
 				return errors.New("p3 is not known")
@@ -72,9 +72,9 @@ func TestDiscoverUsesTheCacheAfterTheFirstCall(t *testing.T) {
 
 func TestDiscoverErrorsAreTheSameFromNodeAndCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("sick", "s1", registry.Unhealthy)
-		c := newClient(t, nil, startNode(t, w))
+		cluster := newCluster(t, "C1")
+		cluster.put("sick", "s1", registry.Unhealthy)
+		c := newClient(t, nil, startNode(t, cluster))
 		for service, want := range map[string]error{"nobody": registry.ErrServiceNotFound, "sick": registry.ErrNoHealthyInstances} {
 			if _, err := c.DiscoverWith(limited(t), service); !errors.Is(err, want) {
 				t.Errorf("asked: %v, want %v", err, want)
@@ -93,9 +93,9 @@ func TestDiscoverErrorsAreTheSameFromNodeAndCache(t *testing.T) {
 // An empty list and a 404 replace the cached data, errors do not.
 func TestErrorsNeverEmptyTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, func(c *Config) { c.Timeout = 300 * time.Millisecond }, n)
 		if _, err := c.Discover(limited(t), "payments"); err != nil {
 			t.Fatal(err)
@@ -116,7 +116,7 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 		if age, ok := c.Age("payments"); !ok || age < 300*time.Millisecond {
 			t.Errorf("age %v, known: %v, want an age of at least 300 ms", age, ok)
 		}
-		w.remove("payments", "p1")
+		cluster.remove("payments", "p1")
 		n.answers(nil)
 		testutil.Eventually(t, 10*time.Second, func() error {
 			if _, err := c.Discover(t.Context(), "payments"); !errors.Is(err, registry.ErrServiceNotFound) {
@@ -129,9 +129,9 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 
 func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
 		if _, err := c.Discover(limited(t), "payments"); err != nil {
 			t.Fatal(err)
@@ -140,7 +140,7 @@ func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 		n.answers(refuse)
 		time.Sleep(2 * DefaultLinger) // The service is unused and leaves the stream.
 		n.answers(nil)
-		w.put("payments", "p2", registry.Healthy)
+		cluster.put("payments", "p2", registry.Healthy)
 		time.Sleep(10 * time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
@@ -153,7 +153,7 @@ func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 // A proxy may send an error or an empty body with status 200.
 func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newWorld("C1"))
+		n := startNode(t, newCluster(t, "C1"))
 		c := newClient(t, nil, n)
 		p1 := payments("p1")
 		p1.Status = registry.Healthy
@@ -162,6 +162,8 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 		)
 		for _, body := range []string{"", "{}", `{"code": "no_leader", "status": 503}`, `{"index": 9, "service": "payments", "instances": [null]}`} {
 			n.answers(func(to http.ResponseWriter, _ *http.Request) bool {
+				to.Header().Set(api.HeaderCluster, "C1")
+				to.Header().Set(api.HeaderIndex, "9")
 				_, _ = fmt.Fprint(to, body)
 				return true
 			})
@@ -178,9 +180,9 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 
 func TestFrozenNodeDoesNotDelayEveryCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		frozen, well := startNode(t, w), startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		frozen, well := startNode(t, cluster), startNode(t, cluster)
 		frozen.answers(func(_ http.ResponseWriter, r *http.Request) bool {
 			<-r.Context().Done()
 			return true
@@ -204,15 +206,13 @@ func TestFrozenNodeDoesNotDelayEveryCall(t *testing.T) {
 
 func TestReadsNeverGoBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		ahead, lagging := startNode(t, w), startNode(t, w)
-		c := newClient(t, nil, ahead, lagging)
-		lagging.mu.Lock()
-		lagging.behind = 2
-		lagging.mu.Unlock()
-		w.put("payments", "p2", registry.Healthy)
-		w.put("payments", "p3", registry.Healthy)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		ahead, lagging := startNode(t, cluster), startNode(t, cluster)
+		c := newClient(t, func(c *Config) { c.InOrder = true }, lagging, ahead)
+		lagging.member.Pause()
+		cluster.put("payments", "p2", registry.Healthy)
+		cluster.put("payments", "p3", registry.Healthy)
 		c.calls.Observe("C1", 4) // as after a write
 		for range 10 {
 			found, err := c.DiscoverWith(limited(t), "payments")
@@ -225,21 +225,21 @@ func TestReadsNeverGoBack(t *testing.T) {
 
 // The stream may come from a node that is behind the one that answered a direct read.
 func TestCacheIsNotOlderThanDirectReads(t *testing.T) {
-	for name, change := range map[string]func(w *world){
-		"another instance": func(w *world) { w.put("payments", "p2", registry.Healthy) },
-		"nobody left":      func(w *world) { w.remove("payments", "p1") },
+	for name, change := range map[string]func(cluster *testCluster){
+		"another instance": func(cluster *testCluster) { cluster.put("payments", "p2", registry.Healthy) },
+		"nobody left":      func(cluster *testCluster) { cluster.remove("payments", "p1") },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld("C1")
-			w.put("payments", "p1", registry.Healthy)
-			lags, ahead := startNode(t, w), startNode(t, w)
+			cluster := newCluster(t, "C1")
+			cluster.put("payments", "p1", registry.Healthy)
+			lags, ahead := startNode(t, cluster), startNode(t, cluster)
 			c := newClient(t, func(c *Config) { c.InOrder = true }, lags, ahead)
 			if _, err := c.Discover(limited(t), "payments"); err != nil {
 				t.Fatal(err)
 			}
 			awaitCovered(t, c, "payments")
-			lags.hold(true)
-			change(w)
+			lags.member.Pause()
+			change(cluster)
 			read, _ := c.DiscoverWith(limited(t), "payments", Linearizable())
 			again, _ := c.Discover(limited(t), "payments")
 			before, after := slices.Sorted(slices.Values(idsOf(read))), idsOf(again)
@@ -257,11 +257,11 @@ func TestCacheIsNotOlderThanDirectReads(t *testing.T) {
 // The first snapshot includes the client's own writes and everything that it has read.
 func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		ahead, lags := startNode(t, w), startNode(t, w)
-		lags.hold(true)
-		w.put("payments", "p2", registry.Healthy)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		ahead, lags := startNode(t, cluster), startNode(t, cluster)
+		lags.member.Pause()
+		cluster.put("payments", "p2", registry.Healthy)
 		c := newClient(t, func(c *Config) { c.InOrder = true }, ahead, lags)
 		if found, err := c.DiscoverWith(limited(t), "payments"); err != nil || len(found) != 2 {
 			t.Fatalf("got %v, %v, want two instances", found, err)
@@ -269,8 +269,8 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 		ahead.answers(
 			func(to http.ResponseWriter, r *http.Request) bool { return r.URL.Path == "/v1/watch" && refuse(to, r) },
 		)
-		time.AfterFunc(5*time.Second, func() { lags.hold(false) })
-		for s, err := range c.Watch(limited(t), "payments") {
+		time.AfterFunc(5*time.Second, func() { lags.member.Resume() })
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if errors.Is(err, ErrLost) {
 				continue // until the node has caught up
 			}
@@ -284,7 +284,7 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 
 func TestReadsMoveToARecoveredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, born := newWorld("C1"), newWorld("C2")
+		old, born := newCluster(t, "C1"), newCluster(t, "C2")
 		for range 5 {
 			old.put("payments", "p1", registry.Healthy)
 		}
@@ -301,8 +301,8 @@ func TestReadsMoveToARecoveredCluster(t *testing.T) {
 			case err == nil:
 				seen = append(seen, idsOf(s.Instances))
 			}
-			if len(seen) == 1 && !fresh {
-				n.moves(born)
+			if len(seen) == 1 && err == nil {
+				n.join(born)
 			}
 			if len(seen) == 2 {
 				break
@@ -313,6 +313,15 @@ func TestReadsMoveToARecoveredCluster(t *testing.T) {
 		}
 		if found, err := c.DiscoverWith(ctx, "payments"); err != nil || !slices.Equal(idsOf(found), []string{"q1"}) {
 			t.Errorf("got %v, %v, want [q1]", found, err)
+		}
+	})
+}
+
+func TestLinearizableReadReportsNoLeader(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		f.log.SetLeader(nil)
+		if _, err := c.DiscoverWith(t.Context(), "payments", Linearizable()); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("got %v, want only ErrNoLeader", err)
 		}
 	})
 }

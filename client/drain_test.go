@@ -6,16 +6,34 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 )
 
+// startWatchers starts clients that watch the service payments. They take some time to handle the removal of its last instance.
+func startWatchers(t *testing.T, n *testNode, delay time.Duration, names ...string) {
+	for _, name := range names {
+		c := newClient(t, func(c *Config) { c.Name = name }, n)
+		go func() {
+			for s := range c.Watch(t.Context(), "payments") {
+				if len(s.Instances) == 0 {
+					pause.For(t.Context(), delay)
+				}
+			}
+		}()
+		awaitCovered(t, c, "payments")
+	}
+	synctest.Wait()
+}
+
 func TestDrain(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
-		f.drained = func(*http.Request) *api.DrainResult { return &api.DrainResult{Confirmed: 3} }
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
+		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
 		if err := r.Drain(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {
 			t.Errorf("got %v, want a deregistered instance", err)
 		}
@@ -26,15 +44,11 @@ func TestDrain(t *testing.T) {
 }
 
 func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
-		f.drained = func(r *http.Request) *api.DrainResult {
-			wait, _ := time.ParseDuration(r.URL.Query().Get(api.ParamDrain))
-			f.mu.Unlock()
-			time.Sleep(wait)
-			f.mu.Lock()
-			return &api.DrainResult{Confirmed: 3, Unconfirmed: []string{"w1", "node:n2"}}
-		}
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
+		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
+		startWatchers(t, f.nodes[0], time.Hour, "w1")
+		f.nodes[1].member.Handle(drain.CallProgress, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		began := time.Now()
@@ -52,14 +66,7 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 
 // The response is lost with the first node. The next one must not answer that there is nothing to drain.
 func TestDrainContinuesOnAnotherNode(t *testing.T) {
-	withRegistry(t, 2, func(t *testing.T, f *fakeRegistry, c *Client) {
-		asked := 0
-		f.drained = func(*http.Request) *api.DrainResult {
-			if asked++; asked < 4 {
-				return &api.DrainResult{Unconfirmed: []string{"w1"}}
-			}
-			return &api.DrainResult{Confirmed: 1}
-		}
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		died := 0
 		f.onApplied = func(r *http.Request, _ string) error {
 			if died++; r.Method == http.MethodDelete && died < 6 {
@@ -68,8 +75,11 @@ func TestDrainContinuesOnAnotherNode(t *testing.T) {
 			return nil
 		}
 		r := mustRegister(t, c, payments("p1"))
-		if err := r.Drain(t.Context()); err != nil || asked < 4 {
-			t.Errorf("%v after %d, want success after at least 4 requests", err, asked)
+		const delay = 10 * time.Second
+		startWatchers(t, f.nodes[1], delay, "w1")
+		began := time.Now()
+		if err := r.Drain(t.Context()); err != nil || time.Since(began) < delay {
+			t.Errorf("got %v after %s, want success after at least %s", err, time.Since(began), delay)
 		}
 		keys := map[string]bool{}
 		f.set(func() {
@@ -86,10 +96,9 @@ func TestDrainContinuesOnAnotherNode(t *testing.T) {
 }
 
 func TestDrainOfMissingInstanceIsAnError(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
-		f.drained = func(*http.Request) *api.DrainResult { return &api.DrainResult{} }
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
-		f.forget("p1")
+		f.remove("payments", "p1")
 		err := r.Drain(t.Context())
 		if d, ok := errors.AsType[*DrainError](err); !ok || !errors.Is(d, registry.ErrInstanceNotFound) {
 			t.Errorf("got %v, want a DrainError with ErrInstanceNotFound", err)
@@ -98,8 +107,7 @@ func TestDrainOfMissingInstanceIsAnError(t *testing.T) {
 }
 
 func TestFailedDrainCanBeRepeated(t *testing.T) {
-	withRegistry(t, 2, func(t *testing.T, f *fakeRegistry, c *Client) {
-		f.drained = func(*http.Request) *api.DrainResult { return &api.DrainResult{} }
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		f.down(true)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -25,7 +25,7 @@ func TestHeartbeatTimeoutDoublesAfterFailure(t *testing.T) {
 const beat = DefaultTTL / heartbeatsPerTTL
 
 func TestThreeHeartbeatsPerTTL(t *testing.T) {
-	withRegistry(t, 3, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		began := time.Now()
 		time.Sleep(20 * DefaultTTL)
@@ -49,7 +49,7 @@ func TestThreeHeartbeatsPerTTL(t *testing.T) {
 
 // The instance is registered with another document while a heartbeat is on its way. The answer then means nothing.
 func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		f.set(func() {
 			f.onRequest = func(call *http.Request, _ string) error {
@@ -70,11 +70,11 @@ func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
 }
 
 func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
-	withRegistry(t, 2, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		f.set(func() {
 			f.onRequest = func(r *http.Request, _ string) error {
-				if r.URL.Host == "n1:7300" {
+				if r.URL.Host == f.nodes[0].Listener.Addr().String() {
 					return hang(r.Context())
 				}
 				return nil

@@ -3,17 +3,15 @@ package client
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 )
 
 func TestLeaseWithoutTTLHasDefault(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, _ *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, _ *faultyNetwork, c *Client) {
 		i := payments("p1")
 		i.Lease = &registry.Lease{DeregisterAfter: registry.Duration(time.Hour)}
 		stored := mustRegister(t, c, i).Instance()
@@ -24,10 +22,10 @@ func TestLeaseWithoutTTLHasDefault(t *testing.T) {
 }
 
 func TestRegisterInBackgroundWithoutRegistry(t *testing.T) {
-	withRegistry(t, 3, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.down(true)
 		r := mustRegister(t, c, payments("p1"), InBackground())
-		time.Sleep(time.Hour)
+		time.Sleep(10 * time.Minute)
 		if s := r.Status(); s.State != Retrying || s.Err == nil {
 			t.Errorf("got %+v, want Retrying with an error", s)
 		}
@@ -40,7 +38,7 @@ func TestRegisterInBackgroundWithoutRegistry(t *testing.T) {
 }
 
 func TestRegisterAgainReplacesTheDocument(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		heavier := payments("p1")
 		heavier.Weight = 200
@@ -67,7 +65,7 @@ func TestRegisterAgainReplacesTheDocument(t *testing.T) {
 }
 
 func TestChanges(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		var seen []State
 		done := make(chan struct{})
@@ -94,67 +92,24 @@ func TestChanges(t *testing.T) {
 	})
 }
 
-// clusters serves one registry per host. The host name is also the cluster id.
-type clusters map[string]*fakeRegistry
-
-func newClusters(names ...string) clusters {
-	c := clusters{}
-	for _, name := range names {
-		c[name] = &fakeRegistry{
-			instances: map[api.InstanceName]registry.Instance{}, answers: map[string]*http.Response{}, bodies: map[string][]byte{},
-		}
-	}
-	return c
-}
-
-func (c clusters) RoundTrip(r *http.Request) (*http.Response, error) {
-	name := r.URL.Host
-	var response *http.Response
-	var err error
-	switch expected := r.Header.Get(api.HeaderCluster); {
-	case expected != "" && expected != name:
-		response = answered(r, http.StatusConflict, api.NewProblem(api.CodeConflict, "another cluster"))
-	case r.URL.Path == api.PathCluster:
-		response = answered(r, http.StatusOK, api.Cluster{ID: name, Nodes: []api.Node{{HTTP: "http://" + name}}})
-	default:
-		response, err = c[name].RoundTrip(r)
-	}
-	if response != nil {
-		response.Header.Set(api.HeaderCluster, name)
-	}
-	return response, err
-}
-
-func (c clusters) client(t *testing.T) *Client {
-	t.Helper()
-	client, err := New(Config{Addrs: []string{"http://one", "http://two"}, InOrder: true, Transport: c})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return client
-}
-
-func noLeader(*http.Request, string) error { return api.NewProblem(api.CodeNoLeader, "no leader") }
-
 func TestWritesStayInTheirCluster(t *testing.T) {
 	for name, registeredBefore := range map[string]bool{"first call": false, "later call": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newClusters("one", "two")
-				client := c.client(t)
-				defer client.Close()
+				one, two := newCluster(t, "C1"), newCluster(t, "C2")
+				client := newClient(t, func(c *Config) { c.InOrder = true }, startNode(t, one), startNode(t, two))
 				if registeredBefore {
 					mustRegister(t, client, payments("p0"))
 				}
-				c["one"].set(func() { c["one"].onRequest = noLeader })
-				time.AfterFunc(10*time.Minute, func() { c["one"].set(func() { c["one"].onRequest = nil }) })
+				one.log.SetLeader(nil)
+				time.AfterFunc(2*time.Minute, func() { one.log.SetLeader(one.leader) })
 				r := mustRegister(t, client, payments("p1"))
 				time.Sleep(time.Minute)
-				if !c["one"].has("p1") || c["two"].has("p1") ||
-					registeredBefore && (!c["one"].has("p0") || c["two"].has("p0")) {
-					t.Errorf("registered in cluster one: %v, in cluster two: %v", c["one"].instances, c["two"].instances)
+				if !one.has("p1") || two.has("p1") ||
+					registeredBefore && (!one.has("p0") || two.has("p0")) {
+					t.Errorf("registered in cluster one: %v, in cluster two: %v; want all in one", one.state().Len(), two.state().Len())
 				}
-				if err := r.Close(t.Context()); err != nil || c["one"].has("p1") {
+				if err := r.Close(t.Context()); err != nil || one.has("p1") {
 					t.Errorf("still registered after Close: %v", err)
 				}
 			})
@@ -164,12 +119,11 @@ func TestWritesStayInTheirCluster(t *testing.T) {
 
 func TestWritesMoveToARecoveredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusters("one", "two")
-		client := c.client(t)
-		defer client.Close()
+		one, two := newCluster(t, "C1"), newCluster(t, "C2")
+		client := newClient(t, func(c *Config) { c.InOrder = true }, startNode(t, one), startNode(t, two))
 		mustRegister(t, client, payments("p1"))
 		time.Sleep(time.Minute)
-		c["one"].down(true)
+		one.nodes[0].Close()
 		down := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -180,7 +134,7 @@ func TestWritesMoveToARecoveredCluster(t *testing.T) {
 			t.Errorf("the client wrote to the new cluster after %s, want %v to %v", took, 25*time.Second, 40*time.Second)
 		}
 		time.Sleep(15 * time.Second)
-		if !c["two"].has("p1") {
+		if !two.has("p1") {
 			t.Error("the earlier registration did not move")
 		}
 	})

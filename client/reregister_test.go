@@ -8,58 +8,50 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
 func TestLostInstanceIsRegisteredAgain(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		if err := r.Report(t.Context(), registry.Unhealthy, "warming up"); err != nil {
 			t.Fatal(err)
 		}
-		f.forget("p1")
+		f.remove("payments", "p1")
 		time.Sleep(beat * 12 / 10)
 		if s := r.Status(); !f.has("p1") || s.Reregistered != 1 || !errors.Is(s.Reason, ErrForgotten) ||
 			s.State != Registered {
 			t.Errorf("got %+v, want Registered again because of ErrForgotten", s)
 		}
-		wantReport := func(change func(*registry.Instance)) {
+		wantReport := func() {
 			t.Helper()
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			for name, i := range f.instances {
-				if i.Status != registry.Unhealthy {
-					t.Errorf("the status is %s after the registration, want unhealthy", i.Status)
-				}
-				change(&i)
-				f.instances[name] = i
+			if i := f.state().Service("payments").Get("p1"); i.Status != registry.Unhealthy {
+				t.Errorf("the status is %s after the registration, want unhealthy", i.Status)
 			}
 		}
-		wantReport(func(i *registry.Instance) { i.Port = 1 })
+		wantReport()
+		other := payments("p1")
+		other.Port, other.Lease = 1, r.Instance().Lease
+		f.write(operation.Register{Instance: other.Normalize()})
 		time.Sleep(beat * 12 / 10)
 		if s := r.Status(); s.Reregistered != 2 || !errors.Is(s.Reason, ErrReplaced) || r.Instance().Port != 8080 {
 			t.Errorf("got %+v, want port 8080 again because of ErrReplaced", s)
 		}
-		wantReport(func(*registry.Instance) {})
+		wantReport()
 	})
 }
 
 // Registering lost instances can take longer than their TTL. The others still need their heartbeats.
 func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		const ttl = 3 * time.Second
 		for n := range 2500 {
 			mustRegister(t, c, payments(fmt.Sprint("p", n)), InBackground(), WithTTL(ttl))
 		}
 		time.Sleep(10 * ttl)
 		kept := c.registrations.byName[api.InstanceName{Service: "payments", ID: "p0"}]
-		f.set(func() {
-			for name := range f.instances {
-				if name.ID != "p0" {
-					delete(f.instances, name)
-				}
-			}
-		})
+		f.forgetAll("p0")
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			// The interval varies by a tenth, and registrations can take another half.
@@ -67,16 +59,14 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), ttl/3*7/4)
 			}
 		}
-		f.set(func() {
-			if len(f.instances) != 2500 {
-				t.Errorf("%d of 2,500 instances are registered", len(f.instances))
-			}
-		})
+		if f.state().Len() != 2500 {
+			t.Errorf("%d of 2,500 instances are registered", f.state().Len())
+		}
 	})
 }
 
 func TestRegistrationsShareCalls(t *testing.T) {
-	withRegistry(t, 3, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
 		began := time.Now()
 		for i := range 1000 {
 			mustRegister(t, c, payments(fmt.Sprint("p", i)), InBackground())
@@ -92,7 +82,7 @@ func TestRegistrationsShareCalls(t *testing.T) {
 			t.Errorf("%d calls in ten heartbeat intervals, want 9 to 12", n)
 		}
 		// All instances are lost, and no node answers for a while.
-		f.set(func() { clear(f.instances) })
+		f.forgetAll()
 		f.down(true)
 		began = time.Now()
 		time.Sleep(40 * beat)
@@ -102,11 +92,9 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		f.down(false)
 		began = time.Now()
 		time.Sleep(2 * beat)
-		f.set(func() {
-			if len(f.instances) != 1000 {
-				t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", len(f.instances))
-			}
-		})
+		if f.state().Len() != 1000 {
+			t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", f.state().Len())
+		}
 		calls, batches := f.count("", began), f.count("batch", began)
 		if calls > 14 {
 			t.Errorf("%d calls, want at most 14", calls)
@@ -131,10 +119,9 @@ func TestRegistrationsShareCalls(t *testing.T) {
 
 // A thousand clients start at the same moment and lose the registry at the same moment.
 func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, _ *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, _ *Client) {
 		for i := range 1000 {
-			c := f.client(t, 1)
-			defer func() { _ = c.Close() }()
+			c := f.client(t)
 			mustRegister(t, c, payments(fmt.Sprint("p", i)))
 		}
 		peak := func(since time.Time) (most, all int) {
@@ -160,18 +147,16 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 			t.Errorf("%d calls in 100 ms at the start, want at most 100", most)
 		}
 		f.down(true)
-		time.Sleep(20 * beat)
+		time.Sleep(6 * beat)
 		f.down(false)
-		f.set(func() { clear(f.instances) })
+		f.forgetAll()
 		began = time.Now()
 		time.Sleep(2 * beat)
 		most, all := peak(began)
 		t.Logf("after an outage: %d calls in two beats, at most %d in a tenth of a second", all, most)
-		f.set(func() {
-			if len(f.instances) != 1000 {
-				t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", len(f.instances))
-			}
-		})
+		if f.state().Len() != 1000 {
+			t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", f.state().Len())
+		}
 		if most > 150 {
 			t.Errorf("%d calls in 100 ms, want at most 150", most)
 		}

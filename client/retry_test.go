@@ -3,24 +3,15 @@ package client
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
-
-// refusing returns a hook that answers all registrations with an error.
-func refusing(err error) func(*http.Request, string) error {
-	return func(r *http.Request, _ string) error {
-		if r.Method != http.MethodPut {
-			return nil
-		}
-		return api.WriteProblemFromError(err)
-	}
-}
 
 func TestOnlySupersededStopsRegistering(t *testing.T) {
 	for refusal, want := range map[error]struct{ during, after State }{
@@ -28,14 +19,14 @@ func TestOnlySupersededStopsRegistering(t *testing.T) {
 		fault.ErrConflict:      {Refused, Registered},
 		registry.ErrSuperseded: {Superseded, Superseded},
 	} {
-		withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
-			f.set(func() { f.onRequest = refusing(refusal) })
+		withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+			f.refusal.Store(&refusal)
 			r := mustRegister(t, c, payments("p1"), InBackground())
 			time.Sleep(time.Minute)
 			if s := r.Status(); s.State != want.during || !errors.Is(s.Err, refusal) {
 				t.Errorf("the status is %+v, want %s with %q", s, want.during, refusal)
 			}
-			f.set(func() { f.onRequest = nil })
+			f.refusal.Store(nil)
 			time.Sleep(time.Minute)
 			if got := r.Status().State; got != want.after || f.has("p1") != (got == Registered) {
 				t.Errorf("after %q: the state is %s (in the registry: %t), want %s", refusal, got, f.has("p1"), want.after)
@@ -67,7 +58,7 @@ func TestDelaysAreRandom(t *testing.T) {
 }
 
 func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *fakeRegistry, c *Client) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		bad := payments("p1")
 		bad.Zone = "forbidden"
 		if _, err := c.Register(t.Context(), bad); err == nil || errors.Is(err, context.DeadlineExceeded) {
@@ -88,6 +79,55 @@ func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
 		}
 		if _, err := c.Register(t.Context(), payments("p1")); err != nil || r.Status().State != Registered {
 			t.Errorf("valid document: %v, %+v, want Registered", err, r.Status())
+		}
+	})
+}
+
+func TestWritesReportNoLeaderAndUnknownOutcome(t *testing.T) {
+	writes := map[string]func(context.Context, *Client, *Registration) error{
+		"Register": func(ctx context.Context, c *Client, _ *Registration) error {
+			_, err := c.Register(ctx, payments("p2"))
+			return err
+		},
+		"Report": func(ctx context.Context, _ *Client, r *Registration) error {
+			return r.Report(ctx, registry.Unhealthy, "")
+		},
+		"Close": func(ctx context.Context, _ *Client, r *Registration) error { return r.Close(ctx) },
+		"Drain": func(ctx context.Context, _ *Client, r *Registration) error { return r.Drain(ctx) },
+	}
+	for name, test := range map[string]struct {
+		cause             func(*faultyNetwork)
+		noLeader, unknown bool
+	}{
+		"no node":                           {func(f *faultyNetwork) { f.away = true }, false, false},
+		"no leader":                         {func(f *faultyNetwork) { f.log.SetLeader(nil) }, true, false},
+		"the leader fails during the write": {func(f *faultyNetwork) { f.refusal.Store(new(fault.Unknown(fault.ErrNoLeader))) }, true, true},
+		"the node fails before it answers": {func(f *faultyNetwork) {
+			f.onApplied = func(*http.Request, string) error { f.down(true); return io.EOF }
+		}, false, true},
+	} {
+		for method, write := range writes {
+			withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+				r := mustRegister(t, c, payments("p1"))
+				f.set(func() { test.cause(f) })
+				err := write(limited(t), c, r)
+				if err == nil || errors.Is(err, ErrNoLeader) != test.noLeader || errors.Is(err, ErrOutcomeUnknown) != test.unknown {
+					t.Errorf("%s, %s: got %v, want ErrNoLeader: %t, ErrOutcomeUnknown: %t", name, method, err, test.noLeader, test.unknown)
+				}
+			})
+		}
+	}
+}
+
+// A node waits for an election before it answers, so the deadline usually interrupts the last call.
+func TestDeadlineDoesNotHideNoLeader(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		f.log.SetLeader(nil)
+		f.set(func() {
+			f.onRequest = func(r *http.Request, _ string) error { pause.For(r.Context(), 7*time.Second); return nil }
+		})
+		if _, err := c.Register(limited(t), payments("p1")); !errors.Is(err, ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Register returns %v, want ErrNoLeader and the deadline", err)
 		}
 	})
 }

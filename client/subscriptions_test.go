@@ -16,15 +16,15 @@ import (
 // When a service joins, the stream is opened again at its last position.
 func TestOneStreamForAllServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		n := startNode(t, cluster)
 		for k := range 30 {
-			w.put(fmt.Sprintf("s%d", k), "i", registry.Healthy)
+			cluster.put(fmt.Sprintf("s%d", k), "i", registry.Healthy)
 		}
 		c := newClient(t, nil, n)
 		first := func(service string) {
 			t.Helper()
-			for s, err := range c.Watch(limited(t), service) {
+			for s, err := range watchUntilBreak(t, c, service) {
 				if err != nil || len(s.Instances) != 1 {
 					t.Fatalf("got %+v, %v, want one instance", s, err)
 				}
@@ -56,13 +56,13 @@ func TestOneStreamForAllServices(t *testing.T) {
 
 func TestUnusedServiceLeavesTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("a", "i", registry.Healthy)
-		w.put("b", "i", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("a", "i", registry.Healthy)
+		cluster.put("b", "i", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, func(c *Config) { c.Linger = 100 * time.Millisecond }, n)
-		for range c.Watch(limited(t), "a") {
-			for range c.Watch(limited(t), "b") {
+		for range watchUntilBreak(t, c, "a") {
+			for range watchUntilBreak(t, c, "b") {
 				break
 			}
 			testutil.Eventually(t, 10*time.Second, func() error {
@@ -79,12 +79,12 @@ func TestUnusedServiceLeavesTheStream(t *testing.T) {
 // A service is fetched before it joins a running stream. If that fails, the other services continue.
 func TestServiceJoinsTheStreamAfterFailedFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("a", "i", registry.Healthy)
-		w.put("b", "i", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("a", "i", registry.Healthy)
+		cluster.put("b", "i", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
-		for range c.Watch(limited(t), "a") {
+		for range watchUntilBreak(t, c, "a") {
 			break
 		}
 		awaitCovered(t, c, "a")
@@ -92,7 +92,7 @@ func TestServiceJoinsTheStreamAfterFailedFetch(t *testing.T) {
 		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
 			return r.URL.Path == "/v1/services/b" && time.Since(began) < 10*time.Second && refuse(to, r)
 		})
-		for s, err := range c.Watch(limited(t), "b") {
+		for s, err := range watchUntilBreak(t, c, "b") {
 			if errors.Is(err, ErrLost) {
 				continue
 			}

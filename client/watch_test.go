@@ -13,17 +13,17 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func streams(n *node) []string {
+func streams(n *testNode) []string {
 	return slices.DeleteFunc(n.requests(), func(r string) bool { return !strings.HasPrefix(r, "GET /v1/watch?") })
 }
 
 func TestWatchYieldsTheNewestSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Unhealthy)
-		c := newClient(t, nil, startNode(t, w))
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Unhealthy)
+		c := newClient(t, nil, startNode(t, cluster))
 		step := 0
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -32,13 +32,13 @@ func TestWatchYieldsTheNewestSnapshot(t *testing.T) {
 				if len(s.Instances) != 1 || s.Instances[0].Status != registry.Unhealthy {
 					t.Fatalf("first %+v, want one unhealthy instance", s)
 				}
-				w.put("payments", "p2", registry.Healthy)
+				cluster.put("payments", "p2", registry.Healthy)
 			case 2:
 				if !slices.Equal(idsOf(s.Instances), []string{"p1", "p2"}) {
 					t.Fatalf("second %+v, want p1 and p2", s)
 				}
-				w.remove("payments", "p1")
-				w.remove("payments", "p2")
+				cluster.remove("payments", "p1")
+				cluster.remove("payments", "p2")
 			}
 			if step > 2 && len(s.Instances) == 0 {
 				return
@@ -50,17 +50,17 @@ func TestWatchYieldsTheNewestSnapshot(t *testing.T) {
 
 func TestWatchReportsLossOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		n := startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
 		lost, snapshots := 0, 0
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			switch {
 			case errors.Is(err, ErrLost):
 				lost++
 				time.Sleep(300 * time.Millisecond) // more attempts fail
-				w.put("payments", "p2", registry.Healthy)
+				cluster.put("payments", "p2", registry.Healthy)
 				n.answers(nil)
 				continue
 			case err != nil:
@@ -81,9 +81,9 @@ func TestWatchReportsLossOnce(t *testing.T) {
 
 func TestWatchLeavesNodeWithInvalidEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld("C1")
-		w.put("payments", "p1", registry.Healthy)
-		broken, well := startNode(t, w), startNode(t, w)
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		broken, well := startNode(t, cluster), startNode(t, cluster)
 		broken.answers(func(to http.ResponseWriter, r *http.Request) bool {
 			if r.URL.Path == "/v1/watch" {
 				_, _ = fmt.Fprintln(to, `{"event":"hello","data":{"watch":"w1"}}`)
@@ -95,7 +95,7 @@ func TestWatchLeavesNodeWithInvalidEvents(t *testing.T) {
 			return r.URL.Path == "/v1/watch"
 		})
 		c := newClient(t, func(c *Config) { c.InOrder = true }, broken, well)
-		for s, err := range c.Watch(limited(t), "payments") {
+		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil || len(s.Instances) != 1 || len(streams(broken)) != 1 {
 				t.Errorf("%+v, %v; the broken node was asked %d times", s, err, len(streams(broken)))
 			}
@@ -110,8 +110,8 @@ func TestWatchLeavesNodeWithInvalidEvents(t *testing.T) {
 // If all nodes send invalid events, the watch reports it, and the nodes are not asked in a tight loop.
 func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := startNode(t, newWorld("C1")), startNode(t, newWorld("C1"))
-		for _, n := range []*node{a, b} {
+		a, b := startNode(t, newCluster(t, "C1")), startNode(t, newCluster(t, "C1"))
+		for _, n := range []*testNode{a, b} {
 			n.answers(func(to http.ResponseWriter, r *http.Request) bool {
 				_, _ = fmt.Fprintln(to, `{"event":"hello","data":{"watch":"w1"}}`)
 				_, _ = fmt.Fprintln(to, `{"event":"delta","id":2,"data":null}`)
@@ -119,7 +119,7 @@ func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 			})
 		}
 		c := newClient(t, nil, a, b)
-		for _, err := range c.Watch(limited(t), "payments") {
+		for _, err := range watchUntilBreak(t, c, "payments") {
 			if !errors.Is(err, ErrLost) {
 				t.Errorf("got %v, want %v", err, ErrLost)
 			}
@@ -134,9 +134,9 @@ func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 
 func TestCloseEndsWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClient(t, nil, startNode(t, newWorld("C1")))
+		c := newClient(t, nil, startNode(t, newCluster(t, "C1")))
 		var last error
-		for _, err := range c.Watch(limited(t), "payments") {
+		for _, err := range watchUntilBreak(t, c, "payments") {
 			last = err
 			if err == nil {
 				_ = c.Close()

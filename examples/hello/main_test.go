@@ -2,35 +2,33 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
-	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // The first node is down, and the second has no leader at first.
 func TestHelloRegistersAndDeregisters(t *testing.T) {
-	registered, deregistered := make(chan registry.Instance, 1), make(chan string, 1)
+	s := clienttest.NewServer()
+	defer s.Close()
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(s.URL, "http://")})
 	var requests atomic.Int32
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case requests.Add(1) == 1:
+		if requests.Add(1) == 1 {
 			http.Error(w, `{"code": "no_leader"}`, http.StatusServiceUnavailable)
-		case r.Method == http.MethodDelete:
-			deregistered <- r.URL.Path
-		default:
-			var i registry.Instance
-			if err := json.NewDecoder(r.Body).Decode(&i); err != nil {
-				t.Error(err)
-			}
-			i.ID = r.URL.Path
-			registered <- i
+			return
 		}
+		proxy.ServeHTTP(w, r)
 	}))
 	defer node.Close()
 	ctx, stop := context.WithCancel(t.Context())
@@ -38,7 +36,13 @@ func TestHelloRegistersAndDeregisters(t *testing.T) {
 	exited := make(chan error, 1)
 	go func() { exited <- run(ctx, "127.0.0.1:0", []string{"http://127.0.0.1:1", node.URL}) }()
 
-	i := <-registered
+	testutil.Eventually(t, 30*time.Second, func() error {
+		if n := len(s.Instances("hello")); n != 1 {
+			return fmt.Errorf("%d instances are registered, want 1", n)
+		}
+		return nil
+	})
+	i := s.Instances("hello")[0]
 	address := fmt.Sprintf("%s:%d", i.Address, i.Port)
 	response, err := http.Get("http://" + address)
 	if err != nil {
@@ -46,14 +50,14 @@ func TestHelloRegistersAndDeregisters(t *testing.T) {
 	}
 	defer response.Body.Close()
 	if body, err := io.ReadAll(response.Body); err != nil || string(body) != "Hello from "+address+"\n" {
-		t.Errorf("the response is %q, error %v", body, err)
+		t.Errorf("the response is %q, error %v; want a greeting with the address", body, err)
 	}
 	stop()
-	if path := <-deregistered; path != i.ID {
-		t.Errorf("%s was deregistered, want %s", path, i.ID)
-	}
 	if err := <-exited; err != nil {
 		t.Error(err)
+	}
+	if left := s.Instances("hello"); len(left) > 0 {
+		t.Errorf("%v is registered after the exit, want nothing", left)
 	}
 }
 
