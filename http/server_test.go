@@ -34,7 +34,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 func TestServeReturnsErrorOfListener(t *testing.T) {
 	l := new(memnet.Network).Listen()
 	_ = l.Close()
-	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), "pipe") {
+	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), l.Addr().String()) {
 		t.Errorf("Serve returned %v", err)
 	}
 }
