@@ -31,7 +31,7 @@ func TestOutcomeOfRaftErrors(t *testing.T) {
 		{fmt.Errorf("wrapped: %w", raft.ErrNotLeader), fault.ErrNotLeader, false},
 	} {
 		if err := appendError(c.from); !errors.Is(err, c.is) || fault.IsUnknown(err) != c.unknown {
-			t.Errorf("%v becomes %v, unknown %v", c.from, err, fault.IsUnknown(err))
+			t.Errorf("%v becomes %v, unknown %v, want %v, %t", c.from, err, fault.IsUnknown(err), c.is, c.unknown)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestOnlyTheLeaderAppendsEntries(t *testing.T) {
 		leader := c.leader()
 		_, err := c.others(leader)[0].appender.appendEntry(testContext(t), []byte("x"))
 		if !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
-			t.Errorf("a follower: %v", err)
+			t.Errorf("a follower: %v, want ErrNotLeader with a known outcome", err)
 		}
 		if index := c.commit("x"); index == 0 {
 			t.Error("the response of the state machine is missing")
@@ -58,7 +58,7 @@ func TestEntryWithoutAQuorumHasAnUnknownOutcome(t *testing.T) {
 		leader := c.leader()
 		w.disconnect("n1", "n2")
 		if _, err := leader.appender.appendEntry(testContext(t), []byte("x")); !fault.IsUnknown(err) && !errors.Is(err, fault.ErrNotLeader) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want an unknown outcome or ErrNotLeader", err)
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestAppendEntryEndsWithItsContext(t *testing.T) {
 			cancel()
 		}()
 		if _, err := n.appender.appendEntry(ctx, []byte("on its way")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
-			t.Errorf("while the entry is replicated: %v", err)
+			t.Errorf("while the entry is replicated: %v, want ErrTimeout with an unknown outcome", err)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestCloseEndsPendingEntries(t *testing.T) {
 		select {
 		case err := <-results:
 			if err != nil && !fault.IsUnknown(err) {
-				t.Errorf("a pending entry failed with %v", err)
+				t.Errorf("a pending entry failed with %v, want an unknown outcome", err)
 			}
 			if err != nil {
 				lost++
@@ -202,10 +202,10 @@ func TestEntryThatRaftDoesNotAcceptIsNotInTheLog(t *testing.T) {
 				began := time.Now()
 				_, err := m.appendEntry(ctx, []byte("x"))
 				if !errors.Is(err, c.err) || fault.IsUnknown(err) {
-					t.Errorf("error %v", err)
+					t.Errorf("error %v, want %v with a known outcome", err, c.err)
 				}
 				if took := time.Since(began); took != c.took {
-					t.Errorf("it took %v", took)
+					t.Errorf("it took %v, want %v", took, c.took)
 				}
 			})
 		})

@@ -84,7 +84,7 @@ func TestNewNodeTakesTheVoteOfADeadOneUntilItReturns(t *testing.T) {
 		live := c.others(dead)
 		c.waitForServers(live, c.serversWith(dead)...)
 		if most := c.leaderOf(live...).mostVoters(); most > 3 {
-			t.Errorf("meanwhile, the cluster had %d voters, one of them dead", most)
+			t.Errorf("meanwhile, the cluster had %d voters, one of them dead, want at most 3", most)
 		}
 		added.stop()
 		c.commitOn(others, "two of three")

@@ -78,7 +78,7 @@ func TestBatcherSharesEntriesWithoutDelayingSingleCommands(t *testing.T) {
 	batching(t, log, func(t *testing.T, b *batcher) {
 		start := time.Now()
 		if _, err := b.propose(t.Context(), commandOf("first")); err != nil || time.Since(start) != log.delay {
-			t.Errorf("a single command took %s, error %v", time.Since(start), err)
+			t.Errorf("a single command took %s, error %v, want %s", time.Since(start), err, log.delay)
 		}
 		var proposals sync.WaitGroup
 		for i := range 500 {
@@ -91,7 +91,7 @@ func TestBatcherSharesEntriesWithoutDelayingSingleCommands(t *testing.T) {
 		proposals.Wait()
 	})
 	if n := len(log.entries); n > 4 {
-		t.Errorf("500 concurrent commands took %d entries", n)
+		t.Errorf("500 concurrent commands took %d entries, want at most 4", n)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestBatcherNeverPutsTwoCommandsWithACommonKeyInOneEntry(t *testing.T) {
 			}
 		}
 		if committed != len(names) {
-			rt.Errorf("%d of %d commands are in the log", committed, len(names))
+			rt.Errorf("%d of %d commands are in the log, want all", committed, len(names))
 		}
 	})
 }
@@ -152,19 +152,19 @@ func TestBatcherWithdrawsAQueuedCommandWhoseCallerGivesUp(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := b.propose(ctx, commandOf("queued")); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want ErrTimeout with a known outcome", err)
 		}
 		proposals.Wait()
 
 		ctx, cancel = context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, err := b.propose(ctx, commandOf("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
-			t.Errorf("after the command is in an entry: error %v", err)
+			t.Errorf("after the command is in an entry: error %v, want ErrTimeout with an unknown outcome", err)
 		}
 		time.Sleep(2 * time.Second)
 	})
 	if n := len(log.entries); n != maxInFlight+1 {
-		t.Errorf("%d entries are in the log", n)
+		t.Errorf("%d entries are in the log, want %d", n, maxInFlight+1)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestWithdrawnCommandDoesNotBlockOthersWithItsKey(t *testing.T) {
 	waiting := &proposal{Command: commandOf("same")}
 	b.queue = []*proposal{{Command: commandOf("same"), taken: true}, waiting}
 	if batch := b.next(); len(batch) != 1 || batch[0] != waiting || len(b.queue) != 0 {
-		t.Errorf("%d commands are in the next entry, %d stay in the queue", len(batch), len(b.queue))
+		t.Errorf("%d commands are in the next entry, %d stay in the queue, want 1 and 0", len(batch), len(b.queue))
 	}
 }
 
@@ -197,7 +197,7 @@ func TestBatcherRefusesCommands(t *testing.T) {
 	} {
 		_, err := c.b.propose(t.Context(), Command{Data: []byte("x"), Keys: []string{"x"}, Version: c.version})
 		if !errors.Is(err, c.want) || fault.IsUnknown(err) {
-			t.Errorf("%s: error %v", name, err)
+			t.Errorf("%s: error %v, want %v with a known outcome", name, err, c.want)
 		}
 	}
 }
@@ -207,7 +207,7 @@ func TestAFailedEntryFailsItsCommands(t *testing.T) {
 	batching(t, &batchLog{err: fault.ErrNotLeader}, func(t *testing.T, b *batcher) {
 		for _, name := range []string{"a", "b"} {
 			if _, err := b.propose(t.Context(), commandOf(name)); !errors.Is(err, fault.ErrNotLeader) {
-				t.Errorf("error %v", err)
+				t.Errorf("error %v, want ErrNotLeader", err)
 			}
 		}
 	})
@@ -249,13 +249,13 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 				case err == nil:
 					succeeded.Add(1)
 				case !errors.Is(err, registry.ErrPreconditionFailed) || fault.IndexOf(err) == 0:
-					t.Error(err)
+					t.Errorf("got %v, want ErrPreconditionFailed with an index", err)
 				}
 			})
 		}
 		writers.Wait()
 		if n := succeeded.Load(); n != 1 {
-			t.Errorf("%d of 20 writes succeeded", n)
+			t.Errorf("%d of 20 writes succeeded, want 1", n)
 		}
 		stop()
 		running.Wait()

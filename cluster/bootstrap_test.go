@@ -21,10 +21,10 @@ func TestThreeNodesFormACluster(t *testing.T) {
 		id := c.nodes[0].ClusterID()
 		for _, n := range c.nodes {
 			if n.ClusterID() != id {
-				t.Errorf("%s is in cluster %s, n1 in %s", n.config.Name, n.ClusterID(), id)
+				t.Errorf("%s is in cluster %s, n1 in %s, want the same", n.config.Name, n.ClusterID(), id)
 			}
 			if len(n.raft.voters()) != 3 {
-				t.Errorf("%s has the voters %v", n.config.Name, n.raft.voters())
+				t.Errorf("%s has the voters %v, want 3", n.config.Name, n.raft.voters())
 			}
 		}
 		index := c.commit("hello")
@@ -80,7 +80,7 @@ func TestNodesWithTheSameNameFormNoCluster(t *testing.T) {
 		}
 		for _, n := range []*testNode{first, second} {
 			if n.identity.chosenCluster() != "" {
-				t.Errorf("a node has voted for cluster %s", n.identity.chosenCluster())
+				t.Errorf("a node has voted for cluster %s, want none", n.identity.chosenCluster())
 			}
 		}
 	})
@@ -116,7 +116,7 @@ func TestBootstrapContinuesAfterARestart(t *testing.T) {
 		first.stop()
 		close(stopped)
 		if clusterID == "" || first.identity.chosenCluster() != clusterID {
-			t.Fatalf("the first node has voted for %q, the second for %q", first.identity.chosenCluster(), clusterID)
+			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.identity.chosenCluster(), clusterID)
 		}
 		err := second.finder.tryFindCluster(t.Context())
 		if _, waiting := errors.AsType[waitingError](err); !waiting || !strings.Contains(err.Error(), `node "n1"`) {
@@ -165,7 +165,7 @@ func TestInvalidBootstrapVotesAreRejected(t *testing.T) {
 		n := w.newNode("n1", func(c *Config) { c.BootstrapExpect = 3 }).open()
 		_, err := peer.JSONHandler(n.handleVote)(t.Context(), []byte(`{"cluster_id":"x","servers":[{"raft_id":"another"}]}`))
 		if err == nil || n.identity.chosenCluster() != "" {
-			t.Errorf("a vote for a cluster without this node: %v", err)
+			t.Errorf("a vote for a cluster without this node: %v, want an error and no vote", err)
 		}
 		if _, err := peer.JSONHandler(n.handleVote)(t.Context(), []byte(`{`)); err == nil {
 			t.Error("an unreadable vote was accepted")
@@ -195,11 +195,11 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 		}
 		if _, _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||
 			!strings.Contains(err.Error(), "GONE") || first.identity.chosenCluster() != "" {
-			t.Errorf("a cluster beside one that a node has heard of: %v", err)
+			t.Errorf("a cluster beside one that a node has heard of: %v, want a conflict that names GONE, and no vote", err)
 		}
 		id, voters, err := replica.InitCluster(testContext(t), true)
 		if err != nil || len(voters) != 2 {
-			t.Fatalf("voters %v, error %v", voters, err)
+			t.Fatalf("voters %v, error %v, want 2", voters, err)
 		}
 		for _, n := range []*testNode{first, second, replica} {
 			if got := n.waitForCluster().ClusterID(); got != id {
@@ -207,7 +207,7 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 			}
 		}
 		if _, _, err := second.InitCluster(testContext(t), true); !errors.Is(err, fault.ErrConflict) {
-			t.Errorf("a member forms another cluster: %v", err)
+			t.Errorf("a member forms another cluster: %v, want ErrConflict", err)
 		}
 	})
 }

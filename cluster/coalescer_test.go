@@ -83,11 +83,11 @@ func TestCoalescerAnswersWithARoundThatStartedAfterTheRequest(t *testing.T) {
 			case a.err == nil && a.took > 2*longest:
 				rt.Errorf("request %d took %v, longer than two rounds", i, a.took)
 			case a.err != nil && (!errors.Is(a.err, context.DeadlineExceeded) || a.took != requests[i].timeout):
-				rt.Errorf("request %d failed after %v with %v", i, a.took, a.err)
+				rt.Errorf("request %d failed after %v with %v, want a timeout after %v", i, a.took, a.err, requests[i].timeout)
 			}
 		}
 		if done > len(requests) {
-			rt.Errorf("%d rounds for %d requests", done, len(requests))
+			rt.Errorf("%d rounds for %d requests, want at most one for each", done, len(requests))
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestCancelledRequestDoesNotCancelItsRound(t *testing.T) {
 	results, _ := runRequests(t, requests, []time.Duration{time.Minute})
 	for i, a := range results {
 		if cancelled := i%2 == 0; (a.err != nil) != cancelled {
-			t.Errorf("request %d: %v", i, a.err)
+			t.Errorf("request %d: %v, want an error: %t", i, a.err, cancelled)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func TestCoalescerSharesErrors(t *testing.T) {
 		c := newCoalescer(func(context.Context) (uint64, error) { return 0, failure })
 		for range 3 { // Each request starts a new round.
 			if _, err := c.ask(t.Context()); !errors.Is(err, failure) {
-				t.Error(err)
+				t.Errorf("got %v, want %v", err, failure)
 			}
 		}
 		c.close()
@@ -154,14 +154,14 @@ func TestCoalescerClose(t *testing.T) {
 		}
 		for range 2 {
 			if err := <-answers; !errors.Is(err, context.Canceled) {
-				t.Error(err)
+				t.Errorf("got %v, want context.Canceled", err)
 			}
 		}
 		if _, err := c.ask(t.Context()); !errors.Is(err, errStopping) || !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("a request after close: %v", err)
+			t.Errorf("a request after close: %v, want errStopping", err)
 		}
 		if rounds > 2 {
-			t.Errorf("%d rounds", rounds)
+			t.Errorf("%d rounds, want at most 2", rounds)
 		}
 		c.close() // must not block
 	})

@@ -51,11 +51,11 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 			var answer raft.AppendEntriesResponse
 			err := leader.raft.transport.AppendEntries(raft.ServerID(follower.RaftID()), "", leader.notifier.request(a.entry), &answer)
 			if err != nil || answer.Success != a.success {
-				t.Errorf("%s: success %v, %v", a.name, answer.Success, err)
+				t.Errorf("%s: success %v, %v, want %t", a.name, answer.Success, err, a.success)
 			}
 		}
 		if commit := follower.raft.CommitIndex(); commit >= index+1000 {
-			t.Errorf("the commit index of the follower is %d", commit)
+			t.Errorf("the commit index of the follower is %d, want less than %d", commit, index+1000)
 		}
 	})
 }
@@ -73,7 +73,7 @@ func TestOnlyCommitsOfTheCurrentTermAreNotified(t *testing.T) {
 		n.committed(i, 4)
 	}
 	if entry := <-n.pending; entry.Index != 9 || entry.Term != 4 || len(n.pending) != 0 {
-		t.Errorf("pending: %+v and %d more", entry, len(n.pending))
+		t.Errorf("pending: %+v and %d more, want only index 9 of term 4", entry, len(n.pending))
 	}
 }
 

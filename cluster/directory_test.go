@@ -25,7 +25,7 @@ func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
 		}
 		leader := c.leader()
 		if read, err := leader.ReadIndex(testContext(t)); err != nil || read < index {
-			t.Errorf("read index %d, %v", read, err)
+			t.Errorf("read index %d, %v, want at least %d", read, err, index)
 		}
 		for _, n := range c.nodes {
 			if err := n.machine.WaitForIndex(testContext(t), c.commit("after "+n.config.Name)); err != nil {
@@ -45,16 +45,16 @@ func TestAddressFallsBackToTheRaftConfiguration(t *testing.T) {
 		n.gossip.mu.Unlock()
 		want := Server{Name: "n2", RaftID: other.RaftID(), PeerAddr: other.PeerAddr()}
 		if at, err := n.lookup(other.RaftID()); err != nil || at != want {
-			t.Errorf("%s, %v", at, err)
+			t.Errorf("got %s, %v, want %+v", at, err, want)
 		}
 		if name := n.nameOf(other.RaftID()); name != "n2" {
-			t.Errorf("the name is %s", name)
+			t.Errorf("the name is %s, want n2", name)
 		}
 		if name := n.nameOf("unknown"); name != "unknown" {
-			t.Errorf("the name of an unknown node is %s", name)
+			t.Errorf("the name of an unknown node is %s, want its id", name)
 		}
 		if _, err := n.Call(testContext(t), "unknown", callTerm, nil); !errors.Is(err, peer.ErrUnreachable) {
-			t.Errorf("a call to an unknown node: %v", err)
+			t.Errorf("a call to an unknown node: %v, want ErrUnreachable", err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestWaitingForVotersIsLoggedOnceAfterADelay(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if messages := logs.lines(reason); len(messages) != 1 {
-			t.Errorf("%d messages in a minute", len(messages))
+			t.Errorf("%d messages in a minute, want 1", len(messages))
 		}
 		cancel()
 		<-done
@@ -83,7 +83,7 @@ func TestOnlyLastingReasonsForWaitingAreLogged(t *testing.T) {
 		{60, voted, false}, {61, voted, false}, {63, voted, true}, {64, errors.New("refused"), true},
 	} {
 		if got := f.shouldLog(step.reason, f.start.Add(time.Duration(step.second)*time.Second)); got != step.want {
-			t.Errorf("%+v: got %t", step, got)
+			t.Errorf("%+v: got %t, want %t", step, got, step.want)
 		}
 	}
 }

@@ -27,19 +27,19 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			return nil
 		})
 		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errForeignCluster.Error()) {
-			t.Errorf("gossip with the other cluster: %v", err)
+			t.Errorf("gossip with the other cluster: %v, want %v", err, errForeignCluster)
 		}
 		for _, n := range []*testNode{a, b} {
 			n.logs.waitFor(t, "gossip has found a node of another cluster")
 			if met := n.gossip.aliveNodes(); len(met) != 1 {
-				t.Errorf("gossip of %s knows %v", n.config.Name, met)
+				t.Errorf("gossip of %s knows %v, want only itself", n.config.Name, met)
 			}
 		}
 
 		at := Server{RaftID: b.RaftID(), Name: "b", PeerAddr: b.PeerAddr()}
 		_, err := a.port.Call(testContext(t), at.receiver(), callTerm, nil)
 		if err == nil || !strings.Contains(err.Error(), "belongs to cluster "+ids[1]) {
-			t.Errorf("a call from the other cluster: %v", err)
+			t.Errorf("a call from the other cluster: %v, want a refusal that names the cluster", err)
 		}
 		request := a.notifier.request(raft.Log{Index: 1, Term: a.Term() + 100})
 		if a.raft.transport.AppendEntries(raft.ServerID(b.RaftID()), at.address(), request, new(raft.AppendEntriesResponse)) == nil {

@@ -13,20 +13,20 @@ func TestResolveAll(t *testing.T) {
 		"127.0.0.1:7302": "127.0.0.1:7302", "[::1]:7302": "[::1]:7302", "[::ffff:127.0.0.1]:7302": "127.0.0.1:7302",
 	} {
 		if got, err := resolveAll(t.Context(), address); err != nil || len(got) != 1 || got[0] != want {
-			t.Errorf("%s: %v, %v", address, got, err)
+			t.Errorf("%s: %v, %v, want %v", address, got, err, want)
 		}
 	}
 	got, err := resolveAll(t.Context(), "localhost:7302")
 	if err != nil || len(got) == 0 {
-		t.Fatalf("localhost: %v, %v", got, err)
+		t.Fatalf("localhost: %v, %v, want loopback addresses", got, err)
 	}
 	for _, address := range got {
 		if host, _, _ := net.SplitHostPort(address); !net.ParseIP(host).IsLoopback() {
-			t.Errorf("localhost is resolved to %v", got)
+			t.Errorf("localhost is resolved to %v, want loopback addresses", got)
 		}
 	}
 	if got, err := resolveAll(t.Context(), "nowhere"); err == nil {
-		t.Errorf("an address without a port: %v", got)
+		t.Errorf("an address without a port: %v, want an error", got)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestUnansweredJoinIsLoggedNowAndThen(t *testing.T) {
 		cancel()
 		<-done
 		if tries := len(logs.lines("a node to join did not answer")); tries < 100 {
-			t.Errorf("%d tries", tries)
+			t.Errorf("%d tries, want at least 100", tries)
 		}
 	})
 }
@@ -80,7 +80,7 @@ func TestNodeWithoutJoinAddressesLogsNoWarning(t *testing.T) {
 		defer cancel()
 		m.joiner.run(ctx)
 		if warnings := logs.lines("WARN"); len(warnings) > 0 {
-			t.Error(warnings)
+			t.Errorf("got %v, want none", warnings)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took >= gossipTimeout {
-			t.Errorf("the live node was found after %v", took)
+			t.Errorf("the live node was found after %v, want less than %v", took, gossipTimeout)
 		}
 		<-joined
 
@@ -116,7 +116,7 @@ func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 		began = time.Now()
 		m.joiner.joinGossip(t.Context())
 		if took := time.Since(began); took > 0 {
-			t.Errorf("the second call took %v", took)
+			t.Errorf("the second call took %v, want 0", took)
 		}
 	})
 }

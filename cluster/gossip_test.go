@@ -17,7 +17,7 @@ func TestTooLargeMetadataIsRejectedAtTheStart(t *testing.T) {
 		n.connect()
 		_, err := New(t.Context(), n.config)
 		if err == nil || !strings.Contains(err.Error(), "shorten --node-meta") {
-			t.Fatalf("error %v", err)
+			t.Fatalf("error %v, want the advice to shorten --node-meta", err)
 		}
 		n.config.Meta = nil
 		n.start()
@@ -47,10 +47,10 @@ func TestMetadataLimitIncludesTheClusterID(t *testing.T) {
 			return nil
 		})
 		if b, err := n.gossip.localMeta().encode(); err != nil || len(b) != maxMeta {
-			t.Errorf("with the cluster id it has %d of %d bytes: %v", len(b), maxMeta, err)
+			t.Errorf("with the cluster id it has %d of %d bytes: %v, want all of them", len(b), maxMeta, err)
 		}
 		if len(n.logs.lines("can't carry")) > 0 {
-			t.Error(n.logs.lines("can't carry"))
+			t.Errorf("got %v, want none", n.logs.lines("can't carry"))
 		}
 	})
 }
@@ -76,7 +76,7 @@ func TestSplitAddress(t *testing.T) {
 	} {
 		host, port, err := splitAddress(c.address)
 		if (err != nil) != c.wrong || host != c.host || port != c.port {
-			t.Errorf("%q is %q and %d: %v", c.address, host, port, err)
+			t.Errorf("%q is %q and %d: %v, want %q and %d, an error: %t", c.address, host, port, err, c.host, c.port, c.wrong)
 		}
 		if err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q", c.address)) {
 			t.Errorf("%v does not name %q", err, c.address)

@@ -81,10 +81,10 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 				return nil
 			})
 			if _, _, err := n.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) {
-				t.Errorf("%s forms a cluster: %v", n.config.Name, err)
+				t.Errorf("%s forms a cluster: %v, want ErrConflict", n.config.Name, err)
 			}
 			if id := n.identity.chosenCluster(); id != "" {
-				t.Errorf("%s is in cluster %s", n.config.Name, id)
+				t.Errorf("%s is in cluster %s, want none", n.config.Name, id)
 			}
 		}
 
@@ -114,7 +114,7 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		first.logs.waitFor(t, "this node has heard of a cluster")
 		first.waitForReason("a node of cluster " + c.nodes[1].ClusterID() + " runs on " + c.nodes[1].host)
 		if id := first.identity.chosenCluster(); id != "" {
-			t.Errorf("the node is in cluster %s", id)
+			t.Errorf("the node is in cluster %s, want none", id)
 		}
 	})
 }

@@ -31,7 +31,7 @@ func TestIdentityIsCreatedOnce(t *testing.T) {
 	dir := t.TempDir()
 	first, err := openIdentity(dir, nil)
 	if err != nil || !first.isNew {
-		t.Fatalf("new: %t, error %v", first.isNew, err)
+		t.Fatalf("new: %t, error %v, want a new identity", first.isNew, err)
 	}
 	if _, err := os.Stat(first.path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the file exists before save: %v", err)
@@ -43,7 +43,7 @@ func TestIdentityIsCreatedOnce(t *testing.T) {
 		t.Errorf("the id %q: %v", first.get().RaftID, err)
 	}
 	if again := newIdentity(t, dir); again.isNew || !cmp.Equal(again.get(), first.get()) {
-		t.Errorf("created as %+v, read as %+v", first.get(), again.get())
+		t.Errorf("created as %+v, read as %+v, want the same", first.get(), again.get())
 	}
 	if other := newIdentity(t, t.TempDir()); other.get().RaftID == first.get().RaftID {
 		t.Error("two data directories have the same id")
@@ -60,7 +60,7 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 	}
 	for _, restarted := range []bool{false, true} {
 		if err := id.vote(vote); err != nil || id.FormedCluster() == restarted {
-			t.Errorf("restarted %t: error %v, formed the cluster: %t", restarted, err, id.FormedCluster())
+			t.Errorf("restarted %t: error %v, formed the cluster: %t, want %t", restarted, err, id.FormedCluster(), !restarted)
 		}
 		for name, other := range map[string]bootstrapVote{
 			"another cluster": {ClusterID: "B", Servers: vote.Servers},
@@ -75,7 +75,7 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 			t.Errorf("restarted %t: the node joined another cluster", restarted)
 		}
 		if got := id.get(); id.chosenCluster() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
-			t.Errorf("restarted %t: %+v", restarted, got)
+			t.Errorf("restarted %t: %+v, want only a vote for A", restarted, got)
 		}
 		id = newIdentity(t, dir)
 	}
@@ -86,11 +86,11 @@ func TestIdentityKeepsItsCluster(t *testing.T) {
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
 	if err := id.join("A"); err != nil || id.FormedCluster() {
-		t.Fatalf("error %v, formed the cluster: %t", err, id.FormedCluster())
+		t.Fatalf("error %v, formed the cluster: %t, want false", err, id.FormedCluster())
 	}
 	for range 2 { // before and after a restart
 		if got := id.get(); got.ClusterID != "A" || got.Vote != nil {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want cluster A and no vote", got)
 		}
 		if err := errors.Join(id.join("A"), id.vote(bootstrapVote{ClusterID: "A"})); err != nil {
 			t.Errorf("the same cluster again: %v", err)
@@ -116,13 +116,13 @@ func TestInterruptedIdentityWriteIsIgnored(t *testing.T) {
 	}
 	again := newIdentity(t, dir)
 	if _, err := os.Stat(temporary); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the temporary file: %v", err)
+		t.Errorf("the temporary file: %v, want ErrNotExist", err)
 	}
 	if err := again.join("A"); err != nil {
 		t.Error(err)
 	}
 	if got := newIdentity(t, dir).get(); got.ClusterID != "A" || got.RaftID != id.get().RaftID {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want cluster A and the same Raft id", got)
 	}
 }
 
@@ -140,10 +140,10 @@ func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := id.vote(bootstrapVote{ClusterID: "A"}); err == nil || failure == nil {
-		t.Errorf("the vote returned %v, and the node got the error %v", err, failure)
+		t.Errorf("the vote returned %v, and the node got the error %v, want two errors", err, failure)
 	}
 	if !cmp.Equal(id.get(), before) {
-		t.Errorf("the identity is %+v", id.get())
+		t.Errorf("the identity is %+v, want %+v", id.get(), before)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestDamagedIdentityFilePreventsTheStart(t *testing.T) {
 		_, err := openIdentity(dir, nil)
 		text := fmt.Sprint(err)
 		if !strings.Contains(text, c.message) || !strings.Contains(text, path) || strings.ContainsAny(text, "\n%") {
-			t.Errorf("%s: error %v", c.name, err)
+			t.Errorf("%s: error %v, want one line with the path and %q", c.name, err, c.message)
 		}
 		if b, _ := os.ReadFile(path); string(b) != c.content {
 			t.Errorf("%s: the file was changed to %s", c.name, b)
@@ -196,7 +196,7 @@ func TestFlippedBitInTheIdentityFileIsDetected(t *testing.T) {
 			damaged := bytes.Clone(content)
 			damaged[at] ^= 1 << bit
 			if got, err := decodeIdentity(damaged); err == nil && !cmp.Equal(got, want) {
-				t.Fatalf("with %q for %q at %d: %+v", damaged[at], content[at], at, got)
+				t.Fatalf("with %q for %q at %d: %+v, want %+v", damaged[at], content[at], at, got, want)
 			}
 		}
 		if _, err := decodeIdentity(content[:at]); err == nil && at < len(content)-1 {
@@ -215,7 +215,7 @@ func TestUnknownFieldsInTheIdentityFileAreIgnored(t *testing.T) {
 	}
 	rec, err := decodeIdentity([]byte(`{"format": 1, "checksum": "` + sum + `", "node": ` + node + `, "more": true}`))
 	if err != nil || rec.RaftID != "01J0NODE" || rec.ClusterID != "01J0CLUSTER" {
-		t.Errorf("%+v, error %v", rec, err)
+		t.Errorf("%+v, error %v, want 01J0NODE of 01J0CLUSTER", rec, err)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestNodeThatHasHeardOfAClusterOnlyVotesByForce(t *testing.T) {
 	}
 	id = newIdentity(t, dir)
 	if heard := id.get().Heard; len(heard) != maxHeard || heard[0] != "A" {
-		t.Errorf("after a restart, the node has heard of %v", heard)
+		t.Errorf("after a restart, the node has heard of %v, want %d clusters, A first", heard, maxHeard)
 	}
 	vote := bootstrapVote{ClusterID: "B"}
 	if err := id.vote(vote); err == nil {
@@ -242,6 +242,6 @@ func TestNodeThatHasHeardOfAClusterOnlyVotesByForce(t *testing.T) {
 		t.Error(err)
 	}
 	if id.hear("C") || len(id.get().Heard) > 0 {
-		t.Errorf("a member has heard of %v", id.get().Heard)
+		t.Errorf("a member has heard of %v, want none", id.get().Heard)
 	}
 }

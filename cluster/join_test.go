@@ -18,11 +18,11 @@ func TestNodeJoinsAsANonvoter(t *testing.T) {
 		n := c.add("new").start().waitForCluster()
 		leader := c.leader()
 		if n.ClusterID() != leader.ClusterID() {
-			t.Errorf("the node is in cluster %s, the leader in %s", n.ClusterID(), leader.ClusterID())
+			t.Errorf("the node is in cluster %s, the leader in %s, want the same", n.ClusterID(), leader.ClusterID())
 		}
 		server := slices.IndexFunc(leader.raft.servers(), func(s raft.Server) bool { return string(s.ID) == n.RaftID() })
 		if server < 0 || leader.raft.servers()[server].Suffrage != raft.Nonvoter {
-			t.Errorf("the servers are %v", leader.raft.servers())
+			t.Errorf("the servers are %v, want the node as a nonvoter", leader.raft.servers())
 		}
 		if err := n.machine.WaitForIndex(testContext(t), c.commit("hello")); err != nil {
 			t.Errorf("the node does not follow the log: %v", err)
@@ -45,7 +45,7 @@ func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
 			t.Error("the message names no flag")
 		}
 		if twin.ClusterID() != "" || len(c.nodes[0].raft.servers()) != 1 {
-			t.Errorf("the node is in cluster %q; servers %v", twin.ClusterID(), c.nodes[0].raft.servers())
+			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(), c.nodes[0].raft.servers())
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
 			return nil
 		})
 		if len(c.nodes[0].raft.servers()) != 2 {
-			t.Errorf("servers %v", c.nodes[0].raft.servers())
+			t.Errorf("servers %v, want 2", c.nodes[0].raft.servers())
 		}
 	})
 }

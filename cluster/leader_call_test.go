@@ -75,7 +75,8 @@ func TestLeaderCall(t *testing.T) {
 					cluster.elect("new")
 				})
 				tries := 0
-				call := leaderCall{self: "self", route: cluster.route, writeError: noError, idempotent: c.idempotent, try: func(ctx context.Context, to route) error {
+				call := leaderCall{self: "self", route: cluster.route, writeError: noError, idempotent: c.idempotent}
+				call.try = func(ctx context.Context, to route) error {
 					tries++
 					if to.leader == "new" {
 						return c.new
@@ -85,11 +86,11 @@ func TestLeaderCall(t *testing.T) {
 						return errLost
 					}
 					return c.old
-				}}
+				}
 				start := time.Now()
 				err := call.run(t.Context())
 				if !errors.Is(err, c.want) || fault.IsUnknown(err) != c.unknown {
-					t.Errorf("error %v", err)
+					t.Errorf("error %v, want %v, unknown: %t", err, c.want, c.unknown)
 				}
 				if took := time.Since(start); took != c.took || tries > c.tries {
 					t.Errorf("%d tries in %s, want %d in %s", tries, took, c.tries, c.took)
@@ -107,17 +108,18 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 		start := time.Now()
 		err := call.run(t.Context())
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) || time.Since(start) != leaderWait {
-			t.Errorf("without a leader: error %v after %s", err, time.Since(start))
+			t.Errorf("without a leader: error %v after %s, want ErrNoLeader with a known outcome after %s",
+				err, time.Since(start), leaderWait)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := call.run(ctx); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
-			t.Errorf("the caller gave up: error %v", err)
+			t.Errorf("the caller gave up: error %v, want ErrTimeout with a known outcome", err)
 		}
 		time.AfterFunc(time.Second, func() { cluster.elect("self") })
 		start = time.Now()
 		if err := call.run(t.Context()); err != nil || time.Since(start) != time.Second {
-			t.Errorf("this node was elected: error %v after %s", err, time.Since(start))
+			t.Errorf("this node was elected: error %v after %s, want nil after 1s", err, time.Since(start))
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestFormerLeaderIsNotReady(t *testing.T) {
 	})
 	m.stopLeading(&tasks)
 	if afterwards := m.leadership.readyTerm.Load(); meanwhile != 0 || afterwards != 0 {
-		t.Errorf("ready in term %d during the stop, and in term %d after it", meanwhile, afterwards)
+		t.Errorf("ready in term %d during the stop, and in term %d after it, want 0 and 0", meanwhile, afterwards)
 	}
 }
 
@@ -41,7 +41,8 @@ func TestUnreachablePeersAreReportedOnce(t *testing.T) {
 		observation raft.Observation
 		want        reachability
 	}{
-		{resumed, unchanged}, {short, unchanged}, {resumed, unchanged}, {failed, becameUnreachable}, {failed, unchanged}, {resumed, becameReachable}, {resumed, unchanged},
+		{resumed, unchanged}, {short, unchanged}, {resumed, unchanged}, {failed, becameUnreachable}, {failed, unchanged},
+		{resumed, becameReachable}, {resumed, unchanged},
 		{failed, becameUnreachable}, {raft.Observation{Data: raft.LeaderObservation{}}, unchanged},
 	} {
 		if _, got := unreachable.update(c.observation); got != c.want {
@@ -63,7 +64,7 @@ func TestLeaderLogsUnreachableNodesOnce(t *testing.T) {
 		w.reconnect()
 		leader.logs.waitFor(t, `msg="a node answers again" node=`+away.config.Name)
 		if n := len(leader.logs.lines("does not answer")); n != 1 {
-			t.Errorf("logged %d times", n)
+			t.Errorf("logged %d times, want 1", n)
 		}
 		if errs := leader.logs.lines("level=ERROR"); len(errs) > 0 {
 			t.Errorf("errors were logged:\n%s", strings.Join(errs, ""))

@@ -103,7 +103,7 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 			t.Error("no observation")
 		}
 		if previous, leader := l.update(); previous != "" || leader != "0" {
-			t.Errorf("leader %q after %q", leader, previous)
+			t.Errorf("leader %q after %q, want 0 after none", leader, previous)
 		}
 		select {
 		case <-changed:
@@ -111,7 +111,7 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 			t.Error("the channel is not closed")
 		}
 		if now, _ := l.Leader(); before != "" || now != "0" {
-			t.Errorf("the leader was %q and is %q", before, now)
+			t.Errorf("the leader was %q and is %q, want none and 0", before, now)
 		}
 		if previous, leader := l.update(); previous != leader {
 			t.Errorf("the same leader is reported as a change from %q to %q", previous, leader)

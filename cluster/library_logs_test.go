@@ -23,7 +23,7 @@ func TestRaftLogger(t *testing.T) {
 		"entering follower state":   `level=DEBUG msg="entering follower state" part=raft servers="2 of [3]"`,
 	} {
 		if lines := logs.lines(message); len(lines) != 1 || !strings.Contains(lines[0], want) {
-			t.Errorf("%q is logged as %q", message, lines)
+			t.Errorf("%q is logged as %q, want %v", message, lines, want)
 		}
 	}
 }
@@ -35,7 +35,7 @@ func TestRaftLoggerLevel(t *testing.T) {
 	} {
 		log := slog.New(slog.NewTextHandler(&logRecorder{}, &slog.HandlerOptions{Level: level}))
 		if got := hclogLevel(log); got != want {
-			t.Errorf("%v: Raft logs at %v", level, got)
+			t.Errorf("%v: Raft logs at %v, want %v", level, got, want)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestGossipLogger(t *testing.T) {
 		`"Rejected node n2"`: "WARN", `"Refuting a dead message (from: n2)"`: "DEBUG",
 	} {
 		if lines := logs.lines("level=" + level + " msg=" + message); len(lines) != 1 {
-			t.Errorf("%q is logged as %q", message, logs.lines(message))
+			t.Errorf("%q is logged as %q, want one line at %s", message, logs.lines(message), level)
 		}
 	}
 }

@@ -66,7 +66,7 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 				}
 			}
 			if err == nil || !strings.Contains(err.Error(), c.message) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("error %v, want %q", err, c.message)
 			}
 			if !c.permanent {
 				n.start().waitForCluster() // The files are free again.
@@ -106,7 +106,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 			n := w.newNode("n1", change)
 			n.config.Machine, n.config.Log = newTestMachine(), n.logs.log()
 			if _, err := New(t.Context(), n.config); err == nil || !strings.Contains(err.Error(), message) {
-				t.Errorf("%q: %v", message, err)
+				t.Errorf("%q: %v, want an error with that text", message, err)
 			}
 		}
 	})
@@ -216,7 +216,7 @@ func TestCloseDoesNotWaitForAnUnresponsiveNode(t *testing.T) {
 		began := time.Now()
 		leader.stop()
 		if took := time.Since(began); took > 6*time.Second { // The timeout of Raft is 10 s.
-			t.Errorf("the stop took %v", took)
+			t.Errorf("the stop took %v, want at most 6s", took)
 		}
 		select {
 		case err := <-calling:
@@ -238,7 +238,7 @@ func TestCloseDoesNotWaitForUnresponsiveJoinAddresses(t *testing.T) {
 		began := time.Now()
 		n.stop()
 		if took := time.Since(began); took > 6*time.Second { // The timeout of memberlist is 10 s.
-			t.Errorf("the stop took %v", took)
+			t.Errorf("the stop took %v, want at most 6s", took)
 		}
 	})
 }

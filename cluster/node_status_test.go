@@ -36,7 +36,7 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 		leader := c.leader()
 		other := c.others(leader)[0]
 		if got := other.LeaderHTTP(); got != "127.0.0.1:1" || other.LeaderName() != leader.config.Name {
-			t.Errorf("the leader is %s at %s", other.LeaderName(), got)
+			t.Errorf("the leader is %s at %s, want %s at 127.0.0.1:1", other.LeaderName(), got, leader.config.Name)
 		}
 		other.stop()
 		testutil.Eventually(t, testTimeout, func() error {

@@ -37,7 +37,7 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 		for _, n := range all {
 			for _, line := range n.logs.lines("") {
 				if strings.Contains(line, "level=WARN") || strings.Contains(line, "level=ERROR") {
-					t.Errorf("%s: %s", n.config.Name, line)
+					t.Errorf("%s: %s, want no warning or error", n.config.Name, line)
 				}
 			}
 		}

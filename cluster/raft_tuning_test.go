@@ -27,7 +27,7 @@ func TestOnlyVoterIsElectedImmediately(t *testing.T) {
 			})
 			n.commit("entry")
 			if got := n.raft.ReloadableConfig().HeartbeatTimeout; got != time.Hour {
-				t.Errorf("the heartbeat timeout is %s afterwards", got)
+				t.Errorf("the heartbeat timeout is %s afterwards, want 1h", got)
 			}
 			n.stop()
 		}
@@ -49,7 +49,7 @@ func TestOneOfSeveralVotersWaitsForHeartbeats(t *testing.T) {
 			t.Fatal(err)
 		}
 		if state := n.raft.State(); state != raft.Follower {
-			t.Errorf("the node is a %s", state)
+			t.Errorf("the node is a %s, want a follower", state)
 		}
 	})
 }

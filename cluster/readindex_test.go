@@ -43,10 +43,10 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 		}
 		began := time.Now()
 		if index, err := old.ReadIndex(testContext(t)); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the isolated leader confirms %d (%v)", index, err)
+			t.Errorf("the isolated leader confirms %d (%v), want ErrNoLeader", index, err)
 		}
 		if took := time.Since(began); took > 2*readIndexWait+confirmTimeout {
-			t.Errorf("the error took %v", took)
+			t.Errorf("the error took %v, want at most %v", took, 2*readIndexWait+confirmTimeout)
 		}
 
 		after := c.commitOn(c.others(old), "after")
@@ -56,7 +56,7 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 			}
 		}
 		if read, err := old.confirmer.confirmAsLeader(t.Context()); err == nil {
-			t.Errorf("the old leader confirms %d", read)
+			t.Errorf("the old leader confirms %d, want an error", read)
 		}
 		if applied := old.machine.Applied(); applied >= after || applied < before {
 			t.Errorf("the old leader has applied %d, and %d before", applied, before)
@@ -113,7 +113,7 @@ func TestReadReplicasDoNotConfirmALeader(t *testing.T) {
 		readers.Wait()
 		began := time.Now()
 		if read, err := old.confirmer.confirmAsLeader(t.Context()); err == nil || time.Since(began) > confirmTimeout {
-			t.Errorf("a round returned %d (%v) after %v", read, err, time.Since(began))
+			t.Errorf("a round returned %d (%v) after %v, want an error within %v", read, err, time.Since(began), confirmTimeout)
 		}
 		if !old.IsLeader() {
 			t.Error("the old leader has stepped down, so the test proves nothing")
@@ -140,11 +140,11 @@ func TestDecodeConfirmation(t *testing.T) {
 	t.Parallel()
 	for _, b := range [][]byte{nil, make([]byte, 8), make([]byte, 15), make([]byte, 17)} {
 		if c, err := decodeConfirmation(b); err == nil {
-			t.Errorf("%d bytes are decoded as %v", len(b), c)
+			t.Errorf("%d bytes are decoded as %v, want an error", len(b), c)
 		}
 	}
 	if c, err := decodeConfirmation(confirmation{1 << 60, 7}.encode()); err != nil || c != (confirmation{1 << 60, 7}) {
-		t.Errorf("%v, %v", c, err)
+		t.Errorf("got %v, %v, want what was encoded", c, err)
 	}
 }
 
@@ -170,18 +170,18 @@ func TestReadIndexWaitsForALimitedTime(t *testing.T) {
 		m, _ := newReader()
 		start := time.Now()
 		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) || time.Since(start) != readIndexWait {
-			t.Errorf("%v after %v", err, time.Since(start))
+			t.Errorf("%v after %v, want ErrNoLeader after %v", err, time.Since(start), readIndexWait)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), readIndexWait/2)
 		defer cancel()
 		start = time.Now()
 		if _, err := m.ReadIndex(ctx); err == nil || time.Since(start) != readIndexWait/2 {
-			t.Errorf("with a shorter context: %v after %v", err, time.Since(start))
+			t.Errorf("with a shorter context: %v after %v, want an error after %v", err, time.Since(start), readIndexWait/2)
 		}
 		m.rounds.close()
 		start = time.Now()
 		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) || time.Since(start) > 0 {
-			t.Errorf("after the member was closed: %v after %v", err, time.Since(start))
+			t.Errorf("after the member was closed: %v after %v, want ErrNoLeader at once", err, time.Since(start))
 		}
 	})
 }
@@ -249,7 +249,7 @@ func TestIsolatedLeaderKnowsNoMaxCommitIndex(t *testing.T) {
 			w.disconnect(old.config.Name, n.config.Name)
 		}
 		if limit, err := old.MaxCommitIndex(testContext(t)); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the isolated leader returns %d (%v)", limit, err)
+			t.Errorf("the isolated leader returns %d (%v), want ErrNoLeader", limit, err)
 		}
 		after := c.commitOn(c.others(old), "after")
 		for _, n := range c.others(old) {
@@ -275,18 +275,18 @@ func TestReadIndexAndMaxCommitIndexShareRounds(t *testing.T) {
 		for range 10 {
 			reads.Go(func() {
 				if read, err := m.ReadIndex(t.Context()); read != 3 || err != nil {
-					t.Errorf("the read index is %d, %v", read, err)
+					t.Errorf("the read index is %d, %v, want 3", read, err)
 				}
 			})
 			reads.Go(func() {
 				if limit, err := m.MaxCommitIndex(t.Context()); limit != 5 || err != nil {
-					t.Errorf("the maximum is %d, %v", limit, err)
+					t.Errorf("the maximum is %d, %v, want 5", limit, err)
 				}
 			})
 		}
 		reads.Wait()
 		if rounds > 2 {
-			t.Errorf("%d rounds", rounds)
+			t.Errorf("%d rounds, want at most 2", rounds)
 		}
 	})
 }

@@ -54,12 +54,12 @@ func TestRecoverOneNodeOfThree(t *testing.T) {
 		c.waitForServers(c.nodes, left.config.Name+":voter")
 		c.leader().commit("after")
 		if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
-			t.Errorf("the recovered node has %v", got)
+			t.Errorf("the recovered node has %v, want [before after]", got)
 		}
 		added := c.add("new").start().waitForCluster()
 		c.waitForServers(c.nodes, left.config.Name+":voter", "new:voter")
 		if got := added.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
-			t.Errorf("the new node has %v", got)
+			t.Errorf("the new node has %v, want [before after]", got)
 		}
 	})
 }
@@ -92,12 +92,12 @@ func TestRecoveryNeedsANodeOfACluster(t *testing.T) {
 		const message = "no node of a cluster"
 		_, err := OpenRecovery(t.TempDir(), new(logRecorder).log())
 		if err == nil || !strings.Contains(err.Error(), message) {
-			t.Errorf("an empty directory: %v", err)
+			t.Errorf("an empty directory: %v, want %q", err, message)
 		}
 		n := w.newNode("n1", func(c *Config) { c.BootstrapExpect = 3 }).start()
 		n.stop()
 		if _, err := OpenRecovery(n.config.DataDir, n.logs.log()); err == nil || !strings.Contains(err.Error(), message) {
-			t.Errorf("a node that never had a cluster: %v", err)
+			t.Errorf("a node that never had a cluster: %v, want %q", err, message)
 		}
 	})
 }

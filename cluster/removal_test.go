@@ -19,11 +19,11 @@ func TestRemoveFollower(t *testing.T) {
 		gone, other := c.others(leader)[0], c.others(leader)[1]
 		removed, err := other.RemoveNode(testContext(t), gone.config.Name, false, "")
 		if err != nil || removed.RaftID != gone.RaftID() {
-			t.Fatalf("removed %+v, error %v", removed, err)
+			t.Fatalf("removed %+v, error %v, want %s", removed, err, gone.RaftID())
 		}
 		c.waitForServers([]*testNode{leader, other}, leader.config.Name+":voter", other.config.Name+":voter")
 		if _, err := other.RemoveNode(testContext(t), gone.config.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
-			t.Errorf("a second time: %v", err)
+			t.Errorf("a second time: %v, want ErrNodeNotFound", err)
 		}
 		term := leader.Term()
 		gone.waitForRemoval()
@@ -71,7 +71,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 			for _, err := range []error{removal, transfer} {
 				if !errors.Is(err, fault.ErrConflict) ||
 					!strings.Contains(err.Error(), a.RaftID()) || !strings.Contains(err.Error(), b.RaftID()) {
-					t.Errorf("%q, which stands for two nodes: %v", ambiguous, err)
+					t.Errorf("%q, which stands for two nodes: %v, want a conflict that names both", ambiguous, err)
 				}
 			}
 			testutil.Eventually(t, testTimeout, func() error { // Gossip spreads the new name.
@@ -106,7 +106,7 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 		for _, n := range []*testNode{live, leader} {
 			_, err := live.RemoveNode(testContext(t), n.config.Name, false, "")
 			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "lose its quorum") {
-				t.Errorf("%s was removed: %v", n.config.Name, err)
+				t.Errorf("%s was removed: %v, want a conflict about the quorum", n.config.Name, err)
 			}
 		}
 		if _, err := live.RemoveNode(testContext(t), dead.config.Name, false, ""); err != nil {

@@ -21,13 +21,13 @@ func (n *testNode) waitForRemoval() {
 	})
 	err := n.Removed()
 	if !errors.Is(err, fault.ErrNotReady) || !strings.Contains(err.Error(), "was removed from cluster "+n.ClusterID()) {
-		n.t.Errorf("%v", err)
+		n.t.Errorf("got %v, want ErrNotReady with the cluster", err)
 	}
 	if _, ok := n.Age(); ok {
 		n.t.Error("the removed node has an age")
 	}
 	if _, err := n.ReadIndex(testContext(n.t)); !errors.Is(err, fault.ErrNotReady) {
-		n.t.Errorf("a linearizable read on the removed node: %v", err)
+		n.t.Errorf("a linearizable read on the removed node: %v, want ErrNotReady", err)
 	}
 }
 

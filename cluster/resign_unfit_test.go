@@ -113,7 +113,7 @@ func TestFitLeaderKeepsLeadership(t *testing.T) {
 	runResigner(t, func(p *fakeVoters, r *resigner) {
 		time.Sleep(time.Hour)
 		if got := p.transferred(); len(got) > 0 || r.refusal() != nil {
-			t.Errorf("transferred to %v, writes fail with %v", got, r.refusal())
+			t.Errorf("transferred to %v, writes fail with %v, want neither", got, r.refusal())
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestUnfitLeaderTransfersToAFitVoter(t *testing.T) {
 		time.Sleep(fitnessInterval)
 		synctest.Wait()
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
-			t.Errorf("transferred to %v", got)
+			t.Errorf("transferred to %v, want n3", got)
 		}
 	})
 }
@@ -138,7 +138,7 @@ func TestWritesAreRejectedWhileNoVoterIsFit(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) || len(p.transferred()) > 0 {
-			t.Errorf("writes fail with %v, transferred to %v", err, p.transferred())
+			t.Errorf("writes fail with %v, transferred to %v, want ErrDiskFull and no transfer", err, p.transferred())
 		}
 		p.set(func() { p.unfitIDs["n1"] = false })
 		if err := r.refusal(); err != nil {
@@ -148,7 +148,7 @@ func TestWritesAreRejectedWhileNoVoterIsFit(t *testing.T) {
 		time.Sleep(2 * maxResignPause)
 		synctest.Wait()
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
-			t.Errorf("transferred to %v", got)
+			t.Errorf("transferred to %v, want n3", got)
 		}
 	})
 }
@@ -162,7 +162,7 @@ func TestUnfitLeaderBacksOff(t *testing.T) {
 			p.elect("n1")
 		}
 		if n := len(p.transferred()); n < 10 || n > 30 {
-			t.Errorf("%d transfers in ten minutes", n)
+			t.Errorf("%d transfers in ten minutes, want 10 to 30", n)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestFailedTransferIsRetried(t *testing.T) {
 		time.Sleep(fitnessInterval)
 		synctest.Wait()
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) {
-			t.Errorf("writes fail with %v", err)
+			t.Errorf("writes fail with %v, want ErrDiskFull", err)
 		}
 		p.set(func() { p.err = nil })
 		time.Sleep(2 * minResignPause)

@@ -44,7 +44,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 			t.Errorf("writes are said to fail: %v", err)
 		}
 		if got := cutOff.LeaderName(); got != leader.config.Name {
-			t.Errorf("the leader is said to be %q", got)
+			t.Errorf("the leader is said to be %q, want %q", got, leader.config.Name)
 		}
 		if _, err := cutOff.Health(testContext(t)); err != nil {
 			t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
@@ -60,7 +60,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		}
 		result, err := cutOff.Propose(testContext(t), Command{Data: []byte("x"), Version: 1})
 		if err != nil || result != "applied x" {
-			t.Errorf("the write returned %v, %v", result, err)
+			t.Errorf("the write returned %v, %v, want applied x", result, err)
 		}
 		if read, err = cutOff.ReadIndex(testContext(t)); err != nil || cutOff.machine.Applied() >= read {
 			t.Errorf("a read would miss the write: index %d, %v", read, err)
@@ -126,10 +126,10 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
 		request := forwardRequest(callPropose, []byte("x"))
 		if _, err := between.Call(testContext(t), cutOff.RaftID(), callForward, request); !errors.Is(err, fault.ErrNotLeader) {
-			t.Errorf("a node without a connection to the leader returned %v", err)
+			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
 		if answer, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil || string(answer) != "applied x" {
-			t.Errorf("a node with a connection to the leader returned %s, %v", answer, err)
+			t.Errorf("a node with a connection to the leader returned %s, %v, want applied x", answer, err)
 		}
 	})
 }

@@ -21,7 +21,7 @@ func TestServerAddressRoundTrip(t *testing.T) {
 			t.Fatalf("%q is no valid name", want.Name)
 		}
 		if got := parseServer(want.String()); got != want {
-			t.Fatalf("%s was parsed as %+v", want, got)
+			t.Fatalf("%s was parsed as %+v, want %+v", want, got, want)
 		}
 	})
 }
@@ -29,7 +29,7 @@ func TestServerAddressRoundTrip(t *testing.T) {
 func TestParseServerWithoutAName(t *testing.T) {
 	t.Parallel()
 	if got := parseServer("127.0.0.1:7301"); got != (Server{PeerAddr: "127.0.0.1:7301"}) {
-		t.Errorf("parsed as %+v", got)
+		t.Errorf("parsed as %+v, want only the address", got)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"", "a/b", "a@b"} {
 		if err := validateName(name); err == nil || !strings.Contains(err.Error(), "name") {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("%q: %v, want an error about the name", name, err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestStaleNodeKeepsAskingForAReadIndex(t *testing.T) {
 		defer cancel()
 		m.keepFresh(ctx)
 		if n := rounds.Load(); n < 60 || n > int32(time.Minute/leaderRetryInterval)+1 {
-			t.Errorf("%d rounds in a minute", n)
+			t.Errorf("%d rounds in a minute, want one every %v to 1s", n, leaderRetryInterval)
 		}
 		if age, ok := m.Age(); ok {
 			t.Errorf("the age is %v, and the node has never caught up", age)
@@ -43,11 +43,11 @@ func TestAgeCountsFromTheRequest(t *testing.T) {
 		defer m.rounds.close()
 		m.refresh(t.Context())
 		if age, ok := m.Age(); !ok || age != time.Second {
-			t.Errorf("%v, %v", age, ok)
+			t.Errorf("got %v, %v, want 1s, true", age, ok)
 		}
 		time.Sleep(time.Minute)
 		if age, ok := m.Age(); !ok || age != time.Minute+time.Second {
-			t.Errorf("%v, %v", age, ok)
+			t.Errorf("got %v, %v, want 1m1s, true", age, ok)
 		}
 	})
 }

@@ -28,12 +28,12 @@ func TestTransferDoesNotWaitForEntriesThatRaftHasNotAccepted(t *testing.T) {
 		defer cancel()
 		m.gate.close(ctx)
 		if took := time.Since(began); took > enqueueAttempt {
-			t.Errorf("the transfer waited for %v", took)
+			t.Errorf("the transfer waited for %v, want at most %v", took, enqueueAttempt)
 		}
 		m.gate.open()
 		for range entries {
 			if err := <-answers; !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
-				t.Errorf("an entry failed with %v", err)
+				t.Errorf("an entry failed with %v, want ErrNotLeader with a known outcome", err)
 			}
 		}
 	})
@@ -48,7 +48,7 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		if _, err := m.transferLeadership(ctx, nil, ""); !errors.Is(err, fault.ErrTimeout) || time.Since(began) != time.Second {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("after %v: %v, want ErrTimeout after 1s", time.Since(began), err)
 		}
 		if !m.gate.enter() {
 			t.Error("the gate is closed")
@@ -72,7 +72,7 @@ func TestTransferGateWaitsForEntriesInFlight(t *testing.T) {
 		began := time.Now()
 		g.close(t.Context())
 		if waited := time.Since(began); waited != time.Second {
-			t.Errorf("it waited %s for the entry inside", waited)
+			t.Errorf("it waited %s for the entry inside, want 1s", waited)
 		}
 		g.open()
 		if !g.enter() {
@@ -107,7 +107,7 @@ func TestStepDown(t *testing.T) {
 		old.stop()
 		leader := c.leaderOf(c.others(old)...)
 		if leader.Term() != term+1 {
-			t.Errorf("the term is %d, and was %d", leader.Term(), term)
+			t.Errorf("the term is %d, and was %d, want one more", leader.Term(), term)
 		}
 		for _, n := range c.others(old) {
 			if waited := n.logs.lines("heartbeat timeout reached"); len(waited) > 1 { // The first one is from the start.
@@ -129,23 +129,23 @@ func TestTransferLeadership(t *testing.T) {
 
 		name := follower.config.Name
 		if leader, err := follower.TransferLeadership(testContext(t), name); err != nil || leader != name {
-			t.Fatalf("the leader is %q, error %v", leader, err)
+			t.Fatalf("the leader is %q, error %v, want %s", leader, err, name)
 		}
 		if leader := c.leader(); leader != follower {
-			t.Fatalf("the leader is %s", leader.config.Name)
+			t.Fatalf("the leader is %s, want %s", leader.config.Name, name)
 		}
 		if leader, err := old.TransferLeadership(testContext(t), follower.RaftID()); err != nil || leader != follower.config.Name {
-			t.Errorf("to the current leader: %q, error %v", leader, err)
+			t.Errorf("to the current leader: %q, error %v, want %s", leader, err, name)
 		}
 		if leader, err := old.TransferLeadership(testContext(t), ""); err != nil || leader == follower.config.Name {
-			t.Errorf("to any voter: %q, error %v", leader, err)
+			t.Errorf("to any voter: %q, error %v, want another than %s", leader, err, name)
 		}
 		_, err := old.TransferLeadership(testContext(t), "unknown")
 		if !errors.Is(err, fault.ErrNodeNotFound) || fault.IsUnknown(err) {
-			t.Errorf("to an unknown node: %v", err)
+			t.Errorf("to an unknown node: %v, want ErrNodeNotFound", err)
 		}
 		if _, err := old.TransferLeadership(testContext(t), "copy"); !errors.Is(err, fault.ErrConflict) {
-			t.Errorf("to a read replica: %v", err)
+			t.Errorf("to a read replica: %v, want ErrConflict", err)
 		}
 	})
 }
@@ -155,10 +155,10 @@ func TestOnlyVoterCannotBeReplaced(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		if _, err := c.leader().TransferLeadership(testContext(t), ""); !errors.Is(err, fault.ErrConflict) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want ErrConflict", err)
 		}
 		if _, err := c.leader().RemoveNode(testContext(t), "n1", true, ""); !errors.Is(err, fault.ErrConflict) {
-			t.Errorf("the only voter was removed: %v", err)
+			t.Errorf("the only voter was removed: %v, want ErrConflict", err)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 		lines := logs.lines("gossip reaches")
 		if len(lines) != 2 || !strings.Contains(lines[0], `nodes="n2 (10.0.0.2:7302), n3 (10.0.0.3:7302)"`) ||
 			!strings.Contains(lines[1], "over UDP again") {
-			t.Errorf("got %q", lines)
+			t.Errorf("got %q, want one line that names n2 and n3, and one for the end", lines)
 		}
 	})
 }

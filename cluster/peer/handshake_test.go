@@ -42,7 +42,7 @@ func TestRaftConnectionFromAnotherClusterIsRejected(t *testing.T) {
 				go conn.Write([]byte("hello")) //nolint:errcheck // the test reads it
 				hello := make([]byte, 5)
 				if _, err := io.ReadFull(taken, hello); err != nil || string(hello) != "hello" {
-					t.Errorf("after the preamble: %q, %v", hello, err)
+					t.Errorf("after the preamble: %q, %v, want hello", hello, err)
 				}
 			})
 		})
@@ -68,7 +68,7 @@ func TestRaftAndCallsShareThePeerPort(t *testing.T) {
 		}
 		answer, err := p.Call(t.Context(), here, "echo", []byte("hello"))
 		if err != nil || string(answer) != "hello" {
-			t.Errorf("the call: %q, %v", answer, err)
+			t.Errorf("the call: %q, %v, want hello", answer, err)
 		}
 		p.client.CloseIdleConnections()
 	})
@@ -96,12 +96,12 @@ func TestSilentConnectionIsClosed(t *testing.T) {
 					t.Fatal(err)
 				}
 				if time.Since(began) > 0 {
-					t.Errorf("the other connection waited for %v", time.Since(began))
+					t.Errorf("the other connection waited for %v, want 0", time.Since(began))
 				}
 
 				requireClosed(t, silent)
 				if took := time.Since(began); took != preambleTimeout {
-					t.Errorf("the silent connection was closed after %v", took)
+					t.Errorf("the silent connection was closed after %v, want %v", took, preambleTimeout)
 				}
 			})
 		})

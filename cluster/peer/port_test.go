@@ -44,11 +44,11 @@ func TestClosePeerPort(t *testing.T) {
 			t.Errorf("serving ended with %v", err)
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 0", took)
 		}
 		requireClosed(t, waiting)
 		if _, err := p.connections.dial(t.Context(), "here:1"); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("a dial after close: %v", err)
+			t.Errorf("a dial after close: %v, want net.ErrClosed", err)
 		}
 		for _, conn := range open {
 			_ = conn.Close()
@@ -68,7 +68,7 @@ func TestClosedConnectionsAreForgotten(t *testing.T) {
 		p.connections.mu.Lock()
 		defer p.connections.mu.Unlock()
 		if n := len(p.connections.open); n > 0 {
-			t.Errorf("%d connections are tracked", n)
+			t.Errorf("%d connections are tracked, want none", n)
 		}
 	})
 }
@@ -126,7 +126,7 @@ func TestPeerPortSurvivesAcceptErrors(t *testing.T) {
 			t.Error(err)
 		}
 		if n := strings.Count(logs.String(), "could not accept"); n != 3 {
-			t.Errorf("%d warnings", n)
+			t.Errorf("%d warnings, want 3", n)
 		}
 	})
 }

@@ -86,10 +86,10 @@ func TestPausedSnapshotSenderDoesNotBlockVotes(t *testing.T) {
 			RPCHeader: header, Term: 2, LastLogIndex: 9, LastLogTerm: 1, LeadershipTransfer: true,
 		}, &answer)
 		if err != nil || !answer.Granted {
-			t.Errorf("granted %v, %v", answer.Granted, err)
+			t.Errorf("granted %v, %v, want the vote", answer.Granted, err)
 		}
 		if took := time.Since(began); took > 2*stallTimeout {
-			t.Errorf("the vote took %v", took)
+			t.Errorf("the vote took %v, want at most %v", took, 2*stallTimeout)
 		}
 
 		close(sender.resumed)

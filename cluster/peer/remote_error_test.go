@@ -35,11 +35,11 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 		for name, want := range sent {
 			_, got := k.call(t, name, nil)
 			if got.Error() != want.Error() || fault.IsUnknown(got) != fault.IsUnknown(want) {
-				t.Errorf("%q became %q", want, got)
+				t.Errorf("%q became %q, want the same text and outcome", want, got)
 			}
 			for _, kind := range kinds[:len(kinds)-1] {
 				if errors.Is(got, kind) != errors.Is(want, kind) {
-					t.Errorf("%q: errors.Is(%v) is %t", want, kind, errors.Is(got, kind))
+					t.Errorf("%q: errors.Is(%v) is %t, want the opposite", want, kind, errors.Is(got, kind))
 				}
 			}
 			wantOp, _ := errors.AsType[*operation.Error](want)

@@ -29,13 +29,13 @@ func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
 		})
 		defer k.end(t)
 		if answer, err := k.call(t, "double", []byte("ab")); err != nil || string(answer) != "abab" {
-			t.Errorf("%q, %v", answer, err)
+			t.Errorf("got %q, %v, want abab", answer, err)
 		}
 		if answer, err := k.call(t, "double", nil); err != nil || len(answer) != 0 {
-			t.Errorf("an empty request: %q, %v", answer, err)
+			t.Errorf("an empty request: %q, %v, want an empty answer", answer, err)
 		}
 		if answer, err := k.call(t, "large", nil); err != nil || len(answer) != 2*maxRequest {
-			t.Errorf("a large answer: %d bytes, %v", len(answer), err)
+			t.Errorf("a large answer: %d bytes, %v, want %d", len(answer), err, 2*maxRequest)
 		}
 		if _, err := k.call(t, "lead", nil); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node that is not the leader: %v", err)
@@ -46,7 +46,7 @@ func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
 			_, err := k.call(t, name, nil)
 			nothingDone := errors.Is(err, fault.ErrNotLeader) || errors.Is(err, ErrUnreachable)
 			if err == nil || !strings.Contains(err.Error(), message) || nothingDone {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: %v, want %q", name, err, message)
 			}
 			if errors.Is(err, ErrNoAnswer) != (name == "larger") { // After ErrNoAnswer the outcome is unknown.
 				t.Errorf("%s: errors.Is(%v, ErrNoAnswer) is wrong", name, err)
@@ -68,7 +68,7 @@ func TestTooLargeRequestIsNotSent(t *testing.T) {
 			t.Errorf("the largest request: %v", err)
 		}
 		if _, err := k.call(t, "count", make([]byte, maxRequest+1)); err == nil || calls != 1 {
-			t.Errorf("a larger request: %v, %d calls", err, calls)
+			t.Errorf("a larger request: %v, %d calls, want an error and 1 call", err, calls)
 		}
 	})
 }
@@ -87,10 +87,10 @@ func TestCallWithoutAConnectionIsUnreachable(t *testing.T) {
 				defer p.Close()
 				began := time.Now()
 				if _, err := p.Call(t.Context(), here, "nop", nil); !errors.Is(err, ErrUnreachable) {
-					t.Errorf("%v", err)
+					t.Errorf("got %v, want ErrUnreachable", err)
 				}
 				if took := time.Since(began); took > dialTimeout {
-					t.Errorf("it took %v", took)
+					t.Errorf("it took %v, want at most %v", took, dialTimeout)
 				}
 			})
 		})
@@ -114,7 +114,7 @@ func TestInterruptedCallMayHaveBeenHandled(t *testing.T) {
 		}})
 		_, err := k.call(t, "cut", nil)
 		if err == nil || errors.Is(err, ErrUnreachable) || errors.Is(err, fault.ErrNotLeader) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want an error that leaves the outcome open", err)
 		}
 		k.end(t)
 	})
@@ -133,7 +133,7 @@ func TestCallEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := k.caller.Call(ctx, here, "wait", nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Error(err)
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 		<-seen // The context of the handler ends too.
 	})
@@ -167,13 +167,13 @@ func TestStream(t *testing.T) {
 			return got, errors.Join(err, from.Close())
 		}
 		if got, err := read("whole"); err != nil || !bytes.Equal(got, append([]byte("request: "), whole...)) {
-			t.Errorf("%d of %d bytes, %v", len(got), len(whole), err)
+			t.Errorf("%d of %d bytes, %v, want all of them", len(got), len(whole), err)
 		}
 		if got, err := read("half"); err == nil {
 			t.Errorf("an interrupted stream ended without an error after %d bytes", len(got))
 		}
 		if _, err := read("none"); err == nil || !bytes.Contains([]byte(err.Error()), []byte(failure.Error())) {
-			t.Errorf("a stream without data: %v", err)
+			t.Errorf("a stream without data: %v, want %v", err, failure)
 		}
 		if _, err := read("unknown"); err == nil {
 			t.Error("an unknown stream has no error")

@@ -29,7 +29,7 @@ func TestCallsFromAnotherClusterAreRejected(t *testing.T) {
 				k := newPeerPair(t, c.caller, c.callee, map[string]Handler{"nop": nop})
 				defer k.end(t)
 				if _, err := k.call(t, "nop", nil); (err != nil) != c.refused {
-					t.Errorf("%v", err)
+					t.Errorf("got %v, want a refusal: %t", err, c.refused)
 				}
 			})
 		})
@@ -49,7 +49,7 @@ func TestCallReachesOnlyTheIntendedNode(t *testing.T) {
 			before := calls
 			_, err := k.caller.Call(t.Context(), Address{raftID, "here:1"}, "count", nil)
 			if (err == nil) != reached || (calls > before) != reached {
-				t.Errorf("a call to %q: %v", raftID, err)
+				t.Errorf("a call to %q: %v, want it handled: %t", raftID, err, reached)
 			}
 			if !reached && !errors.Is(err, fault.ErrNotLeader) {
 				t.Errorf("the error does not mean that nothing was done: %v", err)
@@ -114,10 +114,10 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 		go func() { stopping <- k.callee.StopServing(context.Background()) }()
 		synctest.Wait()
 		if _, err := k.call(t, "slow", nil); !errors.Is(err, fault.ErrNotLeader) {
-			t.Errorf("a call during the stop: %v", err)
+			t.Errorf("a call during the stop: %v, want ErrNotLeader", err)
 		}
 		if r := <-slow; r.err != nil || string(r.answer) != "done" {
-			t.Errorf("a call in progress: %q, %v", r.answer, r.err)
+			t.Errorf("a call in progress: %q, %v, want done", r.answer, r.err)
 		}
 		if r := <-stuck; r.err == nil {
 			t.Error("a blocked call returned no error")
@@ -129,7 +129,7 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 			t.Error("a handler runs after the stop")
 		}
 		if answer, err := k.call(t, "slow", nil); err == nil {
-			t.Errorf("a call after the stop: %q", answer)
+			t.Errorf("a call after the stop: %q, want an error", answer)
 		}
 		k.end(t)
 	})

@@ -93,7 +93,7 @@ func TestMissingEntryIsNotFatal(t *testing.T) {
 		n.must(s.Log().StoreLogs(commands(2, 5, 9)))
 		for _, index := range []uint64{0, 4, 10} {
 			if err := s.Log().GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound { // Raft compares it like this.
-				t.Errorf("entry %d: %v", index, err)
+				t.Errorf("entry %d: %v, want raft.ErrLogNotFound", index, err)
 			}
 		}
 	})
@@ -155,11 +155,11 @@ func TestNoWriteAfterFailedWrite(t *testing.T) {
 			requireError(t, write(s), errDisk)
 			for name, write := range writes {
 				if err := write(s); !errors.Is(err, errDisk) {
-					t.Errorf("%s after the failure: %v", name, err)
+					t.Errorf("%s after the failure: %v, want %v", name, err, errDisk)
 				}
 			}
 			if writes := disk.writes.Load(); writes > 0 || len(n.failures) != 1 {
-				t.Errorf("%d writes reached the disk after the failure, %d failures were reported", writes, len(n.failures))
+				t.Errorf("%d writes reached the disk after the failure, %d failures were reported, want 0 and 1", writes, len(n.failures))
 			}
 			requireError(t, n.failure(), errDisk, n.path("raft.db"))
 			n.close(s)

@@ -69,7 +69,7 @@ func TestCorruptedSnapshotIsReplacedByOlderOne(t *testing.T) {
 			n.requireQuarantined(id)
 			output := n.output.String()
 			if strings.Count(output, "moved to the quarantine") != 1 || !strings.Contains(output, test.reason) {
-				t.Errorf("it logged:\n%s", output)
+				t.Errorf("it logged:\n%s, want one quarantine because of %q", output, test.reason)
 			}
 		})
 	}
@@ -182,10 +182,10 @@ func TestFailedSnapshotEndsNodeUnlessDiskIsFull(t *testing.T) {
 				file, createErr := s.snapshots.files.Create(1, 8, 1, servers(n.raftID), 1, transport(t))
 				n.must(createErr)
 				if got := use(&snapshotSink{SnapshotSink: failingSink{file, err}, store: s.snapshots}); !errors.Is(got, err) {
-					t.Errorf("got error %v", got)
+					t.Errorf("got error %v, want %v", got, err)
 				}
 				if reported := n.failure() != nil; reported != fatal {
-					t.Errorf("reported: %v", n.failure())
+					t.Errorf("reported: %v, want %t", n.failure(), fatal)
 				}
 				n.requireSnapshots(s)
 				n.close(s)

@@ -33,7 +33,7 @@ func requireVote(t *testing.T, s *Store) {
 	votedIn, err2 := s.Stable().GetUint64(voteTerm)
 	candidate, err3 := s.Stable().Get(voteReceiver)
 	if err := errors.Join(err1, err2, err3); err != nil || term != 7 || votedIn != 7 || string(candidate) != "node-2" {
-		t.Errorf("term %d, vote for %q in term %d, %v", term, candidate, votedIn, err)
+		t.Errorf("term %d, vote for %q in term %d, %v, want a vote for node-2 in term 7", term, candidate, votedIn, err)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestMissingValueHasTheErrorThatRaftExpects(t *testing.T) {
 		_, err3 := s.Stable().Get(voteReceiver)
 		for _, err := range []error{err1, err2, err3} {
 			if err == nil || err.Error() != "not found" {
-				t.Errorf("got error %v", err)
+				t.Errorf("got error %v, want not found", err)
 			}
 		}
 	})
@@ -104,7 +104,7 @@ func TestNodeDoesNotVoteTwiceInATerm(t *testing.T) {
 			RPCHeader: rpcHeader(test.candidate), Term: 6, LastLogIndex: 100, LastLogTerm: 5,
 		}, &response))
 		if response.Granted != test.granted {
-			t.Errorf("%s received the vote: %v", test.candidate, response.Granted)
+			t.Errorf("%s received the vote: %v, want %t", test.candidate, response.Granted, test.granted)
 		}
 		f.stop()
 		n.close(s)
@@ -169,7 +169,7 @@ func TestCrashWithinVoteDoesNotElectStaleCandidate(t *testing.T) {
 				t.Error("the vote was given, but not written")
 			}
 			if granted := requestVote(test.open(disk), "node-3", 1, 1); granted != test.granted {
-				t.Errorf("the stale candidate received the vote: %v", granted)
+				t.Errorf("the stale candidate received the vote: %v, want %t", granted, test.granted)
 			}
 			if !test.granted && !requestVote(test.open(disk), "node-2", 10, 5) {
 				t.Error("node-2 did not receive the vote")

@@ -404,11 +404,11 @@ func TestRecover(t *testing.T) {
 			}
 			n.must(err)
 			if fromCheckpoint == test.wantSnapshot {
-				t.Errorf("start from the checkpoint: %v", fromCheckpoint)
+				t.Errorf("start from the checkpoint: %v, want %t", fromCheckpoint, !test.wantSnapshot)
 			}
 			log, err := s.extent()
 			if gone := log.Last == 0; err != nil || gone != (test.wantLogGone || len(test.log) == 0) {
-				t.Errorf("the log has %s, %v", log, err)
+				t.Errorf("the log has %s, %v, want it empty: %t", log, err, test.wantLogGone || len(test.log) == 0)
 			}
 		})
 	}
@@ -443,7 +443,7 @@ func TestRecoverWithCorruptedEntry(t *testing.T) {
 			}
 			n.must(err)
 			if log, err := s.extent(); log != test.want || err != nil {
-				t.Errorf("the log has %s, %v", log, err)
+				t.Errorf("the log has %s, %v, want %s", log, err, test.want)
 			}
 			for _, index := range test.corrupted {
 				if strings.Count(n.output.String(), fmt.Sprintf("index=%d", index)) != 1 {
@@ -505,7 +505,7 @@ func TestOpenAfterCrash(t *testing.T) {
 	n.must(s.release())
 	n.use(func(s *Store) {
 		if log, err := s.extent(); log != (extent{1, 9, 1}) || err != nil {
-			t.Errorf("the log has %s, %v", log, err)
+			t.Errorf("the log has %s, %v, want the entries 1 to 9", log, err)
 		}
 	})
 }
@@ -606,7 +606,7 @@ func TestSnapshotOverDivergentLogEndsNodeAndRestartRecovers(t *testing.T) {
 
 	s, fsm = n.open(), new(testFSM)
 	if checkpoint, err := s.Recover(8); err != nil || !checkpoint {
-		t.Fatal(checkpoint, err)
+		t.Fatalf("start from the checkpoint: %t, %v, want true", checkpoint, err)
 	}
 	f = n.startRaft(s, fsm, fromCheckpoint)
 	if !f.append(2, 8, 2, 9, commands(2, 9, 9)...) {
@@ -672,7 +672,7 @@ func TestSnapshotThatWasNotRestoredIsRestoredAtStart(t *testing.T) {
 	s, fsm := n.open(), new(testFSM)
 	checkpoint, err := s.Recover(5)
 	if err != nil || checkpoint {
-		t.Fatalf("start from the checkpoint: %v, %v", checkpoint, err)
+		t.Fatalf("start from the checkpoint: %v, %v, want false", checkpoint, err)
 	}
 	f = n.startRaft(s, fsm)
 	fsm.requireRestored(t, "20")
