@@ -56,7 +56,9 @@ type raftNode struct {
 }
 
 // start starts Raft. It sends to leading whether this node became or ceased to be the leader.
-func (r *raftNode) start(c Config, port *peer.Port, addresses raft.ServerAddressProvider, machine StateMachine, leading chan<- bool) error {
+func (r *raftNode) start(
+	c Config, port *peer.Port, addresses raft.ServerAddressProvider, machine StateMachine, leading chan<- bool,
+) error {
 	r.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                port.RaftLayer(func(a raft.ServerAddress) peer.Address { return parseServer(string(a)).receiver() }),
 		ServerAddressProvider: addresses,

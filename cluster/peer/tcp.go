@@ -2,8 +2,12 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"net"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Network connects the peer ports of the nodes. An implementation with TLS needs no change elsewhere. Its methods are called
@@ -30,4 +34,16 @@ func (TCP) Dial(ctx context.Context, address string) (net.Conn, error) {
 
 func keepAlive() net.KeepAliveConfig {
 	return net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
+}
+
+// userTimeout is how long sent data may stay unacknowledged. By default Linux keeps a connection to a vanished machine for
+// 15 minutes, and Raft would wait for an answer on it. Keep-alives only detect this on idle connections.
+const userTimeout = 10 * time.Second
+
+func setUserTimeout(_, _ string, c syscall.RawConn) error {
+	var setErr error
+	err := c.Control(func(fd uintptr) {
+		setErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, userTimeoutOption, int(userTimeout/userTimeoutUnit))
+	})
+	return errors.Join(err, setErr)
 }

@@ -36,7 +36,7 @@ const maxLength = time.Hour
 // MUSTER_SEED is the seed of the first cluster. Each further cluster adds one.
 func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
 	minutes := uint64(5 * 60)
-	if testing.Short() || testutil.RaceDetector {
+	if testutil.RaceDetector {
 		minutes = 10
 	}
 	length := time.Duration(testutil.EnvNumber(t, "MUSTER_SIMULATE_MINUTES", minutes)) * time.Minute

@@ -1,0 +1,9 @@
+package peer
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const userTimeoutOption, userTimeoutUnit = unix.TCP_RXT_CONNDROPTIME, time.Second
