@@ -3,7 +3,6 @@ package raftlog
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -24,9 +23,6 @@ const (
 
 	// cachedEntries is how many log entries stay in memory for followers that are slightly behind. An entry can have 512 KiB.
 	cachedEntries = 64
-
-	// maxRepeatedInstalls is how often a leader may send the same snapshot in a row before this node gives up.
-	maxRepeatedInstalls = 5
 )
 
 // Config configures a [Store].
@@ -110,37 +106,6 @@ func (s *Store) openBolt(path string) error {
 	return nil
 }
 
-// checkLog checks that the log belongs to this node, and that it has not changed since it was closed.
-func (s *Store) checkLog() error {
-	found, err := s.stable.load()
-	if err != nil {
-		return err
-	}
-	log, err := s.extent()
-	if err != nil {
-		return err
-	}
-	if s.config.New {
-		if log != (extent{}) || len(s.stable.record.Values) > 0 {
-			return refuseWithoutIdentity(s.config.DataDir)
-		}
-		return s.stable.update(func(r *stableRecord) { *r = stableRecord{Format: fileFormat, RaftID: s.config.RaftID} })
-	}
-	path, record := s.stable.path, s.stable.record
-	switch {
-	case !found:
-		return refuse(ErrCorrupt, "the record of the term and vote in %s is missing", path)
-	case record.RaftID != s.config.RaftID:
-		return refuse(ErrWrongNode, "the Raft log %s belongs to node %s, and this is node %s",
-			path, record.RaftID, s.config.RaftID)
-	case record.Closed == nil:
-		return nil // The process was killed, so the end of the log is unknown.
-	case *record.Closed != log:
-		return refuse(ErrCorrupt, "the Raft log %s had %s when it was closed, and now has %s", path, record.Closed, log)
-	}
-	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
-}
-
 // Log returns the log. It verifies every entry that it reads.
 func (s *Store) Log() raft.LogStore { return s.log }
 
@@ -201,153 +166,4 @@ func (s *Store) release() error {
 		return fmt.Errorf("close the Raft log: %w", err)
 	}
 	return nil
-}
-
-// extent says which entries the log has. It is zero if the log is empty.
-type extent struct {
-	First uint64 `json:"first"`
-	Last  uint64 `json:"last"`
-	Term  uint64 `json:"term"` // of the last entry
-}
-
-func (e extent) String() string {
-	if e.Last == 0 {
-		return "no entries"
-	}
-	return fmt.Sprintf("entries %d to %d (term %d)", e.First, e.Last, e.Term)
-}
-
-func (s *Store) extent() (e extent, err error) {
-	if e.First, err = s.log.FirstIndex(); err != nil {
-		return e, err
-	}
-	if e.Last, err = s.log.LastIndex(); err != nil || e.Last == 0 {
-		return e, err
-	}
-	var last raft.Log
-	err = s.log.GetLog(e.Last, &last)
-	e.Term = last.Term
-	return e, err
-}
-
-// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log up to
-// the index applied. Recover reports whether to start from this checkpoint, or else from the newest snapshot.
-//
-// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on disk,
-// but not in its state machine.
-//
-// Recover fails if log, snapshots and checkpoint do not fit together. It removes a log that contradicts the snapshot, and
-// corrupted entries that the snapshot includes. But it fails if the last entry of the log or of the snapshot is corrupted.
-func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
-	snapshot, err := s.snapshots.newest()
-	if err != nil {
-		return false, err
-	}
-	if err := s.dropDivergentLog(snapshot); err != nil {
-		return false, err
-	}
-	log, err := s.extent()
-	switch {
-	case err != nil:
-		return false, err
-	case applied > max(log.Last, snapshot.Index):
-		return false, refuse(ErrLogLost, "the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
-			applied, log, snapshot.Index)
-	case log.First > snapshot.Index+1:
-		return false, refuse(ErrSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
-			log, snapshot.Index)
-	}
-	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
-}
-
-// dropDivergentLog deletes the log if its entry at the end of the snapshot has another term. Such entries were never
-// committed. hashicorp/raft does not delete them when it installs a snapshot, and then rejects all later entries.
-func (s *Store) dropDivergentLog(snapshot *raft.SnapshotMeta) error {
-	var entry raft.Log
-	err := s.log.GetLog(snapshot.Index, &entry)
-	if errors.Is(err, raft.ErrLogNotFound) || err == nil && entry.Term == snapshot.Term {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	log, err := s.extent()
-	if err != nil {
-		return err
-	}
-	s.config.Logger.Warn("deleting uncommitted entries of the Raft log that contradict the snapshot from the leader",
-		"snapshot", snapshot.Index, "first", log.First, "last", log.Last)
-	return s.log.DeleteRange(log.First, log.Last)
-}
-
-// checkEntries verifies all entries of the log. It deletes corrupted entries, and those before them, if the snapshot
-// includes them. Otherwise this node would fail as soon as a follower needs them.
-func (s *Store) checkEntries(log extent, snapshot uint64) error {
-	var corrupted uint64
-	for index := log.First; index <= log.Last && index > 0; index++ {
-		err := s.log.read(index, new(raft.Log))
-		switch {
-		case err == nil:
-		case index > snapshot:
-			return s.fatal.set(refuse(ErrCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
-		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
-			s.config.Logger.Warn("deleting the Raft log up to a corrupted entry, which the snapshot includes",
-				"index", index, "reason", err)
-			corrupted = index
-		}
-	}
-	if corrupted == 0 {
-		return nil
-	}
-	return s.log.DeleteRange(log.First, corrupted)
-}
-
-// restoreChecker checks the snapshots that the state machine restores.
-type restoreChecker struct {
-	raft.BatchingFSM
-	store *Store
-}
-
-// Restore ends the node if the state machine can't restore a snapshot. Otherwise Raft would try an older snapshot, or
-// continue as if the newest one had been applied.
-func (c restoreChecker) Restore(content io.ReadCloser) error {
-	if err := c.BatchingFSM.Restore(content); err != nil {
-		return c.store.fatal.set(err)
-	}
-	c.store.checkInstall(c.store.snapshots.opened.Load())
-	return nil
-}
-
-type install struct{ snapshot, last uint64 }
-
-// checkInstall ends the node if Raft can't continue after a snapshot. hashicorp/raft leaves the log as it is. If the log has
-// uncommitted entries that contradict the snapshot, Raft rejects the next entries, and the leader sends the same snapshot
-// again, forever. Only [Store.Recover] solves this.
-func (s *Store) checkInstall(snapshot *raft.SnapshotMeta) {
-	log, err := s.extent()
-	if err != nil || log.Last < snapshot.Index {
-		return
-	}
-	var entry raft.Log
-	switch err := s.log.GetLog(snapshot.Index, &entry); {
-	case err == nil && entry.Term != snapshot.Term:
-		_ = s.fatal.set(fmt.Errorf("%w: entry %d has term %d in the log and term %d in the snapshot; "+
-			"this process ends, and the next start deletes these entries",
-			ErrLogDivergent, snapshot.Index, entry.Term, snapshot.Term))
-	case errors.Is(err, raft.ErrLogNotFound):
-		s.checkRepeatedInstall(install{snapshot.Index, log.Last})
-	}
-}
-
-// checkRepeatedInstall handles a snapshot that ends before the first entry of the log. Whether the log contradicts such a
-// snapshot only shows when the leader sends it again and again.
-func (s *Store) checkRepeatedInstall(i install) {
-	if s.lastInstall != i {
-		s.lastInstall, s.installCount = i, 0
-	}
-	if s.installCount++; s.installCount == maxRepeatedInstalls {
-		_ = s.fatal.set(refuse(ErrCorrupt,
-			"the log up to %d does not fit the snapshot that ends at %d, which the leader has sent %d times",
-			i.last, i.snapshot, s.installCount))
-	}
 }

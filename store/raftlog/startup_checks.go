@@ -1,0 +1,118 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// extent says which entries the log has. It is zero if the log is empty.
+type extent struct {
+	First uint64 `json:"first"`
+	Last  uint64 `json:"last"`
+	Term  uint64 `json:"term"` // of the last entry
+}
+
+func (e extent) String() string {
+	if e.Last == 0 {
+		return "no entries"
+	}
+	return fmt.Sprintf("entries %d to %d (term %d)", e.First, e.Last, e.Term)
+}
+
+func (s *Store) extent() (e extent, err error) {
+	if e.First, err = s.log.FirstIndex(); err != nil {
+		return e, err
+	}
+	if e.Last, err = s.log.LastIndex(); err != nil || e.Last == 0 {
+		return e, err
+	}
+	var last raft.Log
+	err = s.log.GetLog(e.Last, &last)
+	e.Term = last.Term
+	return e, err
+}
+
+// checkLog checks that the log belongs to this node, and that it has not changed since it was closed.
+func (s *Store) checkLog() error {
+	found, err := s.stable.load()
+	if err != nil {
+		return err
+	}
+	log, err := s.extent()
+	if err != nil {
+		return err
+	}
+	if s.config.New {
+		if log != (extent{}) || len(s.stable.record.Values) > 0 {
+			return refuseWithoutIdentity(s.config.DataDir)
+		}
+		return s.stable.update(func(r *stableRecord) { *r = stableRecord{Format: fileFormat, RaftID: s.config.RaftID} })
+	}
+	path, record := s.stable.path, s.stable.record
+	switch {
+	case !found:
+		return refuse(ErrCorrupt, "the record of the term and vote in %s is missing", path)
+	case record.RaftID != s.config.RaftID:
+		return refuse(ErrWrongNode, "the Raft log %s belongs to node %s, and this is node %s",
+			path, record.RaftID, s.config.RaftID)
+	case record.Closed == nil:
+		return nil // The process was killed, so the end of the log is unknown.
+	case *record.Closed != log:
+		return refuse(ErrCorrupt, "the Raft log %s had %s when it was closed, and now has %s", path, record.Closed, log)
+	}
+	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
+}
+
+// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log up to
+// the index applied. Recover reports whether to start from this checkpoint, or else from the newest snapshot.
+//
+// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on disk,
+// but not in its state machine.
+//
+// Recover fails if log, snapshots and checkpoint do not fit together. It removes a log that contradicts the snapshot, and
+// corrupted entries that the snapshot includes. But it fails if the last entry of the log or of the snapshot is corrupted.
+func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
+	snapshot, err := s.snapshots.newest()
+	if err != nil {
+		return false, err
+	}
+	if err := s.dropDivergentLog(snapshot); err != nil {
+		return false, err
+	}
+	log, err := s.extent()
+	switch {
+	case err != nil:
+		return false, err
+	case applied > max(log.Last, snapshot.Index):
+		return false, refuse(ErrLogLost, "the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
+			applied, log, snapshot.Index)
+	case log.First > snapshot.Index+1:
+		return false, refuse(ErrSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
+			log, snapshot.Index)
+	}
+	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
+}
+
+// checkEntries verifies all entries of the log. It deletes corrupted entries, and those before them, if the snapshot
+// includes them. Otherwise this node would fail as soon as a follower needs them.
+func (s *Store) checkEntries(log extent, snapshot uint64) error {
+	var corrupted uint64
+	for index := log.First; index <= log.Last && index > 0; index++ {
+		err := s.log.read(index, new(raft.Log))
+		switch {
+		case err == nil:
+		case index > snapshot:
+			return s.fatal.set(refuse(ErrCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
+		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
+			s.config.Logger.Warn("deleting the Raft log up to a corrupted entry, which the snapshot includes",
+				"index", index, "reason", err)
+			corrupted = index
+		}
+	}
+	if corrupted == 0 {
+		return nil
+	}
+	return s.log.DeleteRange(log.First, corrupted)
+}
