@@ -14,24 +14,9 @@ import (
 
 // raftLogger returns a logger for hashicorp/raft that writes to slog.
 func raftLogger(to *slog.Logger) hclog.Logger {
-	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclogLevel(to)})
+	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off}) // Sinks get all levels.
 	logger.RegisterSink(slogSink{to})
 	return logger
-}
-
-// hclogLevel returns the lowest enabled level, so that Raft does not format messages in vain.
-func hclogLevel(to *slog.Logger) hclog.Level {
-	ctx := context.Background()
-	switch {
-	case to.Enabled(ctx, slog.LevelDebug):
-		return hclog.Debug
-	case to.Enabled(ctx, slog.LevelInfo):
-		return hclog.Info
-	case to.Enabled(ctx, slog.LevelWarn):
-		return hclog.Warn
-	default:
-		return hclog.Error
-	}
 }
 
 // slogSink is a [hclog.SinkAdapter].

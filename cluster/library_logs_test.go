@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -24,18 +23,6 @@ func TestRaftLogger(t *testing.T) {
 	} {
 		if lines := logs.lines(message); len(lines) != 1 || !strings.Contains(lines[0], want) {
 			t.Errorf("%q is logged as %q, want %v", message, lines, want)
-		}
-	}
-}
-
-func TestRaftLoggerLevel(t *testing.T) {
-	t.Parallel()
-	for level, want := range map[slog.Level]hclog.Level{
-		slog.LevelDebug: hclog.Debug, slog.LevelInfo: hclog.Info, slog.LevelWarn: hclog.Warn, slog.LevelError: hclog.Error,
-	} {
-		log := slog.New(slog.NewTextHandler(&logRecorder{}, &slog.HandlerOptions{Level: level}))
-		if got := hclogLevel(log); got != want {
-			t.Errorf("%v: Raft logs at %v, want %v", level, got, want)
 		}
 	}
 }
