@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,7 +29,7 @@ type Machine struct {
 	retention time.Duration // of maintenances
 	loaded    uint64        // index of the checkpoint
 	failed    chan error
-	hashes    hashRing
+	hashes    recentHashes
 
 	current atomic.Pointer[store.State] // the newest state; see [Machine.State]
 	stopped atomic.Pointer[error]       // why no more entries are applied
@@ -163,21 +162,16 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 
 // replace publishes a state that is not derived from the current one.
 func (m *Machine) replace(next *store.State) {
-	before := m.current.Load()
-	m.setState(next)
-	m.catalog.Publish(next.Registry, serviceNames(before.Registry, next.Registry))
-	m.observer.Replaced(next.Registry)
-}
-
-// serviceNames returns the names of all services in two states.
-func serviceNames(a, b *catalog.State) []string {
-	names := map[string]bool{}
-	for _, state := range []*catalog.State{a, b} {
+	var services []string
+	for _, state := range []*catalog.State{m.current.Load().Registry, next.Registry} {
 		for service := range state.Services() {
-			names[service.Name()] = true
+			services = append(services, service.Name())
 		}
 	}
-	return slices.Collect(maps.Keys(names))
+	slices.Sort(services)
+	m.setState(next)
+	m.catalog.Publish(next.Registry, slices.Compact(services))
+	m.observer.Replaced(next.Registry)
 }
 
 // txn applies entries to a copy of the state, until it is published. It must be published, because the indexes in the
@@ -192,9 +186,8 @@ type txn struct {
 }
 
 func (m *Machine) newTxn() *txn {
-	t := &txn{machine: m, state: *m.current.Load()}
-	t.registry = t.state.Registry.Txn()
-	return t
+	state := m.current.Load()
+	return &txn{machine: m, state: *state, registry: state.Registry.Txn()}
 }
 
 // apply applies the operations of an entry and returns a [Result] or an error for each.

@@ -91,14 +91,14 @@ type logEntry struct {
 // EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
 func (m *Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
 	if m.retention != 0 {
-		commands = append(slices.Clip(commands), appendVarint(nil, entryRetention, uint64(m.retention)))
+		commands = append(slices.Clip(commands), codec.AppendNumber(nil, entryRetention, m.retention))
 	}
 	return encodeEntry(version, time.Now(), leader, commands)
 }
 
 func encodeEntry(version int, proposedAt time.Time, leader string, commands [][]byte) []byte {
 	b := []byte{byte(version)}
-	b = appendVarint(b, entryProposedAt, uint64(proposedAt.UnixNano()))
+	b = codec.AppendNumber(b, entryProposedAt, proposedAt.UnixNano())
 	b = appendBytes(b, entryLeader, []byte(leader))
 	for _, c := range commands {
 		b = append(b, c...)
@@ -115,7 +115,7 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 		return nil, fmt.Errorf("%w: this program supports command versions up to %d only; start a newer muster on this node",
 			errUnreadable, CommandVersion)
 	}
-	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0])}
+	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0]), proposedAt: time.Unix(0, 0)}
 	if err := d.fields(b[1:], e); err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
@@ -170,20 +170,22 @@ type Result struct {
 const (
 	resultIndex     protowire.Number = 1
 	resultOperation protowire.Number = 2 // one for each operation
-	resultInstances protowire.Number = 3 // only after a restore
+	resultInstances protowire.Number = 3
 	resultServices  protowire.Number = 4
+	resultRestored  protowire.Number = 5
 )
 
 // EncodeResult encodes a [Result] for another node.
 func (m *Machine) EncodeResult(result any) []byte {
 	r, _ := result.(Result)
-	b := appendVarint(nil, resultIndex, r.Index)
+	b := codec.AppendNumber(nil, resultIndex, r.Index)
 	for _, operation := range r.Results {
 		b = appendBytes(b, resultOperation, codec.AppendResult(nil, operation))
 	}
 	if r.Restored {
-		b = appendVarint(b, resultInstances, uint64(r.Instances))
-		b = appendVarint(b, resultServices, uint64(r.Services))
+		b = codec.AppendNumber(b, resultRestored, 1)
+		b = codec.AppendNumber(b, resultInstances, r.Instances)
+		b = codec.AppendNumber(b, resultServices, r.Services)
 	}
 	return b
 }
@@ -200,7 +202,9 @@ func (m *Machine) DecodeResult(data []byte) (any, error) {
 			r.Results = append(r.Results, result)
 			return err
 		case resultInstances:
-			r.Restored, r.Instances = true, int(f.Varint)
+			r.Instances = int(f.Varint)
+		case resultRestored:
+			r.Restored = f.Varint != 0
 		case resultServices:
 			r.Services = int(f.Varint)
 		}
@@ -214,8 +218,4 @@ func (m *Machine) DecodeResult(data []byte) (any, error) {
 
 func appendBytes(b []byte, number protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), value)
-}
-
-func appendVarint(b []byte, number protowire.Number, value uint64) []byte {
-	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), value)
 }

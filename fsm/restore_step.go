@@ -61,8 +61,8 @@ func (s restoreStep) Validate() error {
 
 func (s restoreStep) Command() []byte {
 	b := appendBytes(nil, stepFieldID, []byte(s.id))
-	b = appendVarint(b, stepFieldKind, uint64(s.kind))
-	b = appendVarint(b, stepFieldNumber, s.number)
+	b = codec.AppendNumber(b, stepFieldKind, s.kind)
+	b = codec.AppendNumber(b, stepFieldNumber, s.number)
 	b = codec.AppendClient(b, stepFieldBy, s.by)
 	return command(kindRestoreStep, appendBytes(b, stepFieldData, s.data))
 }

@@ -1,7 +1,8 @@
 package fsm
 
 import (
-	"sort"
+	"cmp"
+	"slices"
 	"sync"
 
 	"github.com/musterhq/muster/internal/codec"
@@ -24,13 +25,11 @@ func (t *txn) hash() codec.Hash {
 // index that one of them has just applied. At a few thousand entries per second, the others have about a second to answer.
 const keptHashes = 4096
 
-// hashRing has the hashes of the state after the last entries. It has one for each entry, not for each batch, because the
+// recentHashes has the hashes of the state after the last entries. It has one for each entry, not for each batch, because the
 // nodes get the entries in different batches.
-type hashRing struct {
-	mu   sync.Mutex
-	ring [keptHashes]hashAt
-	next int // the position of the next hash
-	len  int
+type recentHashes struct {
+	mu     sync.Mutex
+	hashes []hashAt // the oldest first
 }
 
 type hashAt struct {
@@ -39,29 +38,25 @@ type hashAt struct {
 }
 
 // add adds the hash after an entry. The index must be higher than all before.
-func (r *hashRing) add(index uint64, hash codec.Hash) {
+func (r *recentHashes) add(index uint64, hash codec.Hash) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.ring[r.next] = hashAt{index, hash}
-	r.next = (r.next + 1) % keptHashes
-	r.len = min(r.len+1, keptHashes)
+	r.hashes = append(r.hashes[max(0, len(r.hashes)+1-keptHashes):], hashAt{index, hash})
 }
 
 // reset forgets all hashes and adds one.
-func (r *hashRing) reset(index uint64, hash codec.Hash) {
-	r.mu.Lock()
-	r.next, r.len = 0, 0
-	r.mu.Unlock()
-	r.add(index, hash)
-}
-
-func (r *hashRing) get(index uint64) (codec.Hash, bool) {
+func (r *recentHashes) reset(index uint64, hash codec.Hash) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at := func(n int) hashAt { return r.ring[(r.next-r.len+n+keptHashes)%keptHashes] } // 0 is the oldest
-	n := sort.Search(r.len, func(n int) bool { return at(n).index >= index })
-	if n == r.len || at(n).index != index {
+	r.hashes = []hashAt{{index, hash}}
+}
+
+func (r *recentHashes) get(index uint64) (codec.Hash, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n, found := slices.BinarySearchFunc(r.hashes, index, func(h hashAt, index uint64) int { return cmp.Compare(h.index, index) })
+	if !found {
 		return codec.Hash{}, false
 	}
-	return at(n).hash, true
+	return r.hashes[n].hash, true
 }

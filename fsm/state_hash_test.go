@@ -26,7 +26,7 @@ func TestStateHashesDoNotDependOnBatches(t *testing.T) {
 }
 
 func TestOldestStateHashesAreForgotten(t *testing.T) {
-	var h hashRing
+	var h recentHashes
 	for index := uint64(2); index <= 3*keptHashes; index += 2 {
 		h.add(index, [32]byte{byte(index)})
 	}

@@ -93,13 +93,8 @@ func (w Write) encode() []byte {
 		operation = codec.AppendOperation(operation[:0], op)
 		b = appendBytes(b, writeOperation, operation)
 	}
-	if w.Key != "" {
-		b = appendBytes(b, writeKey, []byte(w.Key))
-	}
-	if w.Term != 0 {
-		b = appendVarint(b, writeTerm, w.Term)
-	}
-	return b
+	b = codec.AppendText(b, writeKey, w.Key)
+	return codec.AppendNumber(b, writeTerm, w.Term)
 }
 
 func decodeWrite(b []byte) (Operation, error) {

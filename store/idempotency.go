@@ -113,33 +113,25 @@ func (e Effect) Result(i *registry.Instance) operation.Result {
 // ErrorCode identifies an error of package registry. The numbers are stored, so they must not change.
 type ErrorCode uint64
 
-// The error codes.
-const (
-	CodeInvalid ErrorCode = iota + 1
-	CodeServiceNotFound
-	CodeInstanceNotFound
-	CodeCheckNotFound
-	CodePreconditionFailed
-	CodeSuperseded
-)
+const codeInvalid ErrorCode = 1
 
 var codedErrors = [...]error{
-	CodeInvalid:            registry.ErrInvalid,
-	CodeServiceNotFound:    registry.ErrServiceNotFound,
-	CodeInstanceNotFound:   registry.ErrInstanceNotFound,
-	CodeCheckNotFound:      registry.ErrCheckNotFound,
-	CodePreconditionFailed: registry.ErrPreconditionFailed,
-	CodeSuperseded:         registry.ErrSuperseded,
+	codeInvalid: registry.ErrInvalid,
+	2:           registry.ErrServiceNotFound,
+	3:           registry.ErrInstanceNotFound,
+	4:           registry.ErrCheckNotFound,
+	5:           registry.ErrPreconditionFailed,
+	6:           registry.ErrSuperseded,
 }
 
-// ErrorCodeOf returns the code of an error, or [CodeInvalid] for an unknown error.
+// ErrorCodeOf returns the code of an error, or that of [registry.ErrInvalid] for an unknown error.
 func ErrorCodeOf(err error) ErrorCode {
 	for code, coded := range codedErrors {
 		if coded != nil && errors.Is(err, coded) {
 			return ErrorCode(code)
 		}
 	}
-	return CodeInvalid
+	return codeInvalid
 }
 
 // Err returns the error with this code, or nil for 0.

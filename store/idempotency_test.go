@@ -66,7 +66,7 @@ func TestIdempotencyRecordRoundTrip(t *testing.T) {
 		want := &IdempotencyRecord{
 			Key:             rapid.StringMatching("[!-~]{1,64}").Draw(t, "key"),
 			Index:           rapid.Uint64().Draw(t, "index"),
-			Error:           ErrorCode(rapid.IntRange(0, int(CodePreconditionFailed)).Draw(t, "refusal")),
+			Error:           ErrorCode(rapid.IntRange(0, len(codedErrors)-1).Draw(t, "refusal")),
 			FailedOperation: rapid.IntRange(0, 511).Draw(t, "position"),
 		}
 		copy(want.Request[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "request"))
@@ -84,7 +84,7 @@ func TestIdempotencyRecordRoundTrip(t *testing.T) {
 }
 
 func FuzzDecodeIdempotencyRecord(f *testing.F) {
-	f.Add(appendIdempotencyRecord(nil, &IdempotencyRecord{Key: "k1", Index: 3, Error: CodeServiceNotFound}))
+	f.Add(appendIdempotencyRecord(nil, &IdempotencyRecord{Key: "k1", Index: 3, Error: codeInvalid}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeIdempotencyRecord(b)
 		if err != nil {

@@ -41,10 +41,6 @@ func (h *Hash) Remove(i *registry.Instance) { h.RemoveAll(instanceHash(i)) }
 
 // AddBytes adds another record, given in parts. It must begin with '#', which no encoded instance does.
 func (h *Hash) AddBytes(parts ...[]byte) {
-	if len(parts) == 1 {
-		h.AddAll(sha256.Sum256(parts[0])) // does not allocate memory
-		return
-	}
 	sum := sha256.New()
 	for _, part := range parts {
 		sum.Write(part) // never returns an error

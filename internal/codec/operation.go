@@ -225,5 +225,5 @@ func DecodeResult(b []byte) (operation.Result, error) {
 		}
 		return nil
 	})
-	return r, corrupt(err)
+	return r, err
 }

@@ -30,8 +30,7 @@ func (h History) Add(t *Transition, cause Cause) History {
 	if last := h.Newest(); last != nil && last.Cause.Equal(&cause) {
 		t.Cause = last.Cause
 	} else {
-		own := cause // A pointer to the parameter would always allocate memory.
-		t.Cause = &own
+		t.Cause = new(cause) // A pointer to the parameter would always allocate memory.
 	}
 	h.hash.AddAll(transitionHash(h.Next(), t))
 	h.Ring = h.Ring.Add(t)
