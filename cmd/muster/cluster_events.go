@@ -51,7 +51,7 @@ func showClusterEvents(w io.Writer, response api.Response[api.ClusterEventList])
 		rows = append(rows, []string{e.Time.Local().Format(time.RFC3339), e.Node, describeEvent(e)})
 	}
 	if _, err := fmt.Fprintf(w, "%s, %s of nodes, %d after a crash\n\n",
-		count(elections, "election"), count(starts, "start"), crashes); err != nil {
+		countOf(elections, "election"), countOf(starts, "start"), crashes); err != nil {
 		return err
 	}
 	return writeTable(w, []string{"TIME", "NODE", "EVENT"}, rows)

@@ -33,7 +33,7 @@ func clusterSummary(c api.Cluster) string {
 		first = "The cluster works, but does not survive another failure."
 	default:
 		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: it has %s, and needs 3 for that.",
-			count(voters, "voter"))
+			countOf(voters, "voter"))
 	}
 	if c.Writes.Available && c.Writes.Reason != "" {
 		problems = append(problems, strings.TrimSuffix(c.Writes.Reason, ".")+".")
@@ -73,12 +73,4 @@ func localTime(t time.Time) string {
 		return t.Format(time.TimeOnly)
 	}
 	return t.Format(time.DateTime)
-}
-
-// count returns "1 voter" or "2 voters".
-func count(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprintf("%d %s", n, what)
 }

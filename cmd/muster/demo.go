@@ -154,16 +154,12 @@ func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samp
 	samples.StopCalls()
 
 	stats := samples.Stats(demo.MaxWindow)
-	var err error
-	if p.connection.format.value == formatTable {
-		_, err = fmt.Fprintf(p.stdout, "Killed the leader %s. %s became the leader after %s, and %[1]s is back.\n%[4]s\n",
-			killed.Name, leader.Name, election, statsLine(stats))
-	} else {
-		err = p.encode(leaderKillResult{
-			Killed: killed.Name, Leader: leader.Name, ElectionMS: election.Milliseconds(), Calls: stats.Calls,
-			Failed: stats.Failed, CallsPerSecond: math.Round(stats.Rate), P99MS: milliseconds(stats.P99),
-		})
+	result := leaderKillResult{
+		Killed: killed.Name, Leader: leader.Name, ElectionMS: election.Milliseconds(), Calls: stats.Calls,
+		Failed: stats.Failed, CallsPerSecond: math.Round(stats.Rate), P99MS: milliseconds(stats.P99),
 	}
+	err := p.printLine(result, fmt.Sprintf("Killed the leader %s. %s became the leader after %s, and %[1]s is back.\n%[4]s",
+		killed.Name, leader.Name, election, statsLine(stats)))
 	if stats.Failed > 0 {
 		return fmt.Errorf("%s failed; the last error: %s", countOf(stats.Failed, "call"), stats.LastError.Error())
 	}

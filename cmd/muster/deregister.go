@@ -33,9 +33,9 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 			return send(cmd.Context(), p, api.Deregister(args[0], args[1], drain),
 				func(w io.Writer, response api.Response[api.DeregisterResponse]) error {
 					var text strings.Builder
-					text.WriteString(fmt.Sprintf("deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index))
+					fmt.Fprintf(&text, "deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index)
 					if result := response.Body.DrainResult; result != nil {
-						text.WriteString(fmt.Sprintf("acknowledged by %d, not acknowledged by %d\n", result.Confirmed, len(result.Unconfirmed)))
+						fmt.Fprintf(&text, "acknowledged by %d, not acknowledged by %d\n", result.Confirmed, len(result.Unconfirmed))
 						for _, name := range result.Unconfirmed {
 							text.WriteString("  " + name + "\n")
 						}

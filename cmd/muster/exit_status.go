@@ -4,11 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
@@ -76,23 +72,4 @@ func errorMessage(err error) string {
 		return err.Error() + ": start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
 	}
 	return strings.TrimSpace(err.Error())
-}
-
-// flagError converts an error of pflag to the form that values from other sources have.
-func flagError(_ *cobra.Command, err error) error {
-	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		return usagef("--%s: %w", invalid.GetFlag().Name, invalidValue(invalid.GetValue(), invalid.Unwrap()))
-	}
-	return &usageError{err}
-}
-
-// invalidValue returns nil if err is nil.
-func invalidValue(value string, err error) error {
-	if err == nil {
-		return nil
-	}
-	if number, ok := errors.AsType[*strconv.NumError](err); ok {
-		err = number.Err
-	}
-	return fmt.Errorf("invalid value %q: %w", value, err)
 }

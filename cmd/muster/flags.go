@@ -6,9 +6,11 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
@@ -164,4 +166,23 @@ func parseNetwork(text string) (netip.Prefix, error) {
 			text, network.Masked(), network.Addr())
 	}
 	return network, nil
+}
+
+// flagError converts an error of pflag to the form that values from other sources have.
+func flagError(_ *cobra.Command, err error) error {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		return usagef("--%s: %w", invalid.GetFlag().Name, invalidValue(invalid.GetValue(), invalid.Unwrap()))
+	}
+	return &usageError{err}
+}
+
+// invalidValue returns nil if err is nil.
+func invalidValue(value string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if number, ok := errors.AsType[*strconv.NumError](err); ok {
+		err = number.Err
+	}
+	return fmt.Errorf("invalid value %q: %w", value, err)
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -57,15 +59,8 @@ func (m *memoryMonitor) start() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		ticker := time.NewTicker(memoryInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				m.update()
-			case <-ctx.Done():
-				return
-			}
+		for pause.For(ctx, memoryInterval) {
+			m.update()
 		}
 	})
 	return func() {

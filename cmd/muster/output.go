@@ -109,3 +109,12 @@ func countOf(n int, noun string) string {
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
+
+// printLine prints a line for people, or the value if the format is JSON or YAML.
+func (p *program) printLine(value any, line string) error {
+	if p.connection.format.value != formatTable {
+		return p.encode(value)
+	}
+	_, err := fmt.Fprintln(p.stdout, line)
+	return err
+}

@@ -60,9 +60,6 @@ Signals are forwarded to the program. Before SIGTERM and SIGINT, the instance is
 			return exactArgs("SERVICE")(cmd, args[:dash])
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if r.ttl == 0 {
-				return usagef("--ttl must be at least 1s")
-			}
 			instance, err := r.build(args[0])
 			if err != nil {
 				return err

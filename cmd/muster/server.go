@@ -37,13 +37,7 @@ type node interface {
 // startFunc starts a node and returns when it serves requests.
 type startFunc func(ctx context.Context, c server.Config) (node, error)
 
-func startNode(ctx context.Context, c server.Config) (node, error) {
-	n, err := server.Start(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	return n, nil
-}
+func startNode(ctx context.Context, c server.Config) (node, error) { return server.Start(ctx, c) }
 
 // closeNode closes a node after a signal, so it does not use the deadline of ctx.
 func closeNode(ctx context.Context, n node) error {

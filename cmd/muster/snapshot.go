@@ -79,7 +79,7 @@ func (p *program) saveSnapshot(cmd *cobra.Command, client *api.Client, path stri
 				_, err = fmt.Fprintf(p.stderr, "saved %s\n", describeSnapshot(summary))
 			}
 		} else if summary, err = writeSnapshotFile(path, snapshot); err == nil {
-			return p.printSummary(summary, fmt.Sprintf("saved %s to %s", describeSnapshot(summary), path))
+			return p.printLine(summary, fmt.Sprintf("saved %s to %s", describeSnapshot(summary), path))
 		}
 		if err != nil {
 			return fmt.Errorf("save the snapshot to %s: %w", path, err)
@@ -185,7 +185,7 @@ func (p *program) snapshotVerify() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.printSummary(summary, args[0]+" is valid: "+describeSnapshot(summary))
+			return p.printLine(summary, args[0]+" is valid: "+describeSnapshot(summary))
 		},
 	}
 }
@@ -215,15 +215,6 @@ func describeSnapshot(s fsm.Summary) string {
 	return fmt.Sprintf("%s of %s at index %d of cluster %s, %s",
 		countOf(s.Instances, "instance"), countOf(len(s.Services), "service"), s.Index, s.ClusterID,
 		humanize.IBytes(uint64(s.Bytes)))
-}
-
-// printSummary prints a line, or the whole summary in another format than a table.
-func (p *program) printSummary(s fsm.Summary, line string) error {
-	if p.connection.format.value != formatTable {
-		return p.encode(s)
-	}
-	_, err := fmt.Fprintln(p.stdout, line)
-	return err
 }
 
 func showSummary(w io.Writer, s fsm.Summary) error {

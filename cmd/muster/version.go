@@ -46,11 +46,8 @@ func (p *program) version() *cobra.Command {
 		Short: "Show the version of this program",
 		Args:  exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			if p.connection.format.value != formatTable {
-				return p.encode(currentBuild())
-			}
-			_, err := fmt.Fprintln(p.stdout, currentBuild())
-			return err
+			b := currentBuild()
+			return p.printLine(b, b.String())
 		},
 	}
 }

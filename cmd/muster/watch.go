@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -111,17 +112,10 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 	var polling sync.WaitGroup
 	polling.Go(func() {
 		defer cancel()
-		ticker := time.NewTicker(500 * time.Millisecond)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
-				files := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
-				if _, err := unix.Poll(files, 0); err == nil && files[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
-					return
-				}
-			case <-closed.Done():
+		for pause.For(closed, 500*time.Millisecond) {
+			// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
+			files := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
+			if _, err := unix.Poll(files, 0); err == nil && files[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 				return
 			}
 		}
