@@ -5,11 +5,27 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/store"
 )
 
 func TestClusterEvents(t *testing.T) {
-	addr := serveCluster(t)
+	m := newLog(t).Join("n1", "")
+	events, err := m.Machine.EncodeEvents(nil,
+		store.ClusterEvent{Type: store.NodeStopped, Node: "n3", Version: "v1"},
+		store.ClusterEvent{Type: store.LeaderElected, Node: "n2", Cause: store.CauseLost, PreviousLeader: "n1"},
+		store.ClusterEvent{
+			Type: store.NodeStarted, Node: "n1", Cause: store.CauseAfterCrash, Version: "v2", PreviousVersion: "v1", LastSeen: time.Now(),
+		},
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Machine.Apply(&raft.Log{Index: 1, Term: 8, Data: m.Machine.EncodeEntry(fsm.CommandVersion, "n2", [][]byte{events})})
+	addr := serveNode(t, m).URL
 	r := run(t, addr, "cluster events --since 12h --limit 3").wantSuccess()
 	for _, want := range []string{
 		"1 election, 1 start of nodes, 1 after a crash\n",

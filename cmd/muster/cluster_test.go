@@ -1,14 +1,61 @@
 package main
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
 )
 
+// fixedAdmin gives fixed answers about members, because the log in memory has neither gossip nor changes of its members.
+type fixedAdmin struct{ node.Admin }
+
+func withFixedAdmin(c *node.Config) { c.Admin = fixedAdmin{c.Admin} }
+
+func (fixedAdmin) Cluster(context.Context) api.Cluster {
+	contact := registry.Duration(8_400 * time.Microsecond)
+	return api.Cluster{ID: "C1", Leader: "n1", Term: 3, CommitIndex: 42, Writes: api.Writes{Available: true}, Nodes: []api.Node{
+		{
+			ID: "n1", RaftID: "R1", HTTP: "http://10.0.0.1:7300", Peer: "10.0.0.1:7301", Gossip: "10.0.0.1:7302",
+			Zone: "eu-1a", Version: "v1.2.3", Role: "voter", State: "leader", GossipState: "alive",
+			AppliedIndex: 42, LastContact: new(registry.Duration),
+		},
+		{
+			ID: "n2", RaftID: "R2", HTTP: "http://10.0.0.2:7300", Peer: "10.0.0.2:7301", Gossip: "10.0.0.2:7302",
+			Version: "v1.2.3", Role: "voter", State: "follower", GossipState: "alive",
+			AppliedIndex: 41, LastContact: &contact,
+		},
+		{ID: "n3", RaftID: "R3", Peer: "10.0.0.3:7301", Role: "nonvoter", State: "unknown", GossipState: "dead"},
+	}}
+}
+
+func (fixedAdmin) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {
+	if !force {
+		return api.InitClusterResponse{}, fmt.Errorf("%w: the node has heard of cluster C0", fault.ErrConflict)
+	}
+	return api.InitClusterResponse{ID: "C1", Voters: []string{"n1", "n2"}}, nil
+}
+
+func (fixedAdmin) TransferLeadership(_ context.Context, to string) (string, error) {
+	return cmp.Or(to, "n2"), nil
+}
+
+func (fixedAdmin) RemoveNode(_ context.Context, name string, force bool, _ string) (api.RemoveNodeResponse, error) {
+	if name == "n1" && !force {
+		return api.RemoveNodeResponse{}, fmt.Errorf("%w: the cluster would lose its quorum", fault.ErrConflict)
+	}
+	return api.RemoveNodeResponse{ID: name, RaftID: "R1"}, nil
+}
+
 func TestCluster(t *testing.T) {
-	run(t, serveCluster(t), "cluster").want(exitOK, `
+	run(t, serveCluster(t, withFixedAdmin), "cluster").want(exitOK, `
 The cluster works, but does not survive the failure of a node: it has 2 voters, and needs 3 for that.
 
 cluster C1, leader n1, term 3, commit index 42
@@ -40,7 +87,7 @@ func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 }
 
 func TestClusterInit(t *testing.T) {
-	addr := serveCluster(t)
+	addr := serveCluster(t, withFixedAdmin)
 	run(t, addr, "cluster init").wantError(exitConflict, "the node has heard of cluster C0")
 	run(t, addr, "cluster init --force").want(exitOK, "n1, n2 formed the new cluster C1\n")
 }
@@ -55,7 +102,7 @@ func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
 }
 
 func TestClusterTransferAndRemove(t *testing.T) {
-	addr := serveCluster(t)
+	addr := serveCluster(t, withFixedAdmin)
 	run(t, addr, "cluster transfer").want(exitOK, "n2 is now the leader\n")
 	run(t, addr, "cluster transfer n3").want(exitOK, "n3 is now the leader\n")
 	run(t, addr, "cluster transfer n3 -o json").want(exitOK, "{\n  \"leader\": \"n3\"\n}\n")

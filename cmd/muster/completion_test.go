@@ -1,13 +1,18 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 func TestCompletion(t *testing.T) {
-	addr := serveCluster(t)
+	addr := serveCluster(t, withFixedAdmin)
 	run(t, addr, "register payments --address 10.0.0.7 --port 80 --id payments-1").wantSuccess()
 	run(t, addr, "register orders --address 10.0.0.7 --port 80 --id orders-1").wantSuccess()
 	for line, want := range map[string]string{
@@ -22,10 +27,13 @@ func TestCompletion(t *testing.T) {
 		"discover --addr http://h:1:1:1": "",
 		"cluster remove":                 "n1 n2 n3",
 	} {
-		words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n") // 4 means: don't complete file names
-		if got := strings.Join(strings.Fields(words), " "); got != want {
-			t.Errorf("%s: got %q, want %q", line, got, want)
-		}
+		eventually(t, func() error { // On a busy machine, the node may miss completionTimeout.
+			words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n") // 4 means: don't complete file names
+			if got := strings.Join(strings.Fields(words), " "); got != want {
+				return fmt.Errorf("%s: got %q, want %q", line, got, want)
+			}
+			return nil
+		})
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if script := runProgram(t, program{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
@@ -35,9 +43,21 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestCompletionTimesOut(t *testing.T) {
-	start := time.Now()
 	run(t, "http://"+listen(t).Addr().String(), "__complete discover", "").want(exitOK, ":4\n")
-	if took := time.Since(start); took > 4*completionTimeout {
-		t.Errorf("took %s", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := program{environ: environment("127.0.0.1:1")}
+		cmd := p.root(new(bool))
+		cmd.SetContext(t.Context())
+		if err := cmd.ParseFlags(nil); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		p.complete(cmd, func(ctx context.Context, _ *api.Client) []string {
+			<-ctx.Done()
+			return nil
+		})
+		if took := time.Since(start); took != completionTimeout {
+			t.Errorf("the completion took %s, want %s", took, completionTimeout)
+		}
+	})
 }

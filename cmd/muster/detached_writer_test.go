@@ -91,24 +91,31 @@ func (w *failingWriter) Write(text []byte) (int, error) {
 
 // Commands that run something must stop even if their output is not read.
 func TestCommandsStopWithStalledOutput(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	for _, line := range []string{
 		serverLine(t), "dev --nodes 1 --http-port 0", registerAndKeep,
-		"run web --port 8000 --addr 127.0.0.1:1 -- sleep 1", // reports that the node does not answer
+		"run web --port 8000 --addr 127.0.0.1:1 -- sh -c", // reports that the node does not answer
 	} {
+		args := strings.Fields(line)
+		wait, exit := exitOnRequest(t)
+		if args[0] == "run" {
+			args = append(args, wait)
+		}
 		output := newStalledWriter()
 		ctx, interrupt := context.WithCancel(t.Context())
 		p := program{
 			stdout: output, stderr: output, environ: environment(addr),
-			startNode: func(_ context.Context, c server.Config) (node, error) {
+			startNode: func(_ context.Context, c server.Config) (runningServer, error) {
 				c.Logger.Error("something to log")
-				return newFakeNode(), nil
+				return newStubServer(), nil
 			},
 		}
 		status := make(chan int, 1)
-		go func() { status <- p.run(ctx, strings.Fields(line)) }()
+		go func() { status <- p.run(ctx, args) }()
 		<-output.stalled
 		interrupt()
+		exit()
 		select {
 		case got := <-status:
 			if got != exitOK {

@@ -155,7 +155,7 @@ func (d *devCommand) listenAddresses() (all []listenAddress) {
 
 // devNode is a node that can be restarted.
 type devNode struct {
-	node
+	runningServer
 	config server.Config
 }
 
@@ -211,12 +211,12 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 func (p *program) restart(ctx context.Context, n *devNode) error {
 	c := n.config
 	c.HTTPAddr, c.GossipAddr = n.HTTPAddr(), n.GossipAddr()
-	if err := closeNode(ctx, n.node); err != nil {
+	if err := closeNode(ctx, n.runningServer); err != nil {
 		return err
 	}
 	started, err := p.startNode(ctx, c)
 	if err == nil {
-		n.node = started
+		n.runningServer = started
 	}
 	return err
 }

@@ -13,9 +13,6 @@ import (
 )
 
 func TestDevRunsCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts three real nodes")
-	}
 	t.Setenv("TMPDIR", t.TempDir())
 	c := startProgram(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
@@ -61,9 +58,6 @@ func TestDevRunsCluster(t *testing.T) {
 }
 
 func TestDevRunsSampleServices(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a real node")
-	}
 	c := startProgram(t, program{environ: os.Environ, startNode: startNode}, "dev --demo --nodes 1 --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
 	_, addr, _ := strings.Cut(c.stdout.String(), "The dashboard is at ")
@@ -88,8 +82,8 @@ func freePorts(t *testing.T) int {
 }
 
 func TestDevConfiguresNodes(t *testing.T) {
-	first, second := newFakeNode(), newFakeNode()
-	startNode, configs := startFakes(first, second)
+	first, second := newStubServer(), newStubServer()
+	startNode, configs := startStubs(first, second)
 	port, dir := freePorts(t), t.TempDir()
 	command := startProgram(t, program{environ: os.Environ, startNode: startNode},
 		fmt.Sprintf("dev --nodes 2 --http-port %d --data-dir %s", port, dir))
@@ -113,17 +107,17 @@ func TestDevConfiguresNodes(t *testing.T) {
 
 func TestDevClosesNodesAfterStartError(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	first := newFakeNode()
-	startNode, _ := startFakes(first)
+	first := newStubServer()
+	startNode, _ := startStubs(first)
 	runProgram(t, program{startNode: startNode}, "dev --http-port 0").wantError(exitFailed, "node n2: too many nodes")
 	first.wantCloseCalls(t, 1)
 	wantNoTemporaryFiles(t)
 }
 
 func TestDevExitsWhenNodeFails(t *testing.T) {
-	failed := newFakeNode()
+	failed := newStubServer()
 	failed.failed <- errors.New("input/output error")
-	startNode, _ := startFakes(newFakeNode(), failed, newFakeNode())
+	startNode, _ := startStubs(newStubServer(), failed, newStubServer())
 	r := runProgram(t, program{startNode: startNode}, "dev --http-port 0")
 	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 can't continue: input/output error") {
 		t.Errorf("exit status %d, want 1 and the error of n2: %s", r.status, r.stderr)
@@ -131,8 +125,8 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 }
 
 func TestDevRestartsNodeWithCorruptedState(t *testing.T) {
-	nodes := []*fakeNode{newFakeNode(), newFakeNode(), newFakeNode()}
-	startNode, configs := startFakes(nodes...)
+	nodes := []*stubServer{newStubServer(), newStubServer(), newStubServer()}
+	startNode, configs := startStubs(nodes...)
 	command := startProgram(t, program{environ: os.Environ, startNode: startNode},
 		"dev --nodes 2 --http-port 0 --data-dir "+t.TempDir())
 	<-configs

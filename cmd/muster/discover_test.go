@@ -44,9 +44,9 @@ ID      ADDRESS   ZONE  WEIGHT  STATUS   TAGS
 
 // JSON and YAML output must be the response of the API.
 func TestFormatsMatchResponse(t *testing.T) {
-	addr := serveCluster(t)
+	addr := serveCluster(t, withFixedAdmin)
 	run(t, addr, "register payments --address 10.0.0.7 --port 8080 --id p1 --tag true --meta build=0123"+
-		" --ttl 15s --check-http /health").wantSuccess()
+		" --ttl 5m --check-http /health").wantSuccess()
 	const instance = "/v1/services/payments/instances/p1"
 	for line, path := range map[string]string{
 		"services":                       "/v1/services",

@@ -3,13 +3,10 @@ package main
 import (
 	"strings"
 	"testing"
-
-	"github.com/musterhq/muster/clienttest"
 )
 
 func TestMaintenanceOutlastsDeregistration(t *testing.T) {
-	s := clienttest.NewServer()
-	defer s.Close()
+	addr := serveCluster(t)
 	const register = "register web --id w1 --address 127.0.0.1 --port 80"
 	for _, step := range []struct{ line, want string }{
 		{register, ": healthy ("},
@@ -23,9 +20,9 @@ func TestMaintenanceOutlastsDeregistration(t *testing.T) {
 		{"maintenance -o yaml", "instances: []"},
 		{register, ": healthy ("},
 	} {
-		if got := run(t, s.URL, step.line).wantSuccess().stdout; !strings.Contains(got, step.want) {
+		if got := run(t, addr, step.line).wantSuccess().stdout; !strings.Contains(got, step.want) {
 			t.Fatalf("%s: %q is missing in\n%s", step.line, step.want, got)
 		}
 	}
-	run(t, s.URL, "maintenance web w2 off").wantError(exitNotFound, "w2")
+	run(t, addr, "maintenance web w2 off").wantError(exitNotFound, "w2")
 }

@@ -18,7 +18,7 @@ func TestServerLimitsItsMemory(t *testing.T) {
 		for _, variable := range []string{"", "1GiB"} {
 			t.Setenv("GOMEMLIMIT", variable)
 			debug.SetMemoryLimit(math.MaxInt64)
-			startNode, configs := startFakes(newFakeNode())
+			startNode, configs := startStubs(newStubServer())
 			command := startProgram(t, program{environ: os.Environ, startNode: startNode}, line)
 			<-configs
 			// The runtime reads the variable when the process starts, so its value has no effect here.

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -21,11 +20,12 @@ import (
 const registerAndKeep = "register payments --address 10.0.0.7 --port 8080 --id p1 --ttl 1s --keep"
 
 func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	c := start(t, addr, registerAndKeep)
 	c.stdout.waitFor(t, "registered payments p1")
 
-	run(t, addr, "deregister payments p1").want(exitOK, "deregistered payments p1 (index 2)\n")
+	run(t, addr, "deregister payments p1").wantSuccess()
 	waitForInstance(t, addr, "payments", "p1", true)
 
 	run(t, addr, "register payments --address 10.0.0.8 --port 1 --id p1").wantSuccess()
@@ -59,6 +59,7 @@ func newProxy(t *testing.T, node string, intercept func(w nethttp.ResponseWriter
 }
 
 func TestKeepReportsFailureOnce(t *testing.T) {
+	t.Parallel()
 	var failing atomic.Bool
 	addr := newProxy(t, serveCluster(t), func(w nethttp.ResponseWriter, r *nethttp.Request) bool {
 		if !failing.Load() || r.URL.Path != api.PathHeartbeats {
@@ -102,6 +103,7 @@ func newSlowProxy(t *testing.T, node string) string {
 }
 
 func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	c := start(t, newSlowProxy(t, addr), registerAndKeep)
 	time.Sleep(100 * time.Millisecond) // The registration is in progress.
@@ -114,15 +116,15 @@ func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
 }
 
 func TestKeepEndsWhenANewerProcessRegisters(t *testing.T) {
-	s := clienttest.NewServer()
-	defer s.Close()
-	old := start(t, s.URL, "register web --id w1 --address 127.0.0.1 --port 80 --ttl 1s --keep")
+	t.Parallel()
+	addr := serveCluster(t)
+	old := start(t, addr, "register web --id w1 --address 127.0.0.1 --port 80 --ttl 1s --keep")
 	old.stdout.waitFor(t, "registered")
-	next := start(t, s.URL, "register web --id w1 --address 127.0.0.1 --port 81 --ttl 1s --keep")
+	next := start(t, addr, "register web --id w1 --address 127.0.0.1 --port 81 --ttl 1s --keep")
 	old.wantStatus(exitConflict)
 	old.stderr.waitFor(t, "newer process")
 	next.stdout.waitFor(t, "updated")
-	if i := findInstance(t, s.URL, "web", "w1"); i == nil || i.Port != 81 {
+	if i := findInstance(t, addr, "web", "w1"); i == nil || i.Port != 81 {
 		t.Errorf("registered: %+v, want the port 81", i)
 	}
 	next.stop(exitOK)

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"net"
 	nethttp "net/http"
-	"os"
 	"os/signal"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,6 +16,7 @@ import (
 )
 
 func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
+	t.Parallel()
 	s := clienttest.NewServer()
 	defer s.Close()
 	addr, address := s.URL, strings.TrimPrefix(unusedAddress(t), "http://")
@@ -30,9 +29,8 @@ func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
 	if err := killed.Report(t.Context(), registry.Unhealthy, "the port refuses connections"); err != nil {
 		t.Fatal(err)
 	}
-	exit := filepath.Join(t.TempDir(), "exit")
-	c := start(t, addr, "run web --port "+port+" --id w1 -- sh -c",
-		`echo started; while [ ! -e "$0" ]; do sleep 0.05; done; exit 7`, exit)
+	wait, exit := exitOnRequest(t)
+	c := start(t, addr, "run web --port "+port+" --id w1 -- sh -c", "echo started; "+wait+"; exit 7")
 	wantStatus := func(want registry.Status) {
 		t.Helper()
 		eventually(t, func() error {
@@ -55,9 +53,7 @@ func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
 		t.Errorf("registered at %s with the lease %v, want 127.0.0.1 and a lease", i.Address, i.Lease)
 	}
 	c.stdout.waitForAll(t, "started\n")
-	if err := os.WriteFile(exit, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	exit()
 	c.wantStatus(7)
 	waitForInstance(t, addr, "web", "w1", false)
 }
@@ -71,10 +67,12 @@ func TestRunDoesNotRegisterBeforeProgramListens(t *testing.T) {
 }
 
 func TestRunWithoutCluster(t *testing.T) {
-	c := start(t, "127.0.0.1:1", "run web --port 8000 -- sh -c", "echo done; sleep 0.5; exit 3")
+	wait, exit := exitOnRequest(t)
+	c := start(t, "127.0.0.1:1", "run web --port 8000 -- sh -c", "echo done; "+wait+"; exit 3")
+	c.stderr.waitFor(t, "retrying")
+	exit()
 	c.wantStatus(3)
 	c.stdout.waitForAll(t, "done\n")
-	c.stderr.waitFor(t, "retrying")
 }
 
 func TestRunExitStatus(t *testing.T) {
@@ -92,6 +90,7 @@ func TestRunInheritsIgnoredSignals(t *testing.T) {
 
 // An instance that stays registered after its program would never get heartbeats again.
 func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	slow := newSlowProxy(t, addr)
 	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 -- true").want(exitOK, "")
@@ -105,6 +104,7 @@ func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 }
 
 func TestRunDeregistersIfOneNodeDoesNotAnswer(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	stalled := newProxy(t, addr, func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
 		if r.Method != nethttp.MethodDelete {

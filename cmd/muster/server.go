@@ -25,8 +25,8 @@ const closeTimeout = 20 * time.Second
 // may still have the data of its cluster. They contact its peer port at least once a second.
 const bootstrapDelay = 2 * time.Second
 
-// node is a running node. *server.Server implements it.
-type node interface {
+// runningServer is a node that was started. *server.Server implements it.
+type runningServer interface {
 	HTTPAddr() string
 	GossipAddr() string
 	Ready() error
@@ -35,12 +35,14 @@ type node interface {
 }
 
 // startFunc starts a node and returns when it serves requests.
-type startFunc func(ctx context.Context, c server.Config) (node, error)
+type startFunc func(ctx context.Context, c server.Config) (runningServer, error)
 
-func startNode(ctx context.Context, c server.Config) (node, error) { return server.Start(ctx, c) }
+func startNode(ctx context.Context, c server.Config) (runningServer, error) {
+	return server.Start(ctx, c)
+}
 
 // closeNode closes a node after a signal, so it does not use the deadline of ctx.
-func closeNode(ctx context.Context, n node) error {
+func closeNode(ctx context.Context, n runningServer) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	return n.Close(ctx)

@@ -20,8 +20,8 @@ func serverLine(t *testing.T) string {
 }
 
 func TestServerClosesNodeAfterSignal(t *testing.T) {
-	n := newFakeNode()
-	startNode, configs := startFakes(n)
+	n := newStubServer()
+	startNode, configs := startStubs(n)
 	command := startProgram(t, program{environ: os.Environ, startNode: startNode}, serverLine(t))
 	c := <-configs
 	n.wantCloseCalls(t, 0)
@@ -33,9 +33,9 @@ func TestServerClosesNodeAfterSignal(t *testing.T) {
 }
 
 func TestServerExitsWhenNodeFails(t *testing.T) {
-	n := newFakeNode()
+	n := newStubServer()
 	n.failed <- errors.New("input/output error")
-	startNode, _ := startFakes(n)
+	startNode, _ := startStubs(n)
 	runProgram(t, program{startNode: startNode}, serverLine(t)).
 		wantError(exitFailed, "muster: the node can't continue: input/output error\n")
 	n.wantCloseCalls(t, 0) // Closing the node could spread wrong data.
@@ -45,11 +45,13 @@ func TestServerStartError(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var stderr buffer
 	p := program{environ: os.Environ, stdout: &stderr, stderr: &stderr}
-	p.startNode = func(context.Context, server.Config) (node, error) { return nil, errors.New("state.db is in use") }
+	p.startNode = func(context.Context, server.Config) (runningServer, error) {
+		return nil, errors.New("state.db is in use")
+	}
 	runProgram(t, p, serverLine(t)).wantError(exitFailed, "muster: state.db is in use\n")
 
 	// A signal during the start is not an error.
-	p.startNode = func(ctx context.Context, _ server.Config) (node, error) {
+	p.startNode = func(ctx context.Context, _ server.Config) (runningServer, error) {
 		interrupt()
 		return nil, ctx.Err()
 	}

@@ -24,10 +24,10 @@ func serverConfig(t *testing.T, environ []string, flags string) (server.Config, 
 	p := program{
 		stdout: &stdout, stderr: &stderr,
 		environ: func() []string { return environ },
-		startNode: func(_ context.Context, c server.Config) (node, error) {
+		startNode: func(_ context.Context, c server.Config) (runningServer, error) {
 			config = c
 			cancel()
-			return newFakeNode(), nil
+			return newStubServer(), nil
 		},
 	}
 	line := "server --http-addr 127.0.0.1:0 --peer-addr 127.0.0.1:0 --gossip-addr 127.0.0.1:0 " + flags

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	nethttp "net/http"
 	"os"
 	"testing"
@@ -15,9 +16,14 @@ func TestWatchFormats(t *testing.T) {
 `
 	w.stdout.waitForAll(t, want)
 	run(t, addr, "register payments --id p1 --address 10.0.0.7 --port 80").wantSuccess()
+	since, err := json.Marshal(findInstance(t, addr, "payments", "p1").StatusSince)
+	if err != nil {
+		t.Fatal(err)
+	}
 	w.stdout.waitForAll(t, want+`{"event":"delta","id":1,"data":{"index":1,"service":"payments","upserted":[`+
 		`{"service":"payments","id":"p1","address":"10.0.0.7","port":80,"weight":100,"status":"healthy",`+
-		`"maintenance":{"enabled":false},"create_index":1,"modify_index":1,"incarnation":1}],"removed":[]}}`+"\n")
+		`"maintenance":{"enabled":false},"status_since":`+string(since)+
+		`,"create_index":1,"modify_index":1,"incarnation":1}],"removed":[]}}`+"\n")
 	w.stop(exitOK)
 
 	w = start(t, serveCluster(t), "watch payments -o yaml")
@@ -34,15 +40,17 @@ data:
 }
 
 func TestWatchContinuesOnNextNode(t *testing.T) {
-	first, second := serveNode(t), serveNode(t)
+	log := newLog(t)
+	leader, follower := log.Join("n1", ""), log.Join("n2", "")
+	first, second := serveNode(t, follower), serveNode(t, leader)
 	const register = "register payments --address 10.0.0.7 --port 80 --id "
 	run(t, first.URL, register+"p1").wantSuccess()
-	run(t, second.URL, register+"p1").wantSuccess()
 	w := start(t, first.URL+","+second.URL, "watch payments")
 	want := `CHANGE   SERVICE   ID  ADDRESS      STATUS   TAGS
 present  payments  p1  10.0.0.7:80  healthy  -
 `
 	w.stdout.waitForAll(t, want)
+	follower.Pause()
 	run(t, second.URL, register+"p2").wantSuccess()
 	first.CloseClientConnections()
 	first.Close()
@@ -53,6 +61,7 @@ present  payments  p1  10.0.0.7:80  healthy  -
 }
 
 func TestWatchEndsWithItsReader(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	reader, stdout, err := os.Pipe()
 	if err != nil {
@@ -77,6 +86,7 @@ func TestWatchEndsWithItsReader(t *testing.T) {
 }
 
 func TestWatchTimeoutAppliesToFirstEvent(t *testing.T) {
+	t.Parallel()
 	run(t, unusedAddress(t), "watch payments").wantError(exitUnreachable, "127.0.0.1")
 	silent := serveHandler(t, func(_ nethttp.ResponseWriter, r *nethttp.Request) { <-r.Context().Done() })
 	run(t, silent, "watch payments --timeout 100ms").wantError(exitTimeout, "100ms")

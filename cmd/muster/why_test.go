@@ -1,14 +1,21 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
+	nethttp "net/http"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 func TestWhy(t *testing.T) {
-	addr := serveCluster(t)
+	addr := newProxy(t, serveCluster(t), func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
+		r.Header.Set("User-Agent", "test (anna@host)")
+		return false
+	})
 	run(t, addr, "register payments --address 10.0.0.7 --port 80 --id p1 --check-http /health").wantSuccess()
 	run(t, addr, "health payments p1 healthy --check http").wantSuccess()
 	run(t, addr, "health payments p1 unhealthy --output", "out of\n\x1b[31m memory").wantSuccess()
@@ -23,8 +30,12 @@ TIME                 SERVICE   ID  FROM       TO         BY                     
 <2>  payments  p1  unknown    healthy    test (anna@host) 127.0.0.1  reported: http
 <1>  payments  p1  absent     unknown    test (anna@host) 127.0.0.1  registered
 `
-	for second := range int64(7) {
-		want = strings.ReplaceAll(want, fmt.Sprintf("<%d>", second), time.Unix(second, 0).Format(time.DateTime))
+	var history struct{ Transitions []api.Transition }
+	if err := json.Unmarshal([]byte(run(t, addr, "why payments -o json").stdout), &history); err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range history.Transitions {
+		want = strings.ReplaceAll(want, fmt.Sprintf("<%d>", change.Index), change.Time.Local().Format(time.DateTime))
 	}
 	run(t, addr, "why payments p1").want(exitOK, want)
 	run(t, addr, "why payments").want(exitOK, want)
