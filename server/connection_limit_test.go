@@ -17,7 +17,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 	var log strings.Builder
 	l := newLimitedListener(inner, slog.New(slog.NewTextHandler(&log, nil)))
 	if l.limit < 100 {
-		t.Fatalf("the limit is %d", l.limit)
+		t.Fatalf("the limit is %d, want at least 100", l.limit)
 	}
 	l.limit = 2
 	accepted := make(chan net.Conn, 10)
@@ -49,7 +49,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 		refused := dial()
 		_ = refused.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err := refused.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("a connection above the limit: %v", err)
+			t.Errorf("a connection above the limit: %v, want EOF", err)
 		}
 	}
 	if err := first.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
@@ -60,7 +60,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 	dial()
 	<-accepted
 	if open := l.open.Load(); open != 2 {
-		t.Errorf("%d connections are open", open)
+		t.Errorf("%d connections are open, want 2", open)
 	}
 	_ = l.Close()
 	<-done

@@ -21,7 +21,7 @@ func TestRecommendedAlertsUseExistingMetrics(t *testing.T) {
 	for _, family := range families {
 		exists[family.GetName()] = true
 	}
-	document, err := os.ReadFile("../../docs/operations.md")
+	document, err := os.ReadFile("../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
@@ -53,22 +55,28 @@ type Server struct {
 // Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node knows a leader and has
 // received what it has missed. The context limits only Start.
 func Start(ctx context.Context, c Config) (*Server, error) {
-	return start(ctx, c, stateCheckInterval)
+	return start(ctx, c, sockets{listenHTTP: new(net.ListenConfig).Listen})
 }
 
-func start(ctx context.Context, c Config, stateCheckInterval time.Duration) (*Server, error) {
+// sockets opens the ports that [Config.Network] does not. Tests in virtual time use a network in memory.
+type sockets struct {
+	listenHTTP func(ctx context.Context, network, address string) (net.Listener, error)
+	gossip     memberlist.Transport // nil means UDP and TCP
+}
+
+func start(ctx context.Context, c Config, sockets sockets) (*Server, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
 	s := &Server{config: c.withDefaults(), failed: make(chan error, 1)}
-	if err := s.start(ctx, stateCheckInterval); err != nil {
+	if err := s.start(ctx, sockets); err != nil {
 		return nil, errors.Join(err, s.close(ctx))
 	}
 	return s, nil
 }
 
 // start starts all parts. [Server.close] stops them in the reverse order.
-func (s *Server) start(ctx context.Context, stateCheckInterval time.Duration) (err error) {
+func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	// The data directory and the port are locked before anything is changed.
 	if s.dataDir, err = openDataDir(s.config); err != nil {
 		return err
@@ -84,8 +92,7 @@ func (s *Server) start(ctx context.Context, stateCheckInterval time.Duration) (e
 	s.storage.start(s.disk.Run)
 	s.syncProbe = make(syncProbe)
 	s.storage.start(func(ctx context.Context) { s.syncProbe.run(ctx, s.config.DataDir) })
-	var listen net.ListenConfig
-	listener, err := listen.Listen(ctx, "tcp", s.config.HTTPAddr)
+	listener, err := sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("open the HTTP port: %w", err)
 	}
@@ -99,7 +106,7 @@ func (s *Server) start(ctx context.Context, stateCheckInterval time.Duration) (e
 	s.checkpoint = checkpoint
 	s.machine = fsm.NewMachine(state, func() string { return s.member.ClusterID() })
 	s.machine.SetMaintenanceRetention(s.config.MaintenanceRetention)
-	if s.member, err = cluster.New(ctx, s.clusterConfig(rejoin)); err != nil {
+	if s.member, err = cluster.New(ctx, s.clusterConfig(rejoin, sockets.gossip)); err != nil {
 		return err
 	}
 	if err := s.checkClusterID(state.ClusterID); err != nil {
@@ -131,7 +138,7 @@ func (s *Server) start(ctx context.Context, stateCheckInterval time.Duration) (e
 	s.storage.start(s.recordRun)
 	s.workers.start(s.node.Run)
 	s.workers.start(s.checker.Run)
-	s.workers.start(func(ctx context.Context) { s.fail("check the state", s.checkState(ctx, stateCheckInterval)) })
+	s.workers.start(func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) })
 
 	// The API.
 	s.http, err = http.New(http.Config{Node: s.node, Logger: s.config.Logger, Metrics: s.config.Metrics})
@@ -226,11 +233,11 @@ func (s *Server) watchFailures(ctx context.Context) {
 	}
 }
 
-func (s *Server) clusterConfig(rejoin cluster.Rejoin) cluster.Config {
+func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transport) cluster.Config {
 	c := s.config
 	return cluster.Config{
 		DataDir:  c.DataDir,
-		PeerAddr: c.PeerAddr, GossipAddr: c.GossipAddr,
+		PeerAddr: c.PeerAddr, GossipAddr: c.GossipAddr, GossipTransport: gossip,
 		AdvertisePeer: c.AdvertisePeer, AdvertiseGossip: c.AdvertiseGossip, AdvertiseHTTP: s.HTTPAddr(),
 		Name: c.ID, Zone: c.Zone, Datacenter: c.Datacenter, Version: c.Version, Meta: c.Meta,
 		Join: c.Join, BootstrapExpect: c.BootstrapExpect, BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin, NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,

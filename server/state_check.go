@@ -61,8 +61,8 @@ type stateChecker struct {
 }
 
 // run checks the state until ctx ends, and then returns nil. If the state is corrupted, it returns the result of that check.
-func (c *stateChecker) run(ctx context.Context, interval time.Duration) *stateCheck {
-	pause := min(firstStateCheck, interval)
+func (c *stateChecker) run(ctx context.Context) *stateCheck {
+	pause := firstStateCheck
 	for {
 		select {
 		case <-time.After(pause):
@@ -76,7 +76,7 @@ func (c *stateChecker) run(ctx context.Context, interval time.Duration) *stateCh
 			c.report(check)
 			c.last.Store(check)
 		}
-		pause = interval*4/5 + rand.N(interval*2/5) //nolint:gosec // only keeps the nodes from asking at the same time
+		pause = stateCheckInterval*4/5 + rand.N(stateCheckInterval*2/5) //nolint:gosec // only keeps the nodes from asking at the same time
 	}
 }
 
@@ -215,8 +215,8 @@ func (s *Server) stateHash() cluster.StateHash {
 
 // checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
 // for the next start, hands leadership over, and returns the error with which the node must stop.
-func (s *Server) checkState(ctx context.Context, interval time.Duration) error {
-	check := s.stateChecker.run(ctx, interval)
+func (s *Server) checkState(ctx context.Context) error {
+	check := s.stateChecker.run(ctx)
 	if check == nil {
 		return nil
 	}

@@ -35,7 +35,7 @@ func (n *testNode) get(path string) (status int, body string) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	response, err := nethttp.DefaultClient.Do(request)
+	response, err := n.network.client.Do(request)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -59,14 +59,14 @@ func (n *testNode) wantCorrupted() {
 	}
 	for _, query := range []string{"", "?consistency=linearizable", "?max_stale=1h", "?min_index=1"} {
 		if status, body := n.get("/v1/services/payments" + query); status != 503 || !strings.Contains(body, "corrupted") {
-			n.t.Errorf("a read %q returned %d %s", query, status, body)
+			n.t.Errorf("a read %q returned %d %s, want 503 and the reason", query, status, body)
 		}
 	}
 	if _, err := n.node.Write(n.t.Context(), node.Caller{}, node.WriteRequest{}); !errors.Is(err, fault.ErrNotReady) {
-		n.t.Errorf("a write returned %v", err)
+		n.t.Errorf("a write returned %v, want ErrNotReady", err)
 	}
 	if err := n.Ready(); !errors.Is(err, fault.ErrNotReady) {
-		n.t.Errorf("Ready() = %v", err)
+		n.t.Errorf("Ready() = %v, want ErrNotReady", err)
 	}
 	if n.member.IsLeader() {
 		n.t.Error("a node with a corrupted state is still the leader")
@@ -75,90 +75,99 @@ func (n *testNode) wantCorrupted() {
 }
 
 func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
-	nodes := startTestCluster(t)
-	corrupted, others := leaderOf(t, nodes)
-	corrupted.register("p0")
-	clusterID, raftID := corrupted.node.ClusterID(), corrupted.member.RaftID()
-	corrupted.corruptState("never-registered")
-	for k := range 5 {
-		others[k%2].register(fmt.Sprint("p", k))
-	}
-	corrupted.wantCorrupted()
-
-	// With this configuration, a node without files would form a new cluster.
-	corrupted.conf.Join, corrupted.conf.BootstrapExpect = nil, 0
-	corrupted.mustStart()
-	testutil.Eventually(t, testTimeout, func() error {
-		self, other := corrupted.node.Self(t.Context(), node.Caller{}), others[0].node.Self(t.Context(), node.Caller{})
-		if self.AppliedIndex != other.AppliedIndex || self.StateHash != other.StateHash {
-			return fmt.Errorf("the node has %+v, and the others have %+v", self, other)
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		corrupted, others := leaderOf(t, nodes)
+		corrupted.register("p0")
+		clusterID, raftID := corrupted.node.ClusterID(), corrupted.member.RaftID()
+		corrupted.corruptState("never-registered")
+		for k := range 5 {
+			others[k%2].register(fmt.Sprint("p", k))
 		}
-		return nil
-	})
-	if corrupted.node.ClusterID() != clusterID || corrupted.member.RaftID() == raftID {
-		t.Errorf("cluster %s and Raft ID %s, before %s and %s",
-			corrupted.node.ClusterID(), corrupted.member.RaftID(), clusterID, raftID)
-	}
-	if _, body := corrupted.get("/v1/services/payments"); strings.Contains(body, "never-registered") {
-		t.Error("the node still has the corrupted state")
-	}
+		corrupted.wantCorrupted()
 
-	corrupted.corruptState("never-registered")
-	others[0].register("p5")
-	corrupted.wantCorrupted()
-	corrupted.wantStartError("twice within an hour", replacedName)
+		// With this configuration, a node without files would form a new cluster.
+		corrupted.conf.Join, corrupted.conf.BootstrapExpect = nil, 0
+		corrupted.mustStart()
+		testutil.Eventually(t, testTimeout, func() error {
+			self, other := corrupted.node.Self(t.Context(), node.Caller{}), others[0].node.Self(t.Context(), node.Caller{})
+			if self.AppliedIndex != other.AppliedIndex || self.StateHash != other.StateHash {
+				return fmt.Errorf("the node has %+v, and the others have %+v", self, other)
+			}
+			return nil
+		})
+		if corrupted.node.ClusterID() != clusterID || corrupted.member.RaftID() == raftID {
+			t.Errorf("cluster %s and Raft ID %s, before %s and %s, want the same cluster and a new Raft ID",
+				corrupted.node.ClusterID(), corrupted.member.RaftID(), clusterID, raftID)
+		}
+		if _, body := corrupted.get("/v1/services/payments"); strings.Contains(body, "never-registered") {
+			t.Error("the node still has the corrupted state")
+		}
+
+		corrupted.corruptState("never-registered")
+		others[0].register("p5")
+		corrupted.wantCorrupted()
+		corrupted.wantStartError("twice within an hour", replacedName)
+	})
 }
 
 // Other nodes send heartbeats and the results of checks to the leader. They try the next leader only after
 // [fault.ErrNotLeader].
 func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
-	nodes := startTestCluster(t)
-	leader, followers := leaderOf(t, nodes)
-	leader.register("p0")
-	caller := followers[0].member
-	heartbeat := fmt.Sprintf(`{"via": %q, "heartbeats": [{"service": "payments", "id": "p0"}]}`, caller.RaftID())
-	call := func(to *testNode, want error) {
-		t.Helper()
-		for name, request := range map[string]string{lease.CallRenew: heartbeat, check.CallReport: "[]"} {
-			testutil.Eventually(t, testTimeout, func() error {
-				_, err := caller.Call(t.Context(), to.member.RaftID(), name, []byte(request))
-				if want == nil && errors.Is(err, fault.ErrNotLeader) {
-					return err // The leader may not have noticed its election yet.
-				}
-				if !errors.Is(err, want) {
-					t.Errorf("%s: %s returned %v, want %v", name, to.conf.ID, err, want)
-				}
-				return nil
-			})
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		leader, followers := leaderOf(t, nodes)
+		leader.register("p0")
+		caller := followers[0].member
+		heartbeat := fmt.Sprintf(`{"via": %q, "heartbeats": [{"service": "payments", "id": "p0"}]}`, caller.RaftID())
+		call := func(to *testNode, want error) {
+			t.Helper()
+			for name, request := range map[string]string{lease.CallRenew: heartbeat, check.CallReport: "[]"} {
+				testutil.Eventually(t, testTimeout, func() error {
+					_, err := caller.Call(t.Context(), to.member.RaftID(), name, []byte(request))
+					if want == nil && errors.Is(err, fault.ErrNotLeader) {
+						return err // The leader may not have noticed its election yet.
+					}
+					if !errors.Is(err, want) {
+						t.Errorf("%s: %s returned %v, want %v", name, to.conf.ID, err, want)
+					}
+					return nil
+				})
+			}
 		}
-	}
-	call(leader, nil)
-	call(followers[1], fault.ErrNotLeader)
-	leader.machine.Stop(fault.ErrNotReady)
-	call(leader, fault.ErrNotLeader)
+		call(leader, nil)
+		call(followers[1], fault.ErrNotLeader)
+		leader.machine.Stop(fault.ErrNotReady)
+		call(leader, fault.ErrNotLeader)
+	})
 }
 
 func TestDifferentStatesWithoutMajorityOnlyCauseAnAlarm(t *testing.T) {
-	nodes := startTestCluster(t)
-	leader, followers := leaderOf(t, nodes)
-	leader.register("p0")
-	for _, n := range followers {
-		testutil.Eventually(t, testTimeout, func() error { return n.machine.WaitForIndex(t.Context(), leader.machine.Catalog().State().Index()) })
-		n.corruptState("only-on-" + n.conf.ID)
-	}
-	leader.register("p1")
-	leader.register("p2")
-	testutil.Eventually(t, testTimeout, func() error {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		leader, followers := leaderOf(t, nodes)
+		leader.register("p0")
+		for _, n := range followers {
+			testutil.Eventually(t, testTimeout, func() error { return n.machine.WaitForIndex(t.Context(), leader.machine.Catalog().State().Index()) })
+			n.corruptState("only-on-" + n.conf.ID)
+		}
+		leader.register("p1")
+		leader.register("p2")
+		testutil.Eventually(t, testTimeout, func() error {
+			for _, n := range nodes {
+				if disagreeing := n.stateChecker.disagreeing.Load(); disagreeing != 2 {
+					return fmt.Errorf("%s finds %d voters with another state", n.conf.ID, disagreeing)
+				}
+			}
+			return nil
+		})
 		for _, n := range nodes {
-			if disagreeing := n.stateChecker.disagreeing.Load(); disagreeing != 2 {
-				return fmt.Errorf("%s finds %d voters with another state", n.conf.ID, disagreeing)
+			if err := n.Ready(); err != nil {
+				t.Errorf("%s is not ready: %v", n.conf.ID, err)
 			}
 		}
-		return nil
 	})
-	for _, n := range nodes {
-		if err := n.Ready(); err != nil {
-			t.Errorf("%s is not ready: %v", n.conf.ID, err)
-		}
-	}
 }

@@ -30,7 +30,7 @@ func wantNoFiles(t *testing.T, n *Server) {
 	t.Helper()
 	files, err := os.ReadDir(n.config.DataDir)
 	if err != nil || len(files) > 0 {
-		t.Errorf("the directory has %v: %v", files, err)
+		t.Errorf("the directory has %v: %v, want no files", files, err)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestFailedUploadLeavesNoFile(t *testing.T) {
 	n := newUploadNode(t, 1)
 	upload := io.MultiReader(strings.NewReader("snapshot"), iotest.ErrReader(broken))
 	if _, err := n.saveUpload(upload); !errors.Is(err, broken) {
-		t.Errorf("error %v", err)
+		t.Errorf("error %v, want %v", err, broken)
 	}
 	wantNoFiles(t, n)
 }
@@ -60,7 +60,7 @@ func TestFailedUploadLeavesNoFile(t *testing.T) {
 func TestUploadDoesNotUseTheDiskReserve(t *testing.T) {
 	n := newUploadNode(t, math.MaxUint64)
 	if _, err := n.saveUpload(strings.NewReader("snapshot")); !errors.Is(err, fault.ErrDiskFull) {
-		t.Errorf("error %v", err)
+		t.Errorf("error %v, want ErrDiskFull", err)
 	}
 	wantNoFiles(t, n)
 }

@@ -11,7 +11,7 @@ import (
 // NewRand returns a random number generator and logs its seed. Set MUSTER_SEED to that seed to repeat the same numbers.
 func NewRand(t testing.TB) *rand.Rand {
 	t.Helper()
-	seed := EnvNumber(t, "MUSTER_SEED", uint64(time.Now().UnixNano()))
+	seed := EnvNumber(t, "MUSTER_SEED", rand.Uint64()) // not the time, which is always the same in testing/synctest
 	t.Logf("MUSTER_SEED=%d", seed)
 	return rand.New(rand.NewPCG(seed, 0))
 }

@@ -31,22 +31,22 @@ type Watcher struct {
 
 // Watchers starts the watchers of a test, which share an HTTP client.
 type Watchers struct {
+	Client *http.Client // can be replaced before the first watcher starts
 	t      testing.TB
-	client *http.Client
 }
 
 // NewWatchers returns a Watchers without any watcher.
 func NewWatchers(t testing.TB) *Watchers {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &Watchers{t: t, client: &http.Client{Transport: transport}}
+	return &Watchers{t: t, Client: &http.Client{Transport: transport}}
 }
 
 // Start starts to watch a service on the node with a base URL, after an index. It returns before the node has answered. The
 // watch ends with the test at the latest.
 func (ws *Watchers) Start(node, service, name string, index uint64) *Watcher {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &Watcher{Name: name, client: ws.client, node: node, cancel: cancel, stopped: make(chan struct{})}
+	w := &Watcher{Name: name, client: ws.Client, node: node, cancel: cancel, stopped: make(chan struct{})}
 	query := url.Values{"service": {service}, "ack": {name}}
 	if index > 0 {
 		query.Set("index", strconv.FormatUint(index, 10))

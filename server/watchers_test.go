@@ -1,0 +1,183 @@
+package server
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	nethttp "net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+// drain deregisters an instance of the service payments and waits for its watches.
+func (n *testNode) drain(id string, timeout time.Duration) (r api.DeregisterResponse, took time.Duration) {
+	n.t.Helper()
+	url := "http://" + n.HTTPAddr() + api.PathInstance("payments", id) + "?drain=" + timeout.String()
+	request, err := nethttp.NewRequestWithContext(n.t.Context(), nethttp.MethodDelete, url, nil)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	start := time.Now()
+	response, err := n.network.client.Do(request)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	body, err := io.ReadAll(response.Body)
+	took = time.Since(start)
+	_ = response.Body.Close()
+	if err != nil || response.StatusCode != nethttp.StatusOK || json.Unmarshal(body, &r) != nil || r.DrainResult == nil {
+		n.t.Fatalf("the response is %s %s: %v, want 200 with the result of a drain", response.Status, body, err)
+	}
+	return r, took
+}
+
+// startWatchers starts acknowledging watches of payments, named w0 and so on, on all nodes.
+func startWatchers(t *testing.T, nodes []*testNode, count int) (*testutil.Watchers, []*testutil.Watcher) {
+	t.Helper()
+	all := testutil.NewWatchers(t)
+	all.Client = nodes[0].network.client
+	watchers := make([]*testutil.Watcher, count)
+	for i := range watchers {
+		watchers[i] = all.Start("http://"+nodes[i%len(nodes)].HTTPAddr(), "payments", fmt.Sprint("w", i), 0)
+	}
+	testutil.Eventually(t, testTimeout, func() error {
+		for _, w := range watchers {
+			if w.Acknowledged() == 0 {
+				return fmt.Errorf("%s has acknowledged nothing", w.Name)
+			}
+		}
+		return nil
+	})
+	return all, watchers
+}
+
+func wantDrained(t *testing.T, got api.DeregisterResponse, confirmed int, unconfirmed ...string) {
+	t.Helper()
+	want := &api.DrainResult{Confirmed: confirmed, Unconfirmed: append([]string{}, unconfirmed...)}
+	if diff := cmp.Diff(want, got.DrainResult); diff != "" {
+		t.Errorf("(-want +got)\n%s", diff)
+	}
+}
+
+func TestDrainWaitsForAllWatchesInTheCluster(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		for i := range 5 {
+			nodes[i%3].register(fmt.Sprint("p", i))
+		}
+		_, watchers := startWatchers(t, nodes, 200)
+		for i := range 4 {
+			response, took := nodes[i%3].drain(fmt.Sprint("p", i), 30*time.Second)
+			for _, w := range watchers {
+				if w.Received() < response.Index {
+					t.Errorf("the drain has ended, but %s has received only index %d of %d", w.Name, w.Received(), response.Index)
+				}
+			}
+			wantDrained(t, response, 200)
+			t.Logf("the drain took %s", took.Round(100*time.Microsecond))
+		}
+		watchers[17].Freeze()
+		response, took := nodes[0].drain("p4", 5*time.Second)
+		wantDrained(t, response, 199, "w17")
+		if took < 5*time.Second {
+			t.Errorf("the drain ended after %s, want at least 5s", took)
+		}
+	})
+}
+
+func TestDrainFindsClientOnAnotherNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		nodes[0].register("p0")
+		nodes[0].register("p1")
+		all, watchers := startWatchers(t, nodes, 3)
+		watchers[1].Stop()
+		index := nodes[2].machine.Catalog().State().Index()
+		var moving sync.WaitGroup
+		moving.Go(func() {
+			if err := nodes[2].machine.WaitForIndex(t.Context(), index+1); err != nil {
+				t.Error(err)
+			}
+			all.Start("http://"+nodes[2].HTTPAddr(), "payments", "w1", watchers[1].Acknowledged())
+		})
+		response, _ := nodes[0].drain("p0", 30*time.Second)
+		moving.Wait()
+		wantDrained(t, response, 3)
+		watchers[2].Stop()
+		response, _ = nodes[1].drain("p1", time.Second)
+		wantDrained(t, response, 2, "w2")
+	})
+}
+
+func TestDrainEndsWhenTheNodeStops(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		nodes[0].register("p0")
+		_, watchers := startWatchers(t, nodes, 3)
+		for _, w := range watchers {
+			w.Freeze()
+		}
+		_, followers := leaderOf(t, nodes)
+		index := followers[0].machine.Catalog().State().Index()
+		var stopping sync.WaitGroup
+		stopping.Go(func() {
+			if err := followers[0].machine.WaitForIndex(t.Context(), index+1); err != nil {
+				t.Error(err)
+			}
+			if err := followers[0].Close(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+		response, took := followers[0].drain("p0", time.Minute)
+		stopping.Wait()
+		if response.Index <= index || len(response.Unconfirmed) == 0 || took > testTimeout {
+			t.Errorf("after %s: %+v, want a new index and unconfirmed watches before the timeout", took, response)
+		}
+	})
+}
+
+func TestCallsAndWatchersOfAllNodes(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		nodes[0].register("p1")
+		startWatchers(t, nodes[:2], 2)
+		for i, n := range nodes[:2] {
+			c, err := api.NewWith(api.Options{Addresses: []string{n.HTTPAddr()}, Transport: network.client.Transport})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(c.Close)
+			report := api.CallReport{From: "web", To: "payments", Period: registry.Duration(time.Minute), Count: 2, Failed: uint64(i)}
+			if _, err := api.Do(t.Context(), c, api.ReportCalls(report)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		missing := []string{nodes[2].conf.ID}
+		nodes[2].stop()
+		want := api.WatcherList{MissingNodes: missing, Watchers: []api.WatcherCount{
+			{Name: "w0", Count: 1, Node: nodes[0].conf.ID}, {Name: "w1", Count: 1, Node: nodes[1].conf.ID},
+		}}
+		testutil.Eventually(t, testTimeout, func() error {
+			got := nodes[0].node.Calls(t.Context(), node.Caller{}, "")
+			if len(got.Calls) != 1 || got.Calls[0].Failed != 0.25 || !cmp.Equal(got.MissingNodes, missing) {
+				return fmt.Errorf("the calls are %+v", got)
+			}
+			if diff := cmp.Diff(want, nodes[0].node.Watchers(t.Context(), node.Caller{}, "payments")); diff != "" {
+				return fmt.Errorf("watchers (-want +got):\n%s", diff)
+			}
+			return nil
+		})
+	})
+}
