@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/doctor"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/diskspace"
+	"github.com/musterhq/muster/test/patch"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -129,7 +130,7 @@ func TestDoctorFindsTwoVersions(t *testing.T) {
 	longDoctorTest(t)
 	c := testcluster.StartProcesses(t, 3)
 	c.Nodes[2].Kill()
-	c.Nodes[2].SetOverlay(testutil.WriteOverlay(t, "../..", []testutil.SourceChange{
+	c.Nodes[2].SetOverlay(patch.WriteOverlay(t, "../..", []patch.SourceChange{
 		{File: "cmd/muster/server.go", Old: "c.Version = currentBuild().Version", New: `c.Version = "v1.1.0"`},
 	}))
 	c.Nodes[2].Start()

@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/patch"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 // In both versions of the program, health checks need commands of version 2. Only the newer one can read them, and
 // checkpoints with their results.
 var (
-	olderVersion = []testutil.SourceChange{{
+	olderVersion = []patch.SourceChange{{
 		File: "fsm/write.go",
 		Old:  "func (w Write) MinVersion() int { return 1 }",
 		New: `func (w Write) MinVersion() int {
@@ -25,7 +25,7 @@ var (
 	return 1
 }`,
 	}}
-	newerVersion = append([]testutil.SourceChange{
+	newerVersion = append([]patch.SourceChange{
 		{File: "fsm/operation.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
 		{File: "store/checkpoint/buckets.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
 		{File: "store/checkpoint/buckets.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
@@ -34,7 +34,7 @@ var (
 
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	older, newer := testutil.WriteOverlay(t, "../..", olderVersion), testutil.WriteOverlay(t, "../..", newerVersion)
+	older, newer := patch.WriteOverlay(t, "../..", olderVersion), patch.WriteOverlay(t, "../..", newerVersion)
 	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3")
 	for _, p := range c.Nodes {
 		p.SetOverlay(older)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/patch"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 // Each change must match the source and result in valid Go, and the tests must exist.
 func TestMutantsMatchSource(t *testing.T) {
 	for _, m := range mutants {
-		files, err := testutil.ApplyChanges(root, m.changes)
+		files, err := patch.ApplyChanges(root, m.changes)
 		if err != nil {
 			t.Errorf("%s, %s: %v", m.name, m.bug, err)
 		}
@@ -63,7 +64,7 @@ func TestMutantsAreFound(t *testing.T) {
 			continue
 		}
 		t.Run(m.name, func(t *testing.T) {
-			overlay := testutil.WriteOverlay(t, root, m.changes)
+			overlay := patch.WriteOverlay(t, root, m.changes)
 			for _, test := range m.tests {
 				if all {
 					r := test.run(t.Context(), "", testTimeout)
@@ -94,7 +95,7 @@ func TestStaleReads(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			test := pausedLeaderTest
 			test.env = []string{fmt.Sprintf("MUSTER_FAULTS=%d", trials)}
-			r := test.run(t.Context(), testutil.WriteOverlay(t, root, m.changes), 3*time.Hour)
+			r := test.run(t.Context(), patch.WriteOverlay(t, root, m.changes), 3*time.Hour)
 			t.Log(r.output)
 			// With VerifyLeader, stale reads are so rare that some hundred trials may find none.
 			if r.outcome == broken || r.outcome == passed && m.name == leaderByState.name {
@@ -172,7 +173,7 @@ func TestOutcomes(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			overlay := testutil.WriteOverlay(t, root, []testutil.SourceChange{
+			overlay := patch.WriteOverlay(t, root, []patch.SourceChange{
 				{File: "internal/crc32c/crc32c.go", Old: "crc32.Castagnoli)", New: test.replacement},
 			})
 			p := productTest{folder: "internal/crc32c", name: test.test}

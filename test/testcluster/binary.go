@@ -31,7 +31,7 @@ func Binary(t testing.TB) string {
 	return buildBinary(t, "")
 }
 
-// buildBinary builds the program with an overlay from [testutil.WriteOverlay]. Without one, the overlay is empty.
+// buildBinary builds the program with an overlay from [patch.WriteOverlay]. Without one, the overlay is empty.
 func buildBinary(t testing.TB, overlay string) string {
 	t.Helper()
 	programs.Lock()

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/patch"
 )
 
 // clockVariable is the environment variable with the name of the file that [Process.SetClock] writes.
@@ -25,7 +25,7 @@ type Clock struct {
 // monotonic clock is not affected, as when the clock of a machine is set.
 func ClockOverlay(t testing.TB, root string) string {
 	t.Helper()
-	return testutil.WriteOverlay(t, root, []testutil.SourceChange{
+	return patch.WriteOverlay(t, root, []patch.SourceChange{
 		{
 			File: filepath.Join(runtime.GOROOT(), "src/time/time.go"), //nolint:staticcheck // the tests run where they were built
 			Old:  "\tsec, nsec, mono := runtimeNow()\n",

@@ -268,7 +268,7 @@ func (p *Process) Wipe() {
 // AddFlags adds flags for the next start. If a flag is set twice, the last value counts.
 func (p *Process) AddFlags(flags ...string) { p.args = append(p.args, flags...) }
 
-// SetOverlay sets an overlay from [testutil.WriteOverlay] with which the program is built for the next start. An empty overlay
+// SetOverlay sets an overlay from [patch.WriteOverlay] with which the program is built for the next start. An empty overlay
 // means the unchanged source.
 func (p *Process) SetOverlay(path string) { p.overlay = path }
 

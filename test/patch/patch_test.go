@@ -1,11 +1,11 @@
-package testutil_test
+package patch_test
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/patch"
 )
 
 func TestApplyChangesRequiresOneMatch(t *testing.T) {
@@ -14,7 +14,7 @@ func TestApplyChangesRequiresOneMatch(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(root, "x.go"), []byte(source), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		files, err := testutil.ApplyChanges(root, []testutil.SourceChange{{File: "x.go", Old: "a == b", New: "true"}})
+		files, err := patch.ApplyChanges(root, []patch.SourceChange{{File: "x.go", Old: "a == b", New: "true"}})
 		if files["x.go"] != want || (err == nil) != (want != "") {
 			t.Errorf("%q became %q (%v), want %q", source, files["x.go"], err, want)
 		}

@@ -1,4 +1,5 @@
-package testutil
+// Package patch changes the source for one build, without changing the files on disk.
+package patch
 
 import (
 	"encoding/json"
@@ -12,7 +13,7 @@ import (
 // SourceChange replaces text in a source file of the product or of Go's standard library, for one build only. If Old is
 // empty, it adds a new file.
 type SourceChange struct {
-	File     string // absolute, or relative to the root of the module
+	File     string // absolute, or relative to the root of the repository
 	Old, New string // Old must be in the file exactly once
 }
 
