@@ -1,9 +1,6 @@
 package registry
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // DefaultMaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
 // instance is registered again in time, so that the restart of a program does not undo the decision of an operator.
@@ -21,32 +18,36 @@ type Maintenance struct {
 // Validate returns an [InvalidError] unless the reason is a printable text of at most [MaxReasonBytes].
 func (m Maintenance) Validate() error { return validateText("reason", m.Reason, 0, MaxReasonBytes) }
 
-// retainedMaintenances holds the maintenances of the instances that were deregistered from a [Registry], the oldest first.
-type retainedMaintenances []retainedMaintenance
+// retainedMaintenances holds the maintenances of the instances that were deregistered from a [Registry].
+type retainedMaintenances map[instanceKey]retainedMaintenance
+
+type instanceKey struct{ service, id string }
 
 type retainedMaintenance struct {
-	service, id string
 	maintenance Maintenance
-	until       Time
+	since       Revision // of the deregistration
 }
 
 // add retains the maintenance of a deregistered instance.
-func (r *retainedMaintenances) add(i *Instance, now Time) {
-	if len(*r) == maxRetained {
-		*r = (*r)[1:]
+func (r retainedMaintenances) add(i *Instance, at Revision) {
+	if len(r) == maxRetained {
+		oldest, index := instanceKey{}, at.Index
+		for key, m := range r {
+			if m.since.Index < index {
+				oldest, index = key, m.since.Index
+			}
+		}
+		delete(r, oldest)
 	}
-	until := now + Time(DefaultMaintenanceRetention.Milliseconds())
-	*r = append(*r, retainedMaintenance{i.Service, i.ID, i.Maintenance, until})
+	r[instanceKey{i.Service, i.ID}] = retainedMaintenance{i.Maintenance, at}
 }
 
-// take removes and returns the maintenance of an instance. It is disabled if there is none.
-func (r *retainedMaintenances) take(service, id string, now Time) Maintenance {
-	*r = slices.DeleteFunc(*r, func(m retainedMaintenance) bool { return m.until <= now })
-	for n, m := range *r {
-		if m.service == service && m.id == id {
-			*r = slices.Delete(*r, n, n+1)
-			return m.maintenance
-		}
+// take removes and returns the maintenance of an instance. The result is disabled if there is none, or if it has ended.
+func (r retainedMaintenances) take(service, id string, now Time) Maintenance {
+	m := r[instanceKey{service, id}]
+	delete(r, instanceKey{service, id})
+	if now >= m.since.Time+Time(DefaultMaintenanceRetention.Milliseconds()) {
+		return Maintenance{}
 	}
-	return Maintenance{}
+	return m.maintenance
 }

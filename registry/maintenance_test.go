@@ -2,6 +2,7 @@ package registry_test
 
 import (
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,4 +38,21 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 			t.Error("the maintenance has not ended")
 		}
 	})
+}
+
+func TestOldestRetainedMaintenanceEndsAtTheLimit(t *testing.T) {
+	r := registry.New()
+	for n := range 10_001 {
+		id := strconv.Itoa(n)
+		_, err := r.Register(named("web", id))
+		err = errors.Join(err, r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}), r.Deregister("web", id))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for id, want := range map[string]error{"0": registry.ErrInstanceNotFound, "1": nil, "10000": nil} {
+		if err := r.SetMaintenance("web", id, registry.Maintenance{}); !errors.Is(err, want) {
+			t.Errorf("ending the maintenance of %s: got %v, want %v", id, err, want)
+		}
+	}
 }

@@ -1,6 +1,9 @@
 package registry
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // StatusAny in a [Query] selects instances with any status, including those in maintenance.
 const StatusAny Status = "any"
@@ -8,14 +11,14 @@ const StatusAny Status = "any"
 // Query selects instances of a service that match all of its fields. The zero Query is a plain discovery: it selects the
 // instances that are healthy and not in maintenance.
 type Query struct {
-	Status   Status // without instances in maintenance, except for [StatusAny]; empty means [Healthy]
+	Status   Status // empty means [Healthy]; only [StatusAny] selects instances in maintenance
 	Tags     []string
 	Zone     string
 	Metadata map[string]string
 	Filter   *Filter
 }
 
-// Validate checks the status.
+// Validate returns an [InvalidError] if no instance can have the status.
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
@@ -31,16 +34,8 @@ func (q Query) IsZero() bool {
 
 // Match reports whether the query selects an instance.
 func (q Query) Match(i *Instance) bool {
-	switch q.Status {
-	case StatusAny:
-	case "":
-		if !i.Discoverable() {
-			return false
-		}
-	default:
-		if i.Status != q.Status || i.Maintenance.Enabled {
-			return false
-		}
+	if q.Status != StatusAny && (i.Status != cmp.Or(q.Status, Healthy) || i.Maintenance.Enabled) {
+		return false
 	}
 	if q.Zone != "" && q.Zone != i.Zone {
 		return false
@@ -63,11 +58,15 @@ func (q Query) selectFrom(s *serviceVersion) []Instance {
 	if s == nil {
 		return nil
 	}
-	selected := make([]Instance, 0, s.Len())
+	matching := make([]*Instance, 0, 64) // Instances are large, so they are copied only when their number is known.
 	for i := range s.all {
 		if q.Match(i) {
-			selected = append(selected, *i)
+			matching = append(matching, i)
 		}
+	}
+	selected := make([]Instance, len(matching))
+	for n, i := range matching {
+		selected[n] = *i
 	}
 	return selected
 }

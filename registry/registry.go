@@ -12,7 +12,7 @@ import (
 // Registry is a service registry for one process. All methods are safe for concurrent use. Those that only read take no
 // lock. The instances that they return share their tags, maps, leases and checks with all readers: do not change these.
 type Registry struct {
-	services atomic.Pointer[version[*serviceVersion]] // by name; none is empty
+	services atomic.Pointer[registryVersion]
 
 	mu       sync.Mutex // held by writers
 	retained retainedMaintenances
@@ -25,7 +25,14 @@ type version[T any] struct {
 	changed chan struct{} // closed after the next change that watchers see
 }
 
+// serviceVersion has the instances of a service by ID.
 type serviceVersion = version[*Instance]
+
+// registryVersion has the services by name. None of them is empty.
+type registryVersion struct {
+	version[*serviceVersion]
+	added chan struct{} // closed after the next service was added
+}
 
 func newVersion[T any]() *version[T] {
 	return &version[T]{Tree: iradix.New[T](), changed: make(chan struct{})}
@@ -44,8 +51,8 @@ func (v *version[T]) all(yield func(T) bool) {
 
 // New returns an empty Registry.
 func New() *Registry {
-	r := &Registry{}
-	r.services.Store(newVersion[*serviceVersion]())
+	r := &Registry{retained: retainedMaintenances{}}
+	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), make(chan struct{})})
 	return r
 }
 
@@ -53,11 +60,11 @@ func New() *Registry {
 // [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is
 // [ErrInvalid] or [ErrSuperseded].
 //
-// Registering the same document again only starts a new lease. Another document keeps the maintenance, the last report and
-// the results of checks with the same definition. But the report and the results are dropped if the address or the port has
-// changed, or if the lease has expired: they describe another process.
+// Registering an instance again with the same fields changes nothing that watchers see. With other fields, the instance keeps
+// its maintenance, its last report, and the results of checks whose definition is the same. But it loses the report and the
+// results if its address or port has changed, because they describe another process.
 //
-// Another [Instance.RegistrationID] is a change too. A registration without an ID keeps the current one.
+// A new [Instance.RegistrationID] counts as a change. An empty one keeps the current one.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
 	i = i.Normalize()
 	if err := i.Validate(); err != nil {
@@ -87,7 +94,7 @@ func (r *Registry) Deregister(service, id string) error {
 			return nil, instanceNotFound(service, id)
 		}
 		if old.Maintenance.Enabled {
-			r.retained.add(old, at.Time)
+			r.retained.add(old, at)
 		}
 		return nil, nil
 	})
@@ -140,11 +147,15 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	}
 
 	if old == nil || next == nil || old.ModifyIndex != next.ModifyIndex {
-		// Deferred, so that the watchers find the new version.
+		// The channels are closed at the end, so that the watchers find the new version.
 		defer close(service.changed)
 		defer close(services.changed)
 		service.changed, services.changed = make(chan struct{}), make(chan struct{})
 		service.index = services.index
+	}
+	if service.Len() == 0 {
+		defer close(services.added)
+		services.added = make(chan struct{})
 	}
 	if next != nil {
 		service.Tree, _, _ = service.Insert([]byte(id), next)
@@ -161,7 +172,7 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 }
 
 // Discover returns the instances of a service that are healthy and not in maintenance, sorted by ID. The error is
-// [ErrServiceNotFound], or [ErrNoHealthyInstances] if the service has other instances only.
+// [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances qualifies.
 func (r *Registry) Discover(service string) ([]Instance, error) {
 	s := r.services.Load().get(service)
 	if s == nil {
@@ -190,6 +201,16 @@ func (r *Registry) Instance(service, id string) (Instance, error) {
 		return *i, nil
 	}
 	return Instance{}, instanceNotFound(service, id)
+}
+
+// Services returns the sorted names of all services. A service exists while it has an instance with any status.
+func (r *Registry) Services() []string {
+	var names []string
+	for s := range r.services.Load().all {
+		_, first, _ := s.Root().Minimum()
+		names = append(names, first.Service)
+	}
+	return names
 }
 
 // Index returns the index of the last change of any instance. The first change has the index 1.

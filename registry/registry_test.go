@@ -3,6 +3,8 @@ package registry_test
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -223,4 +225,33 @@ func stored(t testing.TB, index uint64, i registry.Instance) *registry.Instance 
 		t.Fatal(err)
 	}
 	return next
+}
+
+func TestServices(t *testing.T) {
+	reg := registry.New()
+	for _, i := range []registry.Instance{named("b", "1"), named("a", "1"), named("a", "2"), named("c", "1")} {
+		if _, err := reg.Register(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := reg.Deregister("c", "1"); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := reg.Services(), []string{"a", "b"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSelectAllocatesOnlyForMatches(t *testing.T) {
+	reg := registry.New()
+	for n := range 100 {
+		i := registered(n)
+		i.Zone = strconv.Itoa(n)
+		if _, err := reg.Register(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := reg.Select("payments", registry.Query{Zone: "7"}); len(got) != 1 || cap(got) != 1 {
+		t.Errorf("got %d instances with memory for %d, want 1 and 1", len(got), cap(got))
+	}
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Revision is the index and the time of a change. Its methods are the rules for one instance, which a [Registry] shares with
-// the Muster server. Programs that only use a registry do not need it.
+// Revision is the index and the time of a change. Programs that only use a registry do not need it. A [Registry] and the
+// Muster server both change instances with its methods, so that they follow the same rules.
 //
 // Each method returns the next version of an instance, or old itself if nothing changes. It neither modifies old nor
 // validates its arguments. [Instance.ModifyIndex] changes only if watchers must see the change.
@@ -18,6 +18,8 @@ type Revision struct {
 
 // Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new. The error is
 // [ErrSuperseded].
+//
+// Every registration starts a new lease. If the old lease has expired, the report and the results of checks are dropped.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
@@ -93,7 +95,7 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	return &next, nil
 }
 
-// SetMaintenance starts or ends a maintenance. One that has ended has no reason.
+// SetMaintenance starts or ends a maintenance. It ignores the reason unless m is enabled.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	if !m.Enabled {
 		m.Reason = ""
@@ -123,7 +125,7 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// markModified completes a version that watchers must see.
+// markModified sets the index, the status and the times of a new version that watchers must see.
 func (r Revision) markModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

@@ -29,7 +29,7 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 			services := r.services.Load()
 			s := services.get(service)
 			snapshot := Snapshot{Service: service, Instances: Query{Status: StatusAny}.selectFrom(s)}
-			changed := services.changed // Any change may create the service.
+			changed := services.added
 			if s != nil {
 				snapshot.Index, changed = s.index, s.changed
 			} else if existed {
@@ -47,7 +47,8 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 	}
 }
 
-// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do not change them.
+// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do not change them. Each
+// version is a new list of all instances, so the consumer of a large registry should pause between versions.
 func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 	return func(yield func([]*Instance) bool) {
 		for ctx.Err() == nil {

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -243,6 +243,36 @@ func TestWatchAll(t *testing.T) {
 		}
 		if want := []string{"", "a1 a2 b1"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+// waitCounter is a context that counts how often a watch starts to wait.
+type waitCounter struct {
+	context.Context
+	waits atomic.Int32
+}
+
+func (c *waitCounter) Done() <-chan struct{} {
+	c.waits.Add(1)
+	return c.Context.Done()
+}
+
+func TestWritesDoNotWakeWatchOfMissingService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg, ctx := registry.New(), &waitCounter{Context: t.Context()}
+		go func() {
+			for range reg.Watch(ctx, "missing") {
+			}
+		}()
+		for n := range 10 {
+			if _, err := reg.Register(registered(n)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		if waits := ctx.waits.Load(); waits > 2 {
+			t.Errorf("the watch has waited %d times; want at most 2: at its start, and after a service was added", waits)
 		}
 	})
 }
