@@ -83,7 +83,6 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 			report.Status = registry.Healthy // Only checks can have warnings.
 		}
 	}
-	if report.Status != r.Check.Status || report.Output != r.Check.Output {
-		_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report) // This fails if the instance was just deregistered.
-	}
+	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new output.
+	_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report) // This fails if the instance was just deregistered.
 }

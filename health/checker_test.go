@@ -77,6 +77,10 @@ func TestInstanceWithoutChecks(t *testing.T) {
 		waitFor(t, reg, func(i registry.Instance) bool { return i.Reported == registry.Report{Status: status, Output: output} })
 	}
 	expect(registry.Healthy, "200 OK")
+	code.Store(http.StatusAccepted)
+	expect(registry.Healthy, "202 Accepted")
+	code.Store(http.StatusOK)
+	expect(registry.Healthy, "200 OK")
 	code.Store(http.StatusInternalServerError)
 	expect(registry.Unhealthy, "500 Internal Server Error")
 	code.Store(http.StatusTooManyRequests)
