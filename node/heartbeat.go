@@ -75,7 +75,7 @@ func validateHeartbeat(h api.Heartbeat) error {
 	case len(h.Digest) > api.MaxDigest:
 		return invalid("digest", "is longer than %d characters; use the value of the header %s", api.MaxDigest, api.HeaderDigest)
 	}
-	return registry.ValidateRegistrationID("registration_id", h.RegistrationID)
+	return registry.ValidateRegistrationID(h.RegistrationID)
 }
 
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if

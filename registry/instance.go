@@ -48,7 +48,7 @@ type Instance struct {
 
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"` // of the first registration
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"` // of the last change that watchers see
-	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`   // of the last registration that changed the document
+	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`   // of the last registration that was a change
 
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
@@ -134,10 +134,6 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-func sameTags(a, b []string) bool {
-	return sameSet(a, b, func(x, y string) bool { return x == y })
-}
-
 // sameDocument reports whether the client's fields of two instances are equal, except for the registration ID.
 func (i *Instance) sameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
@@ -146,7 +142,7 @@ func (i *Instance) sameDocument(other *Instance) bool {
 		i.Port == other.Port &&
 		i.Zone == other.Zone &&
 		i.Weight == other.Weight &&
-		sameTags(i.Tags, other.Tags) &&
+		sameSet(i.Tags, other.Tags, func(a, b string) bool { return a == b }) &&
 		maps.Equal(i.Metadata, other.Metadata) &&
 		(i.Lease == nil) == (other.Lease == nil) &&
 		(i.Lease == nil || i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter) &&

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, texts and checks. An [InvalidError] tells any limit that a field exceeds.
+// Limits of names, texts and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
 const (
 	MaxNameBytes    = 128   // of a service, and of an instance ID
 	MaxOutputBytes  = 4_096 // of a report; [Report.Normalize] removes the rest
@@ -69,7 +69,7 @@ func (i *Instance) Validate() error {
 		i.validateMetadata(),
 		i.Lease.validate(),
 		i.validateChecks(),
-		ValidateRegistrationID("registration_id", i.RegistrationID),
+		ValidateRegistrationID(i.RegistrationID),
 	)
 }
 
@@ -150,9 +150,9 @@ func ValidateNames(service, id string) error {
 	return cmp.Or(validateName("service", service), validateName("id", id))
 }
 
-// ValidateRegistrationID returns an [InvalidError] for a field unless s is empty or a name of up to
-// 64 bytes; see [ValidName].
-func ValidateRegistrationID(field, s string) error {
+// ValidateRegistrationID returns an [InvalidError] unless s is empty or a name of up to 64 bytes; see [ValidName].
+func ValidateRegistrationID(s string) error {
+	const field = "registration_id"
 	switch {
 	case s == "":
 		return nil

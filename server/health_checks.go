@@ -28,12 +28,9 @@ func (s *Server) createChecker() {
 			return peers
 		},
 	})
-	s.member.Handle(check.CallPing, func(ctx context.Context, request []byte) ([]byte, error) {
+	s.member.Handle(check.CallPing, func(context.Context, []byte) ([]byte, error) {
 		// This node does not know new instances if only other nodes receive new writes. Then the others must check them.
-		if err := s.node.MissesWrites(); err != nil {
-			return nil, err
-		}
-		return s.checker.HandlePing(ctx, request)
+		return nil, s.node.MissesWrites()
 	})
 	s.member.Handle(check.CallConfirm, s.checker.HandleConfirm)
 }

@@ -73,7 +73,7 @@ func (c *Checker) watchPeers(ctx context.Context) {
 				lastAnswers[id] = time.Now()
 			}
 		}
-		for _, id := range c.ping(ctx, peers) {
+		for id := range c.callAll(ctx, peers, CallPing, nil, pingTimeout) {
 			lastAnswers[id] = time.Now()
 		}
 		alive := slices.DeleteFunc(peers, func(id string) bool { return time.Since(lastAnswers[id]) > peerTimeout })
@@ -85,25 +85,3 @@ func (c *Checker) watchPeers(ctx context.Context) {
 		}
 	}
 }
-
-// ping returns the peers that answer.
-func (c *Checker) ping(ctx context.Context, peers []string) (answered []string) {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range peers {
-		calls.Go(func() {
-			if _, err := c.config.Cluster.Call(ctx, id, CallPing, nil); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				answered = append(answered, id)
-			}
-		})
-	}
-	calls.Wait()
-	return answered
-}
-
-// HandlePing answers [CallPing].
-func (c *Checker) HandlePing(context.Context, []byte) ([]byte, error) { return nil, nil }

@@ -11,7 +11,7 @@ import (
 
 // The calls between nodes, and the methods that answer them.
 const (
-	CallPing    = "check-ping"    // [Checker.HandlePing]
+	CallPing    = "check-ping"    // the server answers without an error if the node can run checks
 	CallConfirm = "check-confirm" // [Checker.HandleConfirm]
 	CallReport  = "check-report"  // [Evaluator.HandleReport]; for the leader
 )
@@ -67,6 +67,28 @@ func (c *Checker) Run(ctx context.Context) {
 	running.Go(func() { c.watchPeers(ctx) })
 	running.Go(func() { c.sendReports(ctx) })
 	c.Scheduler.Run(ctx)
+}
+
+// callAll calls nodes at the same time. It returns the answers of those that succeed within the timeout, by Raft ID.
+func (c *Checker) callAll(
+	ctx context.Context, nodes []string, name string, request []byte, timeout time.Duration,
+) map[string][]byte {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	answers := map[string][]byte{}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, id := range nodes {
+		calls.Go(func() {
+			if answer, err := c.config.Cluster.Call(ctx, id, name, request); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[id] = answer
+			}
+		})
+	}
+	calls.Wait()
+	return answers
 }
 
 // Outcomes returns how many runs had an outcome.

@@ -265,7 +265,8 @@ func (n *testNode) Call(ctx context.Context, id, name string, request []byte) ([
 		return nil, errors.New("unreachable")
 	}
 	return map[string]func(context.Context, []byte) ([]byte, error){
-		CallPing: other.checker.HandlePing, CallConfirm: other.checker.HandleConfirm, CallReport: other.evaluator.HandleReport,
+		CallPing:    func(context.Context, []byte) ([]byte, error) { return nil, nil },
+		CallConfirm: other.checker.HandleConfirm, CallReport: other.evaluator.HandleReport,
 	}[name](ctx, request)
 }
 

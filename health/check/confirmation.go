@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
@@ -68,23 +67,12 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answer
 	if err != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.Check.Timeout)+confirmDelay)
-	defer cancel()
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range nodes {
-		calls.Go(func() {
-			var answer confirmation
-			response, err := c.config.Cluster.Call(ctx, id, CallConfirm, request)
-			if err != nil || json.Unmarshal(response, &answer) != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
+	for _, response := range c.callAll(ctx, nodes, CallConfirm, request, time.Duration(r.Check.Timeout)+confirmDelay) {
+		var answer confirmation
+		if json.Unmarshal(response, &answer) == nil {
 			answers = append(answers, answer)
-		})
+		}
 	}
-	calls.Wait()
 	slices.SortFunc(answers, func(a, b confirmation) int { return strings.Compare(a.Node, b.Node) }) // for a stable output
 	return answers
 }

@@ -114,7 +114,7 @@ func (e *Evaluator) evaluate(
 		}
 		update := e.update(state, now, i, c, &r)
 		if update.Validate() != nil {
-			continue // The log would refuse the other results with it.
+			continue // One invalid operation would make the whole proposal fail.
 		}
 		if c.Preserved && update.Preserved && !r.Refresh {
 			continue // At most the output has changed, which is not worth a log entry for each run.
@@ -157,12 +157,11 @@ func (e *Evaluator) update(
 	return update
 }
 
-// Changes returns how many checks changed while this node was the leader. Preserved returns how many of them stayed in
-// discovery because of the limit for timeouts. Damped returns how many reports were rejected because of flapping.
+// Changes returns how many checks changed while this node was the leader.
 func (e *Evaluator) Changes() uint64 { return e.changes.Load() }
 
-// Preserved is described at [Evaluator.Changes].
+// Preserved returns how many of the changed checks stayed in discovery because of the limit for timeouts.
 func (e *Evaluator) Preserved() uint64 { return e.preserved.Load() }
 
-// Damped is described at [Evaluator.Changes].
+// Damped returns how many results were rejected because the instance was flapping.
 func (e *Evaluator) Damped() uint64 { return e.damped.Load() }

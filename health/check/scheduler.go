@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -81,12 +82,12 @@ type Scheduler struct {
 	config     SchedulerConfig
 	fast, slow chan struct{} // one element for each running check
 	due        chan *task    // for goroutines that have finished another run
+	waiting    atomic.Int64  // checks that are due and wait until fewer others are running
 
 	mu        sync.Mutex
 	instances map[instanceKey]*scheduledInstance // those that have checks
 	execute   func(*task)                        // nil unless Run is running
 	running   sync.WaitGroup
-	waiting   int       // checks that are due and wait until fewer others are running
 	nextNew   time.Time // when the next new check may run
 }
 
@@ -199,7 +200,7 @@ type Stats struct {
 func (s *Scheduler) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stats := Stats{Running: len(s.fast) + len(s.slow), Waiting: s.waiting}
+	stats := Stats{Running: len(s.fast) + len(s.slow), Waiting: int(s.waiting.Load())}
 	for _, i := range s.instances {
 		stats.Assigned += len(i.tasks)
 	}
@@ -343,17 +344,15 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 	if t.slow {
 		slots = s.slow
 	}
-	s.waiting++
 	s.mu.Unlock()
 
+	s.waiting.Add(1)
 	select {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
 	case <-ctx.Done():
 	}
-	s.mu.Lock()
-	s.waiting--
-	s.mu.Unlock()
+	s.waiting.Add(-1)
 
 	start := time.Now()
 	result := s.config.Prober.Probe(ctx, target)

@@ -81,7 +81,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	delete(m.forwarders, node)
 	m.mu.Unlock()
 	m.lessor.NodeUnreachable(node)
-	if answered { // Otherwise another node passes on its heartbeats, and each of them leads here.
+	if answered { // A node that never answers may still send heartbeats through another node. Do not log each time.
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}
 }

@@ -1,11 +1,11 @@
 package lease
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -17,7 +17,7 @@ const (
 	// handOverTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
 	handOverTimeout = 5 * time.Second
 
-	// agesPerLock is the number of ages that are passed to the lessor at once. Heartbeats wait for it.
+	// agesPerLock is the number of ages that are sent and passed to the lessor at once. Heartbeats wait meanwhile.
 	agesPerLock = 1024
 )
 
@@ -104,27 +104,20 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 	}
 	defer func() { _ = stream.Close() }()
 	decoder := json.NewDecoder(stream)
-	ages := make([]Age, 0, agesPerLock)
 	for {
-		var age Age
-		err := decoder.Decode(&age)
-		if err == nil {
-			ages = append(ages, age)
+		var ages []Age
+		if err := decoder.Decode(&ages); errors.Is(err, io.EOF) {
+			return count, nil
+		} else if err != nil {
+			return count, err
+		}
+		for _, age := range ages {
 			if age.Via != "" {
 				m.addForwarder(age.Via)
 			}
 		}
-		if len(ages) == agesPerLock || err != nil {
-			m.lessor.TakeOver(term, ages)
-			count += len(ages)
-			ages = ages[:0]
-		}
-		if errors.Is(err, io.EOF) {
-			return count, nil
-		}
-		if err != nil {
-			return count, err
-		}
+		m.lessor.TakeOver(term, ages)
+		count += len(ages)
 	}
 }
 
@@ -134,12 +127,10 @@ func (m *Manager) HandleHandOver(_ context.Context, request []byte, answer io.Wr
 	if err != nil {
 		return err
 	}
-	buffer := bufio.NewWriterSize(answer, 64<<10)
-	encoder := json.NewEncoder(buffer)
-	for _, age := range m.lessor.HandOver(term) {
-		if err := encoder.Encode(age); err != nil {
+	for ages := range slices.Chunk(m.lessor.HandOver(term), agesPerLock) {
+		if err := json.NewEncoder(answer).Encode(ages); err != nil {
 			return err
 		}
 	}
-	return buffer.Flush()
+	return nil
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -80,12 +81,17 @@ func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 func TestNewLeaderTakesOverAges(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		const ttl = 4 * time.Second
-		c.register("old", ttl, 0)
+		const old = agesPerLock + 1
+		for n := range old {
+			c.register(fmt.Sprint("old", n), ttl, 0)
+		}
 		time.Sleep(3 * time.Second)
 		c.register("new", ttl, 0)
 		c.elect("n2")
 		time.Sleep(1200 * time.Millisecond)
-		c.wantExpired("old", true)
+		for n := range old {
+			c.wantExpired(fmt.Sprint("old", n), true)
+		}
 		c.wantExpired("new", false)
 	})
 }

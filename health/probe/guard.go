@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"strings"
+	"slices"
 	"syscall"
 )
 
@@ -89,15 +89,10 @@ func (g *Guard) isOwn(a netip.Addr, port uint16) bool {
 	if g.Own == nil {
 		return false
 	}
-	for _, own := range g.Own() {
-		if own.Port() != port {
-			continue
-		}
-		if ownAddress := own.Addr().WithZone("").Unmap(); ownAddress == a || ownAddress.IsUnspecified() && isLocal(a) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(g.Own(), func(own netip.AddrPort) bool {
+		address := own.Addr().WithZone("").Unmap()
+		return own.Port() == port && (address == a || address.IsUnspecified() && isLocal(a))
+	})
 }
 
 // isLocal reports whether an address belongs to this machine. If its addresses can't be listed, any may be.
@@ -109,12 +104,10 @@ func isLocal(a netip.Addr) bool {
 	if err != nil {
 		return true
 	}
-	for _, address := range addresses {
-		if p, err := netip.ParsePrefix(address.String()); err == nil && p.Addr().WithZone("").Unmap() == a {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(addresses, func(address net.Addr) bool {
+		p, err := netip.ParsePrefix(address.String())
+		return err == nil && p.Addr().Unmap() == a
+	})
 }
 
 var (
@@ -174,30 +167,10 @@ func embeddedIPv4(a netip.Addr) (embedded []netip.Addr) {
 
 // contains reports whether one of the networks contains an address, which must not be IPv4-mapped.
 func contains(networks []netip.Prefix, a netip.Addr) bool {
-	for _, p := range networks {
+	return slices.ContainsFunc(networks, func(p netip.Prefix) bool {
 		if p.Addr().Is4In6() && p.Bits() >= 96 {
 			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
 		}
-		if p.Contains(a) {
-			return true
-		}
-	}
-	return false
-}
-
-// ParsePrefix parses a network such as "10.0.0.0/8", or a single address.
-func ParsePrefix(s string) (netip.Prefix, error) {
-	if strings.Contains(s, "/") {
-		p, err := netip.ParsePrefix(s)
-		if err != nil {
-			return netip.Prefix{}, fmt.Errorf("%q is not a network such as 10.0.0.0/8 or fd00::/8", s)
-		}
-		return p.Masked(), nil
-	}
-	a, err := netip.ParseAddr(s)
-	if err != nil || a.Zone() != "" {
-		return netip.Prefix{}, fmt.Errorf("%q is neither an address nor a network such as 10.0.0.0/8 or fd00::/8", s)
-	}
-	a = a.Unmap()
-	return netip.PrefixFrom(a, a.BitLen()), nil
+		return p.Contains(a)
+	})
 }

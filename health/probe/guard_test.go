@@ -40,11 +40,7 @@ func TestGuardForbidsByDefault(t *testing.T) {
 func TestGuardExceptions(t *testing.T) {
 	prefixes := func(all ...string) (of []netip.Prefix) {
 		for _, s := range all {
-			p, err := probe.ParsePrefix(s)
-			if err != nil {
-				t.Fatal(err)
-			}
-			of = append(of, p)
+			of = append(of, netip.MustParsePrefix(s))
 		}
 		return of
 	}
@@ -64,8 +60,8 @@ func TestGuardExceptions(t *testing.T) {
 	}{
 		"loopback if the node listens on loopback":   {probe.Guard{Loopback: true}, "127.0.0.1:80", true},
 		"link-local if the node listens on loopback": {probe.Guard{Loopback: true}, "169.254.1.1:80", false},
-		"allowed address":                   {probe.Guard{Allow: prefixes("169.254.1.1")}, "169.254.1.1:80", true},
-		"neighbor of an allowed address":    {probe.Guard{Allow: prefixes("169.254.1.1")}, "169.254.1.2:80", false},
+		"allowed address":                   {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.1:80", true},
+		"neighbor of an allowed address":    {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.2:80", false},
 		"allowed loopback":                  {probe.Guard{Allow: prefixes("127.0.0.0/8")}, "[::ffff:127.0.0.1]:80", true},
 		"denied network":                    {probe.Guard{Deny: ten}, "10.1.2.3:80", false},
 		"denied network, mapped":            {probe.Guard{Deny: ten}, "[::ffff:10.1.2.3]:80", false},
@@ -88,16 +84,5 @@ func TestGuardExceptions(t *testing.T) {
 		if err := c.guard.Check(netip.MustParseAddrPort(c.to)); (err == nil) != c.want {
 			t.Errorf("%s: %v; want allowed = %t", name, err, c.want)
 		}
-	}
-}
-
-func TestParsePrefix(t *testing.T) {
-	for _, s := range []string{"", "ten", "10.0.0.0/33", "10.0.0", "fe80::1%eth0", "fe80::%eth0/64"} {
-		if p, err := probe.ParsePrefix(s); err == nil {
-			t.Errorf("%q is %s; want an error", s, p)
-		}
-	}
-	if p, err := probe.ParsePrefix("10.1.2.3/8"); err != nil || p.String() != "10.0.0.0/8" {
-		t.Errorf("%s, %v; want 10.0.0.0/8", p, err)
 	}
 }

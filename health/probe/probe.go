@@ -56,11 +56,8 @@ func New(c Config) *Prober {
 	c.UserAgent = cmp.Or(c.UserAgent, "muster")
 	p := &Prober{config: c, transports: map[transportKind]*http.Transport{}}
 	p.dialer = net.Dialer{Resolver: c.Resolver, KeepAlive: -1, ControlContext: p.config.Guard.control}
-	for _, grpc := range []bool{false, true} {
-		for _, skipVerify := range []bool{false, true} {
-			kind := transportKind{grpc, skipVerify}
-			p.transports[kind] = p.newTransport(kind)
-		}
+	for _, kind := range []transportKind{{}, {skipVerify: true}, {grpc: true}, {grpc: true, skipVerify: true}} {
+		p.transports[kind] = p.newTransport(kind)
 	}
 	return p
 }

@@ -22,8 +22,7 @@ func (r ReportHealth) Target() (service, id string) { return r.Service, r.ID }
 
 // Validate checks the names and the report.
 func (r ReportHealth) Validate() error {
-	return cmp.Or(registry.ValidateNames(r.Target()), registry.ValidateRegistrationID("registration_id", r.RegistrationID),
-		r.Report.Validate(r.Check))
+	return cmp.Or(registry.ValidateNames(r.Target()), registry.ValidateRegistrationID(r.RegistrationID), r.Report.Validate(r.Check))
 }
 
 // Next implements [Operation].

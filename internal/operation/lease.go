@@ -1,8 +1,6 @@
 package operation
 
-import (
-	"github.com/musterhq/muster/registry"
-)
+import "github.com/musterhq/muster/registry"
 
 // LeaseName identifies the lease that an operation is about. The operation has no effect if the instance has another lease
 // by now, so it may be applied late or twice. Heartbeats are not operations; see package health/lease.
@@ -13,6 +11,9 @@ type LeaseName struct {
 
 // Target returns the instance that has the lease.
 func (l LeaseName) Target() (service, id string) { return l.Service, l.ID }
+
+// Lease returns the name from any operation that embeds it.
+func (l LeaseName) Lease() LeaseName { return l }
 
 // isLeaseOf reports whether an instance still has this lease.
 func (l LeaseName) isLeaseOf(i *registry.Instance) bool {

@@ -51,8 +51,7 @@ func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
 
 // Validate checks the names and the precondition.
 func (d Deregister) Validate() error {
-	return cmp.Or(registry.ValidateNames(d.Target()), d.If.validate(),
-		registry.ValidateRegistrationID("registration_id", d.RegistrationID))
+	return cmp.Or(registry.ValidateNames(d.Target()), d.If.validate(), registry.ValidateRegistrationID(d.RegistrationID))
 }
 
 // Next implements [Operation].

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -63,15 +64,8 @@ func newMonitor(
 
 // Run measures every second until ctx is done. If a measurement fails, the previous one stays valid.
 func (m *Monitor) Run(ctx context.Context) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
 	failing := false
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
+	for pause.For(ctx, interval) {
 		err := m.update()
 		if err != nil && !failing {
 			m.logger.Error("can't measure the free disk space", "error", err)
