@@ -40,7 +40,7 @@ func expect(t *testing.T, s *clienttest.Server, exchanges []exchange) {
 		body, err := io.ReadAll(response.Body)
 		_ = response.Body.Close()
 		if err != nil || response.StatusCode != e.status || !strings.Contains(string(body), e.want) {
-			t.Fatalf("%+v: got %d %s, %v", e, response.StatusCode, body, err)
+			t.Fatalf("%+v: got %d %s, %v; want %d with %q", e, response.StatusCode, body, err, e.status, e.want)
 		}
 	}
 }
@@ -121,13 +121,13 @@ func TestOldClientLeavesItsSuccessorAlone(t *testing.T) {
 				t.Errorf("error %v, want %v; status %+v", err, want, last)
 			}
 			if _, err := old.Register(ctx, instance("p1")); !errors.Is(err, registry.ErrSuperseded) {
-				t.Errorf("another registration: %v", err)
+				t.Errorf("another registration: %v; want ErrSuperseded", err)
 			}
 			if err := r.Close(ctx); err != nil {
 				t.Error(err)
 			}
 			if all := s.Instances("payments"); len(all) != 1 || all[0].Port != moved.Port || !all[0].Discoverable() {
-				t.Errorf("registered: %+v", all)
+				t.Errorf("registered: %+v; want one discoverable instance with port %d", all, moved.Port)
 			}
 		})
 	}

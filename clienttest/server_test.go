@@ -44,7 +44,7 @@ func TestClientSeesChangesOfTheTest(t *testing.T) {
 	s := newServer(t)
 	c := s.Client()
 	if _, err := c.Discover(t.Context(), "payments"); !errors.Is(err, registry.ErrServiceNotFound) {
-		t.Errorf("an empty registry: %v", err)
+		t.Errorf("an empty registry: %v; want ErrServiceNotFound", err)
 	}
 	s.Register(instance("p1"))
 	s.Register(instance("p2"))
@@ -54,7 +54,7 @@ func TestClientSeesChangesOfTheTest(t *testing.T) {
 	s.Deregister("payments", "p2")
 	eventually(t, c, 0)
 	if all := s.Instances("payments"); len(all) != 1 || all[0].ID != "p1" || s.Instances("orders") != nil {
-		t.Errorf("registered: %+v", all)
+		t.Errorf("registered: %+v; want only p1 of payments", all)
 	}
 }
 
@@ -73,10 +73,10 @@ func TestRegistrations(t *testing.T) {
 	_ = crashing.Close()
 	eventually(t, watching, 1)
 	if err := r.Drain(t.Context()); err != nil {
-		t.Errorf("drain: %v", err)
+		t.Errorf("drain: %v; want no error", err)
 	}
 	if _, err := watching.Discover(t.Context(), "payments"); !errors.Is(err, registry.ErrNoHealthyInstances) {
-		t.Errorf("after the drain: %v", err)
+		t.Errorf("after the drain: %v; want ErrNoHealthyInstances", err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestClientsUseTheirCacheAfterAStop(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := c.DiscoverWith(ctx, "payments"); err == nil {
-		t.Error("a server answered after it was stopped")
+		t.Error("a server answered after it was stopped; want an error")
 	}
 }
 
@@ -104,7 +104,7 @@ func TestClientsKnowAChangeWhenItReturns(t *testing.T) {
 			s.ReportHealth("payments", "p1", "", status)
 			for _, c := range clients {
 				if i, err := c.Discover(t.Context(), "payments"); (len(i) == 1) != (status == registry.Healthy) {
-					t.Fatalf("%s after %s: %d instances, %v", status, time.Since(start), len(i), err)
+					t.Fatalf("%s after %s: %d instances, %v; want the instance only while it is healthy", status, time.Since(start), len(i), err)
 				}
 			}
 		}
@@ -115,7 +115,7 @@ func TestInvalidInstancePanics(t *testing.T) {
 	s := newServer(t)
 	defer func() {
 		if text := fmt.Sprint(recover()); !strings.Contains(text, "port") {
-			t.Errorf("recovered %q", text)
+			t.Errorf("recovered %q; want a panic about the port", text)
 		}
 	}()
 	s.Register(registry.Instance{Service: "payments", Address: "127.0.0.1"})

@@ -21,11 +21,11 @@ func TestClusterAndSelf(t *testing.T) {
 	f.register("payments", "payments-1")
 	cluster := decode[api.Cluster](f.get("/v1/cluster").wantStatus(200))
 	if cluster.ID != "01CLUSTER" || cluster.CommitIndex != 1 || cluster.Nodes == nil {
-		t.Errorf("got %+v", cluster)
+		t.Errorf("got %+v; want cluster 01CLUSTER at index 1 with its nodes", cluster)
 	}
 	f.node.clusterErr = fault.ErrTimeout
 	if got := decode[api.Self](f.get("/v1/cluster/self").wantStatus(200)); got.ID != "n1" || got.AppliedIndex != 1 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v; want n1 at index 1", got)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestClusterEvents(t *testing.T) {
 		}
 		got := decode[api.ClusterEventList](f.get("/v1/cluster/events?until=90m&limit=1").wantStatus(200))
 		if len(got.Events) != 1 || !got.Events[0].Time.Equal(now.Add(-2*time.Hour)) {
-			t.Errorf("until returned %+v", got.Events)
+			t.Errorf("until returned %+v; want only the event of two hours ago", got.Events)
 		}
 		for _, query := range []string{"since=yesterday", "since=-1h", "limit=0", "limit=x", "until=2h&since=1h"} {
 			f.get("/v1/cluster/events?"+query).wantProblem(api.CodeInvalidRequest, strings.Split(query, "=")[0])
@@ -78,7 +78,7 @@ func TestInitCluster(t *testing.T) {
 		f.call("POST", "/v1/cluster", body).wantStatus(201).wantBody(`{"id":"01CLUSTER","voters":["n1","n2"]}`)
 	}
 	if want := []string{"init, force true", "init, force false", "init, force false"}; !slices.Equal(f.node.membershipCalls, want) {
-		t.Errorf("the node received %q", f.node.membershipCalls)
+		t.Errorf("the node received %q; want %q", f.node.membershipCalls, want)
 	}
 	f.node.clusterErr = fmt.Errorf("%w: the node is a member", fault.ErrConflict)
 	f.call("POST", "/v1/cluster", "").wantFailedWrite(api.CodeConflict, api.NotApplied, "is a member")
@@ -92,7 +92,7 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 	for _, query := range []string{"", "?force=true", "?force=false"} {
 		got := decode[api.RemoveNodeResponse](f.call("DELETE", "/v1/cluster/nodes/n2"+query, "").wantStatus(200))
 		if got.ID != "n2" || got.RaftID != "R-n2" {
-			t.Errorf("got %+v", got)
+			t.Errorf("got %+v; want n2 with the Raft ID R-n2", got)
 		}
 	}
 	f.call("DELETE", "/v1/cluster/nodes/n2?force=perhaps", "").wantProblem(api.CodeInvalidRequest, "force")
@@ -101,7 +101,7 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 		`transfer "n2"`, `transfer ""`, `transfer ""`,
 		`remove "n2", force false`, `remove "n2", force true`, `remove "n2", force false`,
 	}; !slices.Equal(f.node.membershipCalls, want) {
-		t.Errorf("the node received %q", f.node.membershipCalls)
+		t.Errorf("the node received %q; want %q", f.node.membershipCalls, want)
 	}
 	for code, err := range map[api.Code]error{
 		api.CodeConflict: fault.ErrConflict, api.CodeNodeNotFound: fault.ErrNodeNotFound, api.CodeNoLeader: fault.ErrNoLeader,

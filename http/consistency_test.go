@@ -55,7 +55,7 @@ func TestReadsFailUntilNodeHasCaughtUp(t *testing.T) {
 	// A linearizable read does not depend on what the node has known before.
 	r := f.get(instance1 + "?consistency=linearizable&max_stale=1m").wantStatus(200)
 	if got := r.Header().Get(api.HeaderAge); len(got) > 4 {
-		t.Errorf("the age of a linearizable read is %s ms", got)
+		t.Errorf("the age of a linearizable read is %s ms; want less than 10 s", got)
 	}
 }
 
@@ -139,7 +139,7 @@ func TestIndexOfAnotherClusterIsRefused(t *testing.T) {
 	r := f.get("/v1/services?min_index=1&cluster=01OTHER")
 	r.wantProblem(api.CodeNotReady)
 	if cluster, ok := r.Header()[api.HeaderCluster]; ok {
-		t.Errorf("the response has the cluster %q", cluster)
+		t.Errorf("the response has the cluster %q; want no such header", cluster)
 	}
 }
 
@@ -202,11 +202,11 @@ func loseLeader(f *fixture)      { f.node.clusterErr = fault.ErrNoLeader }
 func TestLongPollReturnsWhenServiceChanges(t *testing.T) {
 	r := pollTest{after: registerSecond, target: "/v1/services/payments?index=1"}.run(t)
 	if got := decode[api.DiscoverResponse](r); got.Index != 3 || len(got.Instances) != 2 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v; want index 3 and 2 instances", got)
 	}
 	r = pollTest{after: registerSecond, target: "/v1/services?index=2&wait=10m"}.run(t)
 	if got := decode[api.ServiceList](r); got.Index != 3 || got.Services[1].Instances != 2 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v; want index 3 and 2 instances", got)
 	}
 	pollTest{target: "/v1/services/payments?index=0"}.run(t)
 	pollTest{target: "/v1/services?index=1"}.run(t)
@@ -220,7 +220,7 @@ func TestLongPollTimesOutWithCurrentState(t *testing.T) {
 		r := pollTest{target: "/v1/services/payments?" + query, wait: wait}.run(t)
 		r.wantHeader(api.HeaderIndex, "2")
 		if got := decode[api.DiscoverResponse](r); got.Index != 1 || len(got.Instances) != 1 {
-			t.Errorf("%s: got %+v", query, got)
+			t.Errorf("%s: got %+v; want index 1 and 1 instance", query, got)
 		}
 	}
 	pollTest{target: "/v1/services?index=2&wait=2s", wait: 2 * time.Second}.run(t)
@@ -237,7 +237,7 @@ func TestLongPollsHaveJitter(t *testing.T) {
 		}
 	})
 	if len(timeouts) < 10 {
-		t.Errorf("20 long polls have %d different timeouts", len(timeouts))
+		t.Errorf("20 long polls have %d different timeouts; want at least 10", len(timeouts))
 	}
 }
 

@@ -101,7 +101,7 @@ func (f *fixture) put(service, id, body string) registry.Instance {
 	f.Helper()
 	r := f.call("PUT", api.PathInstance(service, id), body)
 	if r.Code != 200 && r.Code != 201 {
-		f.Fatalf("status %d: %s", r.Code, r.Body)
+		f.Fatalf("status %d, want 200 or 201: %s", r.Code, r.Body)
 	}
 	return decode[registry.Instance](r)
 }
@@ -176,11 +176,11 @@ func (r result) wantProblem(code api.Code, words ...string) api.Problem {
 		r.t.Fatalf("got %d %s, want %s: %s", r.Code, p.Code, code, p.Detail)
 	}
 	if retryAfter := r.Header().Get("Retry-After"); (retryAfter != "") != code.Retryable() {
-		r.t.Errorf("%s has the header Retry-After: %q", code, retryAfter)
+		r.t.Errorf("%s has the header Retry-After: %q; want it exactly if the code is retryable", code, retryAfter)
 	}
 	for _, word := range words {
 		if !strings.Contains(p.Detail, word) {
-			r.t.Errorf("%q is missing in the detail: %s", word, p.Detail)
+			r.t.Errorf("%q is missing in the detail: %s; want it there", word, p.Detail)
 		}
 	}
 	return p
@@ -197,11 +197,11 @@ func (r result) wantFailedWrite(code api.Code, outcome api.Outcome, words ...str
 func (r result) problem() api.Problem {
 	r.t.Helper()
 	if mediaType := r.Header().Get("Content-Type"); mediaType != api.TypeProblem {
-		r.t.Fatalf("status %d with type %q: %s", r.Code, mediaType, r.Body)
+		r.t.Fatalf("status %d with type %q: %s; want a problem document", r.Code, mediaType, r.Body)
 	}
 	p := decode[api.Problem](r)
 	if p.Type != "about:blank" || p.Title == "" || p.Status != r.Code || p.Detail == "" {
-		r.t.Errorf("incomplete problem: %s", r.Body)
+		r.t.Errorf("incomplete problem: %s; want type, title, status and detail", r.Body)
 	}
 	return p
 }
@@ -216,7 +216,7 @@ func (r result) wantCommonHeaders() {
 		r.wantHeader(name, want)
 	}
 	if r.Header().Get(api.HeaderIndex) == "" {
-		r.t.Errorf("the header %s is missing", api.HeaderIndex)
+		r.t.Errorf("the header %s is missing; want it in every response", api.HeaderIndex)
 	}
 }
 
@@ -226,7 +226,7 @@ func decode[T any](r result) T {
 	d := json.NewDecoder(strings.NewReader(r.Body.String()))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&v); err != nil {
-		r.t.Fatalf("%v: %s", err, r.Body)
+		r.t.Fatalf("%v: %s; want the JSON of a %T", err, r.Body, v)
 	}
 	return v
 }
@@ -296,7 +296,7 @@ func (n *network) readResponse(conn net.Conn) result {
 	}
 	response, err := nethttp.ReadResponse(bufio.NewReader(strings.NewReader(string(text))), nil)
 	if err != nil {
-		n.Fatalf("%v: %q", err, text)
+		n.Fatalf("%v: %q; want an HTTP response", err, text)
 	}
 	return n.record(response)
 }

@@ -12,11 +12,11 @@ func wantValidResponse(t *testing.T, r result) {
 	t.Helper()
 	switch {
 	case r.Code >= 500:
-		t.Fatalf("internal error: %d %s", r.Code, r.Body)
+		t.Fatalf("internal error: %d %s; want a status below 500", r.Code, r.Body)
 	case r.Code >= 400:
 		r.problem()
 	case r.Code >= 300 || r.Code < 200:
-		t.Fatalf("status %d, Location %q", r.Code, r.Header().Get("Location"))
+		t.Fatalf("status %d, Location %q; want a success or a client error", r.Code, r.Header().Get("Location"))
 	}
 }
 
@@ -37,17 +37,17 @@ func FuzzRegister(f *testing.F) {
 		wantValidResponse(t, r)
 		if r.Code >= 400 {
 			if f.node.Machine.State().Hash() != before {
-				t.Fatalf("applied in spite of the error %s", r.Body)
+				t.Fatalf("applied in spite of the error %s; want no change", r.Body)
 			}
 			return
 		}
 		// A registration returns what is stored, and this can be registered again without a change.
 		stored := f.get(instance1).wantStatus(200).Body.String()
 		if stored != r.Body.String() {
-			t.Fatalf("returned %s and stored %s", r.Body, stored)
+			t.Fatalf("returned %s and stored %s; want them equal", r.Body, stored)
 		}
 		if again := f.call("PUT", instance1, stored).wantStatus(200).Body.String(); again != stored {
-			t.Fatalf("registering %s again stored %s", stored, again)
+			t.Fatalf("registering %s again stored %s; want them equal", stored, again)
 		}
 	})
 }
@@ -62,7 +62,7 @@ func FuzzBatch(f *testing.F) {
 		r := f.call("POST", api.PathBatch, body)
 		wantValidResponse(t, r)
 		if r.Code >= 400 && f.node.Machine.State().Hash() != before {
-			t.Fatalf("applied in spite of the error %s", r.Body)
+			t.Fatalf("applied in spite of the error %s; want no change", r.Body)
 		}
 	})
 }

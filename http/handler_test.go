@@ -24,7 +24,7 @@ func wantInLog(t *testing.T, log *bytes.Buffer, words ...string) {
 	t.Helper()
 	for _, word := range words {
 		if !strings.Contains(log.String(), word) {
-			t.Errorf("%q is missing in the log: %s", word, log)
+			t.Errorf("%q is missing in the log: %s; want it there", word, log)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestPanicIsInternalError(t *testing.T) {
 	f.node.commitIndex = func() (uint64, error) { panic("secret cause") }
 	p := f.get("/v1/services?index=9").wantProblem(api.CodeInternal)
 	if p.Outcome != "" || strings.Contains(p.Detail, "secret") {
-		t.Errorf("got %+v", p)
+		t.Errorf("got %+v; want no outcome and no internal detail", p)
 	}
 	wantInLog(t, log, "secret cause", "handler_test.go", "route=services")
 	f.get("/healthz").wantStatus(200)
@@ -56,12 +56,12 @@ func TestHandlePanic(t *testing.T) {
 			defer func() {
 				err, _ := recover().(error)
 				if errors.Is(err, nethttp.ErrAbortHandler) != test.abort {
-					t.Errorf("the panic went on with %v", err)
+					t.Errorf("the panic went on with %v; want ErrAbortHandler: %t", err, test.abort)
 				}
 				if !test.abort {
 					result{recorder, t}.wantFailedWrite(api.CodeInternal, api.OutcomeUnknown)
 				} else if !test.started && recorder.Body.Len() > 0 {
-					t.Errorf("wrote %s", recorder.Body)
+					t.Errorf("wrote %s; want nothing", recorder.Body)
 				}
 			}()
 			defer newFixture(t).server.handler.handlePanic(w, httptest.NewRequest("PUT", instance1, nil))
@@ -77,7 +77,7 @@ func TestInternalErrorIsOnlyInLog(t *testing.T) {
 	f, log := newLoggingFixture(t, slog.LevelInfo)
 	f.node.submitErr = errors.New("open /var/lib/muster/raft.db: input/output error")
 	if p := f.call("PUT", instance1, minimalInstance).wantProblem(api.CodeInternal); strings.Contains(p.Detail, "raft.db") {
-		t.Errorf("the client sees %s", p.Detail)
+		t.Errorf("the client sees %s; want no internal detail", p.Detail)
 	}
 	wantInLog(t, log, "raft.db")
 }
@@ -86,7 +86,7 @@ func TestRequestsAreLoggedAtLevelDebug(t *testing.T) {
 	f, log := newLoggingFixture(t, slog.LevelInfo)
 	f.get("/v1/services/missing").wantStatus(404)
 	if log.Len() > 0 {
-		t.Errorf("logged at level info: %s", log)
+		t.Errorf("logged at level info: %s; want nothing", log)
 	}
 	f, log = newLoggingFixture(t, slog.LevelDebug)
 	f.get("/v1/services/a%0ab").wantStatus(400)
@@ -97,7 +97,7 @@ func TestUnknownLeaderHasNoHeader(t *testing.T) {
 	f := newFixture(t)
 	f.node.leader = ""
 	if leader, ok := f.get("/healthz").wantStatus(200).Header()[api.HeaderLeader]; ok {
-		t.Errorf("got the leader %q", leader)
+		t.Errorf("got the leader %q; want no such header", leader)
 	}
 }
 

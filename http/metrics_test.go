@@ -56,7 +56,7 @@ func TestClientsCannotCreateTimeSeries(t *testing.T) {
 	})
 	for name := range f.metrics() {
 		if strings.Contains(strings.ToLower(name), "invented") {
-			t.Errorf("a client created the time series %s", name)
+			t.Errorf("a client created the time series %s; want only labels that the server chooses", name)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func TestIdempotencyKeyIsPassedToNode(t *testing.T) {
 	f.call("PUT", instance1, minimalInstance, "Idempotency-Key: k1").wantStatus(201)
 	f.call("PUT", instance1, minimalInstance).wantStatus(200)
 	if !slices.Equal(f.node.keys, []string{"k1", ""}) {
-		t.Errorf("got the keys %q", f.node.keys)
+		t.Errorf("got the keys %q; want k1 and an empty one", f.node.keys)
 	}
 }
 
@@ -118,6 +118,6 @@ func TestInvalidIdempotencyKeys(t *testing.T) {
 		f.call(method, path, "", "Idempotency-Key: k1").wantProblem(api.CodeInvalidRequest, api.HeaderIdempotencyKey)
 	}
 	if len(f.node.membershipCalls) > 0 {
-		t.Errorf("the node received %q", f.node.membershipCalls)
+		t.Errorf("the node received %q; want nothing", f.node.membershipCalls)
 	}
 }

@@ -61,7 +61,7 @@ func TestDiscoverQueries(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", query, diff)
 		}
 		if got.Service != "payments" || got.Index != 8 {
-			t.Errorf("%s: got service %s at index %d", query, got.Service, got.Index)
+			t.Errorf("%s: got service %s at index %d; want payments at index 8", query, got.Service, got.Index)
 		}
 	}
 }
@@ -91,14 +91,14 @@ func TestDiscoverEncodesServiceOncePerChange(t *testing.T) {
 
 	f.register("orders", "orders-1")
 	if got := discover(""); got != stored {
-		t.Errorf("encoded again after a change of another service: %s", got)
+		t.Errorf("encoded again after a change of another service: %s; want the cached response", got)
 	}
 	if got := discover("?status=any"); got == stored {
-		t.Error("a request with a query got the response without one")
+		t.Error("a request with a query got the response without one; want a response of its own")
 	}
 	f.call("PUT", instance1+"/health", `{"status": "healthy", "output": "fine"}`).wantStatus(200)
 	if got := discover(""); !strings.Contains(got, "fine") {
-		t.Errorf("not encoded again after a change: %s", got)
+		t.Errorf("not encoded again after a change: %s; want the new output", got)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestGetInstanceNotFound(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-2")
 	if p := f.get(instance1).wantProblem(api.CodeInstanceNotFound); p.Outcome != "" {
-		t.Errorf("a read has the outcome %q", p.Outcome)
+		t.Errorf("a read has the outcome %q; want none", p.Outcome)
 	}
 	f.get("/v1/services/orders/instances/a").wantProblem(api.CodeServiceNotFound)
 }

@@ -34,7 +34,7 @@ func forEachRoute(t *testing.T, test func(t *testing.T, name, method, path strin
 		return nil
 	})
 	if err != nil || count < 14 {
-		t.Fatalf("%d routes: %v", count, err)
+		t.Fatalf("%d routes: %v; want at least 14 and no error", count, err)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 		f.register("payments", "payments-1")
 		r := f.call(method, path, bodies[name])
 		if r.Code != 200 && r.Code != 201 && r.Code != 204 {
-			t.Errorf("status %d: %s", r.Code, r.Body)
+			t.Errorf("status %d: %s; want 200, 201 or 204", r.Code, r.Body)
 		}
 		r.wantCommonHeaders()
 		if r.Code != 204 && name != "metrics" && name != "save_snapshot" {
@@ -187,7 +187,7 @@ func TestEncodedNamesInPath(t *testing.T) {
 	f.get("/v1/services/p%61yments/instances/a%3A1").wantStatus(200)
 
 	if i := f.put("team/payments", "rack/7", minimalInstance); i.Service != "team/payments" || i.ID != "rack/7" {
-		t.Errorf("registered %q of service %q", i.ID, i.Service)
+		t.Errorf("registered %q of service %q; want rack/7 of team/payments", i.ID, i.Service)
 	}
 	f.get("/v1/services/team%2Fpayments").wantStatus(200)
 	f.call("DELETE", "/v1/services/team%2fpayments/instances/rack%2f7", "").wantStatus(200)

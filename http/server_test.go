@@ -20,14 +20,14 @@ import (
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	if _, err := New(Config{}); err == nil {
-		t.Error("a server without a node was created")
+		t.Error("a server without a node was created; want an error")
 	}
 	metrics := prometheus.NewRegistry()
 	if _, err := New(Config{Node: newTestNode(t).Node, Metrics: metrics}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := New(Config{Node: newTestNode(t).Node, Metrics: metrics}); err == nil {
-		t.Error("two servers share a registry for metrics")
+		t.Error("two servers share a registry for metrics; want an error")
 	}
 }
 
@@ -35,7 +35,7 @@ func TestServeReturnsErrorOfListener(t *testing.T) {
 	l := new(memnet.Network).Listen()
 	_ = l.Close()
 	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), l.Addr().String()) {
-		t.Errorf("Serve returned %v", err)
+		t.Errorf("Serve returned %v; want net.ErrClosed with the address", err)
 	}
 }
 
@@ -63,17 +63,17 @@ func TestShutdownAnswersRequestsInProgress(t *testing.T) {
 
 		start := time.Now()
 		if err := n.server.Shutdown(t.Context()); err != nil {
-			t.Errorf("Shutdown: %v", err)
+			t.Errorf("Shutdown: %v; want no error", err)
 		}
 		if took := time.Since(start); took < 4*time.Second || took > 5*time.Second {
-			t.Errorf("Shutdown took %s, and the write 4s", took)
+			t.Errorf("Shutdown took %s, and the write 4s; want 4s to 5s", took)
 		}
 		requests.Wait()
 		if err := <-n.served; err != nil {
-			t.Errorf("Serve returned %v", err)
+			t.Errorf("Serve returned %v; want no error", err)
 		}
 		if _, err := n.client.Get("http://node.example/healthz"); err == nil {
-			t.Error("the server still answers")
+			t.Error("the server still answers; want an error")
 		}
 	})
 }
@@ -101,13 +101,13 @@ func TestShutdownInterruptsRequestsWhenContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := n.server.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Shutdown returned %v", err)
+			t.Errorf("Shutdown returned %v; want context.DeadlineExceeded", err)
 		}
 		if err := <-writeErr; !errors.Is(err, context.Canceled) {
-			t.Errorf("the write ended with %v", err)
+			t.Errorf("the write ended with %v; want context.Canceled", err)
 		}
 		if _, err := io.ReadAll(conn); err != nil {
-			t.Errorf("the connection ended with %v", err)
+			t.Errorf("the connection ended with %v; want no error", err)
 		}
 	})
 }
@@ -162,7 +162,7 @@ func TestClientThatDoesNotReadTimesOut(t *testing.T) {
 		conn := n.dial("GET /v1/cluster/self HTTP/1.1\r\nHost: n\r\n\r\n")
 		time.Sleep(requestTimeout + responseTimeout + time.Second)
 		if response, err := io.ReadAll(conn); err != nil || len(response) > 0 {
-			t.Errorf("got %d bytes (%v) after the timeout", len(response), err)
+			t.Errorf("got %d bytes (%v) after the timeout; want a closed connection without a response", len(response), err)
 		}
 	})
 }

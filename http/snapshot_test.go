@@ -34,7 +34,7 @@ func TestSaveSnapshot(t *testing.T) {
 		r.wantHeader("Content-Disposition", `attachment; filename="muster-4.snapshot"`)
 		summary, err := fsm.Inspect(r.Body)
 		if err != nil || summary.Instances != 2 || summary.Index != 4 || summary.ClusterID != "01CLUSTER" {
-			t.Errorf("got %+v, %v", summary, err)
+			t.Errorf("got %+v, %v; want 2 instances at index 4 of 01CLUSTER", summary, err)
 		}
 		f.node.clusterErr = fault.ErrNoLeader
 		f.get(api.PathSnapshot).wantProblem(api.CodeNoLeader)
@@ -80,7 +80,7 @@ func TestSlowDownloadSucceeds(t *testing.T) {
 			t.Fatal(err)
 		}
 		if summary, err := fsm.Inspect(bytes.NewReader(snapshot)); err != nil || summary.Instances != 3000 {
-			t.Errorf("the snapshot has %d instances, error %v", summary.Instances, err)
+			t.Errorf("the snapshot has %d instances, error %v; want 3000 and no error", summary.Instances, err)
 		}
 	})
 }
@@ -102,10 +102,10 @@ func TestIncompleteDownloadIsError(t *testing.T) {
 				}})
 				snapshot, err := n.download(test.pause)
 				if err == nil {
-					t.Fatalf("no error after %d bytes", len(snapshot))
+					t.Fatalf("no error after %d bytes; want an interrupted download", len(snapshot))
 				}
 				if _, err := fsm.Inspect(bytes.NewReader(snapshot)); err == nil {
-					t.Error("the incomplete snapshot is valid")
+					t.Error("the incomplete snapshot is valid; want an error")
 				}
 			})
 		})
@@ -216,7 +216,7 @@ func TestStalledUploadTimesOut(t *testing.T) {
 		start := time.Now()
 		n.upload(3, requestTimeout-time.Second).wantFailedWrite(api.CodeTimeout, api.NotApplied, "after 3 bytes")
 		if took := time.Since(start); took > 4*requestTimeout {
-			t.Errorf("took %s", took)
+			t.Errorf("took %s; want at most %s", took, 4*requestTimeout)
 		}
 	})
 }
@@ -227,7 +227,7 @@ func TestRestoreEndsWhenClientDisconnects(t *testing.T) {
 		conn := n.dial(fmt.Sprintf(uploadHeader, len(snapshot)) + snapshot)
 		time.Sleep(5 * time.Second)
 		if len(ended) > 0 {
-			t.Fatal("the restore ended before the client disconnected")
+			t.Fatal("the restore ended before the client disconnected; want it to wait")
 		}
 		if err := conn.Close(); err != nil {
 			t.Fatal(err)
@@ -257,7 +257,7 @@ func TestShutdownInterruptsRestore(t *testing.T) {
 					t.Error(err)
 				}
 				if took := time.Since(start); took > 2*time.Second {
-					t.Errorf("Shutdown took %s", took)
+					t.Errorf("Shutdown took %s; want at most 2s", took)
 				}
 				(<-results).wantProblem(api.CodeNotReady, "stopping")
 			})

@@ -95,7 +95,7 @@ func (c *watchClient) next() watchEvent {
 		c.t.Fatalf("read an event: %v", err)
 	}
 	if e.id > 0 && e.id < c.id {
-		c.t.Errorf("the event id decreased from %d to %d", c.id, e.id)
+		c.t.Errorf("the event id decreased from %d to %d; want no decrease", c.id, e.id)
 	}
 	c.id = max(c.id, e.id)
 	var data struct {
@@ -104,7 +104,7 @@ func (c *watchClient) next() watchEvent {
 		Removed             []string
 	}
 	if err := json.Unmarshal([]byte(e.data), &data); err != nil {
-		c.t.Fatalf("%v in %q", err, e.data)
+		c.t.Fatalf("%v in %q; want valid JSON", err, e.data)
 	}
 	ids := c.instances[data.Service]
 	switch e.kind {
@@ -221,7 +221,7 @@ func TestWatchFormatsHaveSameEvents(t *testing.T) {
 		defer sse.close()
 		defer ndjson.close()
 		if got := ndjson.response.Header.Get("Content-Type"); got != api.TypeNDJSON {
-			t.Errorf("got Content-Type %q", got)
+			t.Errorf("got Content-Type %q; want %q", got, api.TypeNDJSON)
 		}
 		for _, change := range []func(){
 			func() {}, func() {}, // reset, snapshot
@@ -230,7 +230,7 @@ func TestWatchFormatsHaveSameEvents(t *testing.T) {
 		} {
 			change()
 			if a, b := sse.next(), ndjson.next(); a != b {
-				t.Errorf("got %+v and %+v", a, b)
+				t.Errorf("got %+v and %+v; want them equal", a, b)
 			}
 		}
 	})
@@ -291,7 +291,7 @@ func TestHeadOfWatchDoesNotWait(t *testing.T) {
 	r := newFixture(t).call("HEAD", "/v1/watch?all=true", "", "Accept: application/x-ndjson").wantStatus(200)
 	r.wantHeader("Content-Type", api.TypeNDJSON)
 	if r.Body.Len() > 0 {
-		t.Errorf("got the body %s", r.Body)
+		t.Errorf("got the body %s; want none", r.Body)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestAcknowledgingWatch(t *testing.T) {
 		var body api.Hello
 		err := json.Unmarshal([]byte(hello.data), &body)
 		if err != nil || hello.kind != api.EventHello || hello.id != 0 || len(body.Watch) < 20 {
-			t.Fatalf("got %+v, %v", hello, err)
+			t.Fatalf("got %+v, %v; want a hello with a long watch ID and no event id", hello, err)
 		}
 		acknowledge := func(index uint64) result {
 			return n.call("POST", api.PathWatchAck(body.Watch), fmt.Sprintf(`{"index": %d}`, index))
@@ -354,7 +354,7 @@ func TestWatchSendsBookmarks(t *testing.T) {
 			start := time.Now()
 			w.want(`bookmark 1 {"index":1,"age":"7ms"}`)
 			if took := time.Since(start); took > bookmarkInterval || took < bookmarkInterval*2/3 {
-				t.Fatalf("a bookmark came after %s", took)
+				t.Fatalf("a bookmark came after %s; want %s to %s", took, bookmarkInterval*2/3, bookmarkInterval)
 			}
 		}
 		n.node.advance(9)
@@ -375,7 +375,7 @@ func TestWatchSendsBookmarksBetweenManyChanges(t *testing.T) {
 				last = time.Now()
 			}
 			if since := time.Since(last); since > bookmarkInterval {
-				t.Fatalf("no bookmark for %s", since)
+				t.Fatalf("no bookmark for %s; want one within %s", since, bookmarkInterval)
 			}
 		}
 	})
@@ -400,14 +400,14 @@ func TestWatchCombinesFrequentChanges(t *testing.T) {
 			events++
 		}
 		if took := time.Since(start); took > 5*time.Second+updateInterval {
-			t.Errorf("the last change came after %s", took)
+			t.Errorf("the last change came after %s; want at most %s", took, 5*time.Second+updateInterval)
 		}
 		const least = int(5 * time.Second / updateInterval)
 		if most := least + updateBurst + 2; events > most || events < least {
 			t.Errorf("%d events, want %d to %d", events, least, most)
 		}
 		if got := len(w.instances["payments"]); got != 5_000 {
-			t.Errorf("the client has %d instances", got)
+			t.Errorf("the client has %d instances; want 5000", got)
 		}
 	})
 }
@@ -431,7 +431,7 @@ func TestSlowWatchDoesNotDelayOthers(t *testing.T) {
 				fast.next()
 			}
 			if took := time.Since(start); took > updateInterval {
-				t.Fatalf("the fast client waited %s", took)
+				t.Fatalf("the fast client waited %s; want at most %s", took, updateInterval)
 			}
 			time.Sleep(time.Second)
 		}
@@ -441,7 +441,7 @@ func TestSlowWatchDoesNotDelayOthers(t *testing.T) {
 		}
 		slow.wantInstances(fast.instances)
 		if events > 10 {
-			t.Errorf("the slow client received %d events", events)
+			t.Errorf("the slow client received %d events; want at most 10", events)
 		}
 	})
 }
@@ -458,7 +458,7 @@ func TestStalledWatchKeepsNoStateInMemory(t *testing.T) {
 		n.register("payments", "another")
 		runtime.GC()
 		if state.Value() != nil {
-			t.Error("the previous state is still in memory")
+			t.Error("the previous state is still in memory; want it freed")
 		}
 	})
 }
@@ -477,16 +477,16 @@ func TestShutdownEndsWatches(t *testing.T) {
 		for _, w := range []*watchClient{first, waiting} {
 			clients.Go(func() {
 				if rest, err := io.ReadAll(w.body); err != nil || len(rest) > 0 {
-					t.Errorf("got %q, %v", rest, err)
+					t.Errorf("got %q, %v; want the end of the stream", rest, err)
 				}
 			})
 		}
 		start := time.Now()
 		if err := n.server.Shutdown(t.Context()); err != nil {
-			t.Errorf("Shutdown: %v", err)
+			t.Errorf("Shutdown: %v; want no error", err)
 		}
 		if took := time.Since(start); took > 4*shutdownDelay {
-			t.Errorf("Shutdown took %s", took)
+			t.Errorf("Shutdown took %s; want at most %s", took, 4*shutdownDelay)
 		}
 		clients.Wait()
 	})
@@ -616,7 +616,7 @@ func TestWatchEndsIfOnlyOtherNodesReceiveWrites(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(start); took > bookmarkInterval/2 {
-			t.Errorf("the watch ended after %s", took)
+			t.Errorf("the watch ended after %s; want at most %s", took, bookmarkInterval/2)
 		}
 	})
 }

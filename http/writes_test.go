@@ -42,10 +42,10 @@ func TestRegister(t *testing.T) {
 	}
 	i := f.put("payments", "payments-1", `{"address": "10.0.0.8", "port": 8080, "metadata": {"q": "a<b & c>d"}}`)
 	if i.ModifyIndex != 3 || i.CreateIndex != 1 {
-		t.Errorf("after a change, modify_index is %d and create_index is %d", i.ModifyIndex, i.CreateIndex)
+		t.Errorf("after a change, modify_index is %d and create_index is %d; want 3 and 1", i.ModifyIndex, i.CreateIndex)
 	}
 	if body := f.get(instance1).Body.String(); !strings.Contains(body, `"a<b & c>d"`) {
-		t.Errorf("HTML is escaped in %s", body)
+		t.Errorf("HTML is escaped in %s; want the text as it was sent", body)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestWritesNameTheirClient(t *testing.T) {
 	} {
 		got := send(request[0], request[1], request[2], "10.0.0.7:4711", "deploy (anna@host)")
 		if want := (api.Origin{Address: "10.0.0.7", UserAgent: "deploy (anna@host)"}); got != want {
-			t.Errorf("%s %s is by %v", request[0], request[1], got)
+			t.Errorf("%s %s is by %v; want %v", request[0], request[1], got, want)
 		}
 	}
 	for agent, want := range map[string]string{
@@ -89,7 +89,7 @@ func TestWritesNameTheirClient(t *testing.T) {
 		f.register("payments", "payments-1")
 		got := send("DELETE", instance1, "", "[fe80::1%eth0]:4711", agent)
 		if got != (api.Origin{Address: "fe80::1%eth0", UserAgent: want}) {
-			t.Errorf("%q became %q", agent, got)
+			t.Errorf("%q became %q; want %q from fe80::1%%eth0", agent, got, want)
 		}
 	}
 }
@@ -168,14 +168,14 @@ func TestReportHealth(t *testing.T) {
 	f.register("payments", "payments-1")
 	r := f.call("PUT", instance1+"/health", `{"status": "unhealthy", "output": "out of memory"}`).wantStatus(200)
 	if i := decode[registry.Instance](r); i.Status != registry.Unhealthy || i.Reported.Output != "out of memory" {
-		t.Errorf("got status %q, output %q", i.Status, i.Reported.Output)
+		t.Errorf("got status %q, output %q; want unhealthy and out of memory", i.Status, i.Reported.Output)
 	}
 	f.get("/v1/services/payments").wantStatus(200).wantBody(`{"index":2,"service":"payments","instances":[]}`)
 
 	f.put("payments", "payments-1", `{"address": "10.0.0.7", "port": 80, "checks": [{"type": "http"}, {"type": "tcp"}]}`)
 	i := decode[registry.Instance](f.call("PUT", instance1+"/health", `{"check": "tcp", "status": "healthy"}`).wantStatus(200))
 	if i.Checks[0].Status != registry.Unknown || i.Checks[1].Status != registry.Healthy {
-		t.Errorf("the checks are %q and %q", i.Checks[0].Status, i.Checks[1].Status)
+		t.Errorf("the checks are %q and %q; want unknown and healthy", i.Checks[0].Status, i.Checks[1].Status)
 	}
 
 	defer f.wantNoWrite()()
@@ -191,15 +191,15 @@ func TestMaintenance(t *testing.T) {
 	f.register("payments", "payments-1")
 	r := f.call("PUT", instance1+"/maintenance", `{"enabled": true, "reason": "deploy"}`).wantStatus(200)
 	if i := decode[registry.Instance](r); !i.Maintenance.Enabled || i.Maintenance.Reason != "deploy" {
-		t.Errorf("got %+v", i.Maintenance)
+		t.Errorf("got %+v; want a maintenance with the reason deploy", i.Maintenance)
 	}
 	if i := f.put("payments", "payments-1", `{"address": "10.0.0.8", "port": 80}`); !i.Maintenance.Enabled {
-		t.Error("a registration ended the maintenance")
+		t.Error("a registration ended the maintenance; want it kept")
 	}
 	f.call("PUT", instance1+"/maintenance", `{"reason": "deploy"}`).wantProblem(api.CodeInvalidRequest, "enabled")
 	f.call("PUT", instance1+"/maintenance", `{"enabled": false}`).wantStatus(200)
 	if found := decode[api.DiscoverResponse](f.get("/v1/services/payments")); len(found.Instances) != 1 {
-		t.Errorf("%d instances are discovered after the maintenance", len(found.Instances))
+		t.Errorf("%d instances are discovered after the maintenance; want 1", len(found.Instances))
 	}
 }
 
@@ -218,17 +218,17 @@ func TestBatch(t *testing.T) {
 	r.wantHeader(api.HeaderIndex, "3")
 	got := decode[api.BatchResponse](r)
 	if got.Index != 3 || len(got.Results) != 3 {
-		t.Fatalf("index %d, %d results", got.Index, len(got.Results))
+		t.Fatalf("index %d, %d results; want 3 and 3", got.Index, len(got.Results))
 	}
 	registered, deregistered, reported := got.Results[0], got.Results[1], got.Results[2]
 	if !registered.Created || registered.Instance.ModifyIndex != 3 || registered.Digest == "" {
-		t.Errorf("registration: %+v", registered)
+		t.Errorf("registration: %+v; want it created at index 3, with a digest", registered)
 	}
 	if !deregistered.Changed || deregistered.Instance != nil || deregistered.ID != "payments-1" {
-		t.Errorf("deregistration: %+v", deregistered)
+		t.Errorf("deregistration: %+v; want a change of payments-1 without an instance", deregistered)
 	}
 	if !reported.Changed || reported.Instance.Status != registry.Unhealthy || reported.Digest != "" {
-		t.Errorf("report: %+v", reported)
+		t.Errorf("report: %+v; want a change to unhealthy without a digest", reported)
 	}
 }
 
@@ -263,17 +263,17 @@ func TestFailedBatchChangesNothingAndHasPosition(t *testing.T) {
 			r := f.call("POST", "/v1/batch", batchBody(register2, test.operation))
 			r.wantFailedWrite(test.code, api.NotApplied, "operation 1", test.detail)
 			if p := r.problem(); p.Position == nil || *p.Position != 1 {
-				t.Errorf("wrong position: %s", r.Body)
+				t.Errorf("wrong position: %s; want 1", r.Body)
 			}
 		})
 	}
 	p := f.call("POST", "/v1/batch", batchBody(`{`+deregister+`}`)).wantProblem(api.CodeInstanceNotFound)
 	if p.Position == nil || *p.Position != 0 {
-		t.Errorf("a batch of one operation has the position %v", p.Position)
+		t.Errorf("a batch of one operation has the position %v; want 0", p.Position)
 	}
 	f.node.submitErr = fault.ErrNoLeader
 	if p := f.call("POST", "/v1/batch", batchBody(register2)).wantProblem(api.CodeNoLeader); p.Position != nil {
-		t.Errorf("an error that concerns no operation has the position %d", *p.Position)
+		t.Errorf("an error that concerns no operation has the position %d; want none", *p.Position)
 	}
 }
 
@@ -284,7 +284,7 @@ func TestBatchSize(t *testing.T) {
 		operations[n] = fmt.Sprintf(`{"register": {"service": "s", "id": "i%d", "address": "10.0.0.8", "port": 80}}`, n)
 	}
 	f.node.submit = func(context.Context) error {
-		t.Error("an invalid batch was submitted")
+		t.Error("an invalid batch was submitted; want it refused before")
 		return nil
 	}
 	f.call("POST", "/v1/batch", batchBody(operations...)).wantProblem(api.CodeInvalidRequest, "512", "513")

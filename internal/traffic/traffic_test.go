@@ -73,7 +73,7 @@ func TestQueryNamesSilentNode(t *testing.T) {
 		m.Report(reportOf("payments", 1))
 		got := m.Calls(t.Context(), "")
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != answerTimeout {
-			t.Errorf("got %+v after %s", got, time.Since(start))
+			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), answerTimeout)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestCounterLosesNoConcurrentCall(t *testing.T) {
 		count, failed = count+r.Count, failed+r.Failed
 	}
 	if err := Validate(reports); err != nil || count != 4000 || failed != 1000 {
-		t.Errorf("got %d calls with %d failures: %v", count, failed, err)
+		t.Errorf("got %d calls with %d failures: %v; want 4000 with 1000 in valid reports", count, failed, err)
 	}
 }
 

@@ -169,7 +169,7 @@ func TestDrainFindsClientsThatMovedToAnotherNode(t *testing.T) {
 		start := time.Now()
 		c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
 		if took := time.Since(start); took < time.Second || took > time.Second+2*maxPause {
-			t.Errorf("the drain took %s", took)
+			t.Errorf("the drain took %s; want 1s to %s", took, time.Second+2*maxPause)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestDrainForgetsLostWatches(t *testing.T) {
 		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
 		took := time.Since(start)
 		if len(drained.Unconfirmed) > 0 || took < time.Second-2*latency || took > time.Second+2*maxPause {
-			t.Errorf("after %s: %+v", took, drained)
+			t.Errorf("after %s: %+v; want all confirmed after about 1s", took, drained)
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestDrainWithUnreachableNode(t *testing.T) {
 		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
 		took := time.Since(start)
 		if drained.Confirmed != 2 || len(drained.Unconfirmed) > 0 || took > 2*time.Second+maxWait+answerTimeout {
-			t.Errorf("after %s: %+v", took, drained)
+			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained, 2*time.Second+maxWait+answerTimeout)
 		}
 	})
 }
@@ -237,7 +237,7 @@ func TestDrainListsNodesThatJustStarted(t *testing.T) {
 		start := time.Now()
 		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, time.Minute)
 		if took := time.Since(start); len(drained.Unconfirmed) > 0 || took < 19*time.Second || took > 21*time.Second {
-			t.Errorf("after %s: %+v", took, drained)
+			t.Errorf("after %s: %+v; want all confirmed after about 20s", took, drained)
 		}
 	})
 }

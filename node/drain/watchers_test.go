@@ -160,21 +160,21 @@ func TestInvalidAcknowledgements(t *testing.T) {
 	ws := oldWatchers()
 	w := add(t, ws, "a", "payments")
 	if err := ws.Acknowledge(w.ID(), 1); !errors.Is(err, fault.ErrConflict) {
-		t.Errorf("nothing was sent: %v", err)
+		t.Errorf("nothing was sent: %v; want a conflict", err)
 	}
 	w.Sent(7)
 	if err := ws.Acknowledge(w.ID(), 8); !errors.Is(err, fault.ErrConflict) {
-		t.Errorf("an index that was not sent: %v", err)
+		t.Errorf("an index that was not sent: %v; want a conflict", err)
 	}
 	if err := ws.Acknowledge(w.ID()+"x", 7); !errors.Is(err, ErrUnknownWatch) {
-		t.Errorf("an unknown ID: %v", err)
+		t.Errorf("an unknown ID: %v; want that the watch is not found", err)
 	}
 	w.Close()
 	if err := ws.Acknowledge(w.ID(), 7); !errors.Is(err, ErrUnknownWatch) {
-		t.Errorf("a watch that has ended: %v", err)
+		t.Errorf("a watch that has ended: %v; want that the watch is not found", err)
 	}
 	if err := ws.Remove(w.ID()); !errors.Is(err, ErrUnknownWatch) {
-		t.Errorf("removal of a watch that has ended: %v", err)
+		t.Errorf("removal of a watch that has ended: %v; want that the watch is not found", err)
 	}
 	wantProgress(t, ws, 7, Progress{Lost: []string{"a"}})
 }
@@ -183,7 +183,7 @@ func TestWatchNames(t *testing.T) {
 	ws := oldWatchers()
 	for _, name := range []string{"", strings.Repeat("x", 129), "a\nb", "a\x00", "\u202ea", "a\xff", "node:n1"} {
 		if _, err := ws.Add(name, "payments"); !errors.Is(err, registry.ErrInvalid) {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("%q: %v; want an invalid name", name, err)
 		}
 	}
 	for _, name := range []string{"gateway-7", "Köln Süd", strings.Repeat("x", 128), "nodes"} {
@@ -203,13 +203,13 @@ func TestEntriesAreLimited(t *testing.T) {
 			watches = append(watches, add(t, ws, fmt.Sprint("w", i), services...))
 		}
 		if _, err := ws.Add("more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
-			t.Fatalf("one more: %v", err)
+			t.Fatalf("one more: %v; want ErrOverloaded", err)
 		}
 		for _, w := range watches {
 			w.Close()
 		}
 		if _, err := ws.Add("more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
-			t.Fatalf("before the lost watches are forgotten: %v", err)
+			t.Fatalf("before the lost watches are forgotten: %v; want ErrOverloaded", err)
 		}
 		time.Sleep(Retention)
 		for range 1000 { // A client that often reconnects needs one entry.
@@ -232,7 +232,7 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		if p, _ := result(); p.Acknowledged != 1 || !p.complete() {
-			t.Errorf("%+v", p)
+			t.Errorf("%+v; want a complete progress with 1 acknowledgement", p)
 		}
 		a.Close() // The connection ends later.
 		wantProgress(t, ws, 9, Progress{Pending: []string{"b"}})
@@ -260,12 +260,12 @@ func TestProgressNotifiesWatchesThatAreBehind(t *testing.T) {
 		startProgress(ctx, ws, 9)
 		behind.Sent(8)
 		if !notified(behind) {
-			t.Error("no notification although a drain waits for a later index")
+			t.Error("no notification although a drain waits for a later index; want one")
 		}
 		startProgress(ctx, ws, 10)
 		behind.Sent(10)
 		if notified(behind) {
-			t.Error("a notification although the index was sent")
+			t.Error("a notification although the index was sent; want none")
 		}
 	})
 }
@@ -281,7 +281,7 @@ func TestProgressWaits(t *testing.T) {
 		late := add(t, ws, "late", "payments") // It is not waited for, because it starts from a newer state.
 		time.Sleep(time.Second)
 		if p, took := third(); took != time.Second || len(p.Pending) != 4 {
-			t.Errorf("after %s: %+v", took, p)
+			t.Errorf("after %s: %+v; want 4 pending watches after 1s", took, p)
 		}
 		acknowledge(t, a, 7)
 		acknowledge(t, b, 6)
@@ -290,14 +290,14 @@ func TestProgressWaits(t *testing.T) {
 		acknowledge(t, b, 8)
 		want := Progress{Acknowledged: 2, Pending: []string{"late"}, Lost: []string{"lost"}}
 		if p, took := first(); took != 2*time.Second || !cmp.Equal(p, want) {
-			t.Errorf("after %s: %+v", took, p)
+			t.Errorf("after %s: %+v; want %+v after 2s", took, p, want)
 		}
 		time.Sleep(time.Second)
 		acknowledge(t, late, 9)
 		acknowledge(t, a, 9)
 		acknowledge(t, b, 10)
 		if p, took := second(); took != 3*time.Second || p.Acknowledged != 3 {
-			t.Errorf("after %s: %+v", took, p)
+			t.Errorf("after %s: %+v; want 3 acknowledgements after 3s", took, p)
 		}
 	})
 }
@@ -312,7 +312,7 @@ func TestConcurrentAcknowledgements(t *testing.T) {
 	for index := range uint64(20) {
 		drains.Go(func() {
 			if p := ws.Progress(t.Context(), "payments", index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
-				t.Errorf("index %d: %+v", index+1, p)
+				t.Errorf("index %d: %+v; want a complete progress with %d acknowledgements", index+1, p, len(watches))
 			}
 		})
 	}

@@ -42,7 +42,7 @@ func BenchmarkAdvance(b *testing.B) {
 				cursor := watch.Resume(c.selection, s.Index())
 				for e := range cursor.Advance(next, 0) {
 					if !e.Last {
-						b.Fatal("got more than one event")
+						b.Fatal("got more than one event; want one")
 					}
 				}
 			}
@@ -72,7 +72,7 @@ func BenchmarkAdvanceMany(b *testing.B) {
 		}
 	}
 	if events != n*len(cursors) {
-		b.Errorf("%d events for %d changes", events, n)
+		b.Errorf("%d events for %d changes; want %d", events, n, n*len(cursors))
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(events), "ns/watcher")
 }
@@ -89,7 +89,7 @@ func BenchmarkFirstEvents(b *testing.B) {
 			events++
 		}
 		if events != 1_001 {
-			b.Fatal(events)
+			b.Fatalf("got %d events, want 1001", events)
 		}
 	}
 }

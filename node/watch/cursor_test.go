@@ -125,7 +125,7 @@ type body struct {
 func decode(t *testing.T, e watch.Event) (b body) {
 	t.Helper()
 	if err := json.Unmarshal(e.Data, &b); err != nil {
-		t.Fatalf("%s: %v", e.Data, err)
+		t.Fatalf("%s: %v; want valid JSON", e.Data, err)
 	}
 	return b
 }

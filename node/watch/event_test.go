@@ -14,7 +14,7 @@ func last(t *testing.T, c *watch.Cursor, s *catalog.State) (e watch.Event) {
 	for e = range c.Advance(s, 0) {
 	}
 	if e.Data == nil {
-		t.Fatal("got no event")
+		t.Fatal("got no event; want one")
 	}
 	return e
 }
@@ -47,7 +47,7 @@ func TestClientsShareEncodedEvents(t *testing.T) {
 	same := func(what string, one, other watch.Event, want bool) {
 		t.Helper()
 		if got := &one.Data[0] == &other.Data[0]; got != want {
-			t.Errorf("%s: shared = %t", what, got)
+			t.Errorf("%s: shared = %t; want %t", what, got, want)
 		}
 	}
 	a := last(t, watch.Resume(of("a"), 2), s)
