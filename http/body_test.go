@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http/httptest"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -146,6 +147,25 @@ func TestBodySizeIsLimited(t *testing.T) {
 	}
 	noWrite()
 	f.call("PUT", instance1, pad(64<<10)).wantStatus(201)
+}
+
+func TestLongArraysAreRefusedBeforeTheyTakeMemory(t *testing.T) {
+	f := newFixture(t)
+	many := func(element string) string { return strings.Repeat(element+",", 1_000_000/(len(element)+1)) + element }
+	for _, test := range []struct{ path, body, detail string }{
+		{"/v1/batch", batchBody(many(`{"register":{}}`)), "operations: must have at most 512"},
+		{"/v1/batch", batchBody(`{"register":{"checks":[` + many("{}") + `]}}`), "operation 0: register.checks: must have at most 16"},
+		{"/v1/heartbeats", `{"instances":[` + many("{}") + `]}`, "instances: must have at most 10000"},
+		{"/v1/heartbeats", `{"calls":[` + many("null") + `]}`, "calls: must have at most 1000"},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		f.call("POST", test.path, test.body).wantProblem(api.CodeInvalidRequest, test.detail)
+		runtime.ReadMemStats(&after)
+		if got := (after.TotalAlloc - before.TotalAlloc) >> 20; got > 20 {
+			t.Errorf("%.40s allocated %d MiB, want at most 20", test.body, got)
+		}
+	}
 }
 
 type endlessBody struct{ read int }

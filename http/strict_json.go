@@ -12,7 +12,9 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -24,8 +26,23 @@ var strictJSON = json.JoinOptions(
 		json.UnmarshalFromFunc(refuseZero[string]),
 		json.UnmarshalFromFunc(refuseZero[int]),
 		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
+		limitElements[api.BatchOperation](api.MaxOperations),
+		limitElements[api.Heartbeat](api.MaxHeartbeats),
+		limitElements[api.CallReport](traffic.MaxReports),
+		limitElements[registry.Check](registry.MaxChecks),
 	)),
 )
+
+// limitElements stops the decoding at the first element of an array that exceeds the limit. The validation would be too late:
+// the three bytes "{}," become a whole struct, so one body could take hundreds of megabytes.
+func limitElements[T any](limit int64) *json.Unmarshalers {
+	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
+		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
+			return invalidAt(decoder.StackPointer().Parent(), "must have at most %d elements, not %d or more", limit, limit+1)
+		}
+		return errors.ErrUnsupported // The library decodes the element.
+	})
+}
 
 // allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
 // [readBody] refuses invalid bytes.
@@ -87,6 +104,8 @@ var zeroHints = map[string]string{
 func explainJSON(err error) error {
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
 		switch {
+		case errors.Is(e.Err, registry.ErrInvalid): // from limitElements
+			return e.Err
 		case errors.Is(e.Err, json.ErrUnknownName):
 			return invalidAt(e.JSONPointer, "is not a known field")
 		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):

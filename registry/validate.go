@@ -17,6 +17,7 @@ const (
 	MaxNameBytes    = 128   // of a service, and of an instance ID
 	MaxOutputBytes  = 4_096 // of a report; [Report.Normalize] removes the rest
 	MaxReasonBytes  = 1_024 // of a maintenance
+	MaxChecks       = 16    // health checks of an instance
 	MaxCheckTimeout = 30 * time.Second
 )
 
@@ -40,7 +41,6 @@ const (
 	minDeregisterAfter = time.Second
 	maxDeregisterAfter = 365 * 24 * time.Hour
 
-	maxChecks           = 16
 	maxCheckNameBytes   = 128
 	minCheckInterval    = time.Second
 	maxCheckInterval    = 24 * time.Hour
@@ -102,7 +102,7 @@ func (i *Instance) validateMetadata() error {
 }
 
 func (i *Instance) validateChecks() error {
-	if err := validateCount("checks", len(i.Checks), maxChecks); err != nil {
+	if err := validateCount("checks", len(i.Checks), MaxChecks); err != nil {
 		return err
 	}
 	for n := range i.Checks {

@@ -24,8 +24,10 @@ const (
 	// maxPairs limits the memory of a node to about 40 MB. Reports about further pairs are dropped.
 	maxPairs = 10_000
 
-	// The limits of a request.
-	maxReports = 1_000
+	// MaxReports is how many reports a request may have.
+	MaxReports = 1_000
+
+	// The limits of a report.
 	maxBuckets = 256
 	minPeriod  = time.Second
 
@@ -34,8 +36,8 @@ const (
 
 // Validate returns a [registry.InvalidError] if a report breaks a rule.
 func Validate(reports []api.CallReport) error {
-	if len(reports) > maxReports {
-		reason := fmt.Sprintf("must have at most %d elements, not %d; send several requests", maxReports, len(reports))
+	if len(reports) > MaxReports {
+		reason := fmt.Sprintf("must have at most %d elements, not %d; send several requests", MaxReports, len(reports))
 		return &registry.InvalidError{Field: "calls", Reason: reason}
 	}
 	for n, r := range reports {
