@@ -62,6 +62,9 @@ func New(c Config) (*Server, error) {
 			MaxHeaderBytes:    maxHeader,
 			ErrorLog:          slog.NewLogLogger(c.Logger.Handler(), slog.LevelWarn),
 
+			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
+			WriteTimeout: responseTimeout,
+
 			// net/http would answer OPTIONS * without our headers.
 			DisableGeneralOptionsHandler: true,
 		},

@@ -158,13 +158,19 @@ func TestSlowRequestTimesOut(t *testing.T) {
 }
 
 func TestClientThatDoesNotReadTimesOut(t *testing.T) {
-	testNetwork(t, func(t *testing.T, n *network) {
-		conn := n.dial("GET /v1/cluster/self HTTP/1.1\r\nHost: n\r\n\r\n")
-		time.Sleep(requestTimeout + responseTimeout + time.Second)
-		if response, err := io.ReadAll(conn); err != nil || len(response) > 0 {
-			t.Errorf("got %d bytes (%v) after the timeout; want a closed connection without a response", len(response), err)
-		}
-	})
+	for _, request := range []string{
+		"GET /v1/cluster/self HTTP/1.1\r\nHost: n\r\n\r\n",
+		"PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 50\r\nExpect: 100-continue\r\n\r\n",
+		"GET /without-host HTTP/1.1\r\n\r\n",
+	} {
+		testNetwork(t, func(t *testing.T, n *network) {
+			conn := n.dial(request)
+			time.Sleep(requestTimeout + responseTimeout + time.Second)
+			if response, err := io.ReadAll(conn); err != nil || len(response) > 0 {
+				t.Errorf("%q: got %q (%v) after the timeout; want a closed connection without a response", request, response, err)
+			}
+		})
+	}
 }
 
 func TestHeadersAreLimited(t *testing.T) {
