@@ -107,6 +107,16 @@ func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 	}
 }
 
+func TestWriteNamesTheFirstInvalidOperation(t *testing.T) {
+	c := newCluster(t)
+	c.leader.Machine.Stop(node.ErrShuttingDown) // The caller must not repeat an invalid write on another node.
+	request := node.WriteRequest{Operations: []operation.Operation{operation.Register{}, operation.Register{}}}
+	_, err := c.leader.Node.Write(t.Context(), node.Caller{}, request)
+	if failed, ok := errors.AsType[*operation.Error](err); !ok || failed.Position != 0 {
+		t.Errorf("got %v, want an error of operation 0", err)
+	}
+}
+
 func TestLeaseLastsWhileHeartbeatsArriveAtAnyLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)

@@ -43,7 +43,7 @@ type WriteResult struct {
 // [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
 func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
 	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: r.Operations}
-	if err := cmp.Or(n.usable(), r.validate(), write.Validate()); err != nil {
+	if err := cmp.Or(r.validate(), write.Validate(), catalog.ValidateTargets(r.Operations), n.usable()); err != nil {
 		return WriteResult{}, err
 	}
 	committed, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, write) })
@@ -77,7 +77,7 @@ func (r WriteRequest) validate() error {
 	case r.Drain > 0 && count > 1:
 		return invalid(api.ParamDrain, "needs a single operation, not %d", count)
 	}
-	return catalog.ValidateTargets(r.Operations)
+	return nil
 }
 
 // withWriteTimeout limits a call that changes something. If the call only returns the error of its context, the outcome is

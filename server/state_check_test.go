@@ -62,7 +62,8 @@ func (n *testNode) wantCorrupted() {
 			n.t.Errorf("a read %q returned %d %s, want 503 and the reason", query, status, body)
 		}
 	}
-	if _, err := n.node.Write(n.t.Context(), node.Caller{}, node.WriteRequest{}); !errors.Is(err, fault.ErrNotReady) {
+	write := node.WriteRequest{Operations: []operation.Operation{operation.Deregister{Service: "payments", ID: "p0"}}}
+	if _, err := n.node.Write(n.t.Context(), node.Caller{}, write); !errors.Is(err, fault.ErrNotReady) {
 		n.t.Errorf("a write returned %v, want ErrNotReady", err)
 	}
 	if err := n.Ready(); !errors.Is(err, fault.ErrNotReady) {
