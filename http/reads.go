@@ -46,23 +46,17 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 		w.writeBody(nethttp.StatusOK, api.TypeJSON, service.Encoded(encodeService))
 		return nil
 	}
-	return w.writeJSON(nethttp.StatusOK, discoverResponse(service, query))
+	return w.writeJSON(nethttp.StatusOK, watch.Discover(service, query))
 }
 
 // encodeService returns the response to a discovery without a query. [catalog.Service.Encoded] keeps it until the service
 // changes.
 func encodeService(s *catalog.Service) []byte {
-	body, err := encode(discoverResponse(s, registry.Query{}))
+	body, err := encode(watch.Discover(s, registry.Query{}))
 	if err != nil {
 		panic(fmt.Sprintf("encode service %q: %v", s.Name(), err)) // Strings and numbers can't fail.
 	}
 	return body
-}
-
-func discoverResponse(s *catalog.Service, query registry.Query) api.DiscoverResponse {
-	return api.DiscoverResponse{
-		Index: s.Index(), Service: s.Name(), Instances: s.Select(query), Preserved: watch.PreservationOf(s),
-	}
 }
 
 // getInstance returns one instance with any status.

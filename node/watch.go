@@ -21,7 +21,7 @@ const (
 	// maxWatchedServices is how many services one watch may name.
 	maxWatchedServices = 1000
 
-	// bookmarkInterval is how long a watch is silent at most. Bookmarks come up to 3 s earlier, at random.
+	// bookmarkInterval is how long a watch is silent at most. Bookmarks come 1 to 3 s earlier, at random.
 	bookmarkInterval = 15 * time.Second
 
 	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without a notification.
@@ -105,7 +105,7 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	} else {
 		w.changes = n.machine.Catalog().Subscribe(r.Services...)
 	}
-	if !r.All || r.Ack != "" { // Other watches, such as a dashboard's, depend on no particular service.
+	if !r.All || r.Ack != "" { // A plain watch of all services, such as a dashboard's, is not a user of each of them.
 		w.unlist = n.traffic.AddWatch(cmp.Or(r.Program, r.Ack, caller.program()), r.Services)
 	}
 	return w, nil
@@ -165,11 +165,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 // start waits for it, or resets the watch if the index is not in the log.
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
-		data, err := api.Encode(api.Hello{Watch: w.ack.ID()})
-		if err != nil {
-			return err
-		}
-		if err := send(watch.Event{Kind: api.EventHello, Data: data}); err != nil {
+		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: w.ack.ID()})); err != nil {
 			return err
 		}
 	}
@@ -191,16 +187,12 @@ func (w *Watch) sendState(send Send, bookmark bool) error {
 	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
 	state := w.node.state()
 	position, synced := w.cursor.Position(), w.cursor.Synced()
-	// Encode all events first. Otherwise a caller that does not read would keep the whole state in memory.
-	events := slices.Collect(w.cursor.Advance(state, age))
+	events := w.cursor.Advance(state, age)
 	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
 		events = append(events, w.cursor.Bookmark(state.Index(), age))
 	}
 	if w.request.Transitions && synced && position < state.Index() {
-		var err error
-		if events, err = w.addTransitions(events, position, state.Index()); err != nil {
-			return err
-		}
+		events = w.addTransitions(events, position, state.Index())
 	}
 	if len(events) == 0 {
 		return nil
@@ -213,23 +205,20 @@ func (w *Watch) sendState(send Send, bookmark bool) error {
 
 // addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
 // that resumes with the id has the transitions too.
-func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
+func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch.Event {
 	list := w.node.machine.Transitions(history.Query{
 		Services: w.request.Services, After: after, UpTo: upTo, Limit: defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {
-		return events, nil
+		return events
 	}
-	data, err := api.Encode(api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More})
-	if err != nil {
-		return nil, err
-	}
-	e := watch.Event{Kind: api.EventTransitions, Data: data}
+	body := api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More}
+	e := watch.NewEvent(api.EventTransitions, body)
 	if len(events) == 0 {
 		e.Last, e.ID = true, upTo
 	}
 	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
-	return slices.Insert(events, max(firstID, 0), e), nil
+	return slices.Insert(events, max(firstID, 0), e)
 }
 
 // Acknowledge records the index that the caller of an acknowledging watch has applied. The error is [drain.ErrUnknownWatch] if the

@@ -40,7 +40,7 @@ func BenchmarkAdvance(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				cursor := watch.Resume(c.selection, s.Index())
-				for e := range cursor.Advance(next, 0) {
+				for _, e := range cursor.Advance(next, 0) {
 					if !e.Last {
 						b.Fatal("got more than one event; want one")
 					}

@@ -1,8 +1,8 @@
 package watch
 
 import (
+	"cmp"
 	"encoding/json"
-	"iter"
 	"slices"
 	"time"
 
@@ -28,14 +28,12 @@ type Cursor struct {
 	position uint64
 	synced   bool // the client has the selected instances as of the position
 	reset    bool // the client must discard what it has
-	started  bool // Advance has yielded something
+	started  bool // Advance was called
 }
 
 // New returns the cursor of a client that has no data yet.
 func New(s Selection) *Cursor {
-	if s.Query.Status == "" {
-		s.Query.Status = registry.StatusAny
-	}
+	s.Query.Status = cmp.Or(s.Query.Status, registry.StatusAny)
 	return &Cursor{
 		all: s.All, services: slices.Compact(slices.Sorted(slices.Values(s.Services))),
 		query: s.Query, key: canonical(s.Query), reset: s.All,
@@ -59,32 +57,23 @@ func (c *Cursor) Position() uint64 { return c.position }
 // Synced reports whether the client has the state at the position. Otherwise the next events are its first ones.
 func (c *Cursor) Synced() bool { return c.synced }
 
-// Advance yields the events that bring the client from its position to a state. Only the last event has an ID, so a
-// client can't resume between two events of the same state. If there is nothing to send, Advance yields nothing, except
-// for the first time: then a bookmark with the age of the state.
+// Advance returns the events that bring the client from its position to a state. Only the last event has an ID, so a
+// client can't resume between two events of the same state. If nothing has changed for the client, the first call returns a
+// bookmark with the age of the state, and later calls return nothing.
 //
-// If the caller stops early, it must discard the cursor. The client resumes with its last ID.
-func (c *Cursor) Advance(state *catalog.State, age time.Duration) iter.Seq[Event] {
-	return func(yield func(Event) bool) {
-		var last *Event
-		for e := range c.events(state) {
-			if last != nil && !yield(*last) {
-				return
-			}
-			last = &e
-		}
-		started := c.started
-		c.position, c.synced, c.reset, c.started = max(c.position, state.Index()), true, false, true
-		switch {
-		case last == nil && started:
-		case last == nil:
-			yield(bookmark(c.position, age))
-		case last.Kind == api.EventReset: // A reset has no ID.
-			_ = yield(*last) && yield(bookmark(c.position, age))
-		default:
-			last.Last, last.ID = true, c.position
-			yield(*last)
-		}
+// The events do not refer to the state, so a client that does not read them keeps no old state in memory. A caller that can't
+// send all of them must discard the cursor. The client resumes with its last ID.
+func (c *Cursor) Advance(state *catalog.State, age time.Duration) []Event {
+	events, started := c.events(state), c.started
+	c.position, c.synced, c.reset, c.started = max(c.position, state.Index()), true, false, true
+	switch last := len(events) - 1; {
+	case last < 0 && started:
+		return nil
+	case last < 0, events[last].Kind == api.EventReset: // A reset has no ID.
+		return append(events, bookmark(c.position, age))
+	default:
+		events[last].Last, events[last].ID = true, c.position
+		return events
 	}
 }
 
@@ -95,34 +84,33 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
 	return bookmark(c.position, age)
 }
 
-// events yields the events that Advance sends, without an ID.
-func (c *Cursor) events(state *catalog.State) iter.Seq[Event] {
-	return func(yield func(Event) bool) {
-		reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor()
-		if reset && !yield(newEvent(api.EventReset, api.Bookmark{Index: state.Index()})) {
-			return
+// events returns the events of Advance, without an ID.
+func (c *Cursor) events(state *catalog.State) (events []Event) {
+	reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor()
+	if reset {
+		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
+	}
+	switch {
+	case !c.all:
+		for _, name := range c.services {
+			if e, ok := c.named(state, name); ok {
+				events = append(events, e)
+			}
 		}
-		switch {
-		case !c.all:
-			for _, name := range c.services {
-				if e, ok := c.named(state, name); ok && !yield(e) {
-					return
-				}
+	case reset:
+		for s := range state.Services() {
+			if c.matchesAny(s) {
+				events = append(events, c.snapshot(s))
 			}
-		case reset:
-			for s := range state.Services() {
-				if c.matchesAny(s) && !yield(c.snapshot(s)) {
-					return
-				}
-			}
-		default:
-			for _, s := range state.ChangedSince(c.position) {
-				if e, ok := c.changes(s); ok && !yield(e) {
-					return
-				}
+		}
+	default:
+		for _, s := range state.ChangedSince(c.position) {
+			if e, ok := c.changes(s); ok {
+				events = append(events, e)
 			}
 		}
 	}
+	return events
 }
 
 // named returns the event for a service that is watched by name, or false if there is nothing to send.
@@ -137,9 +125,9 @@ func (c *Cursor) named(state *catalog.State, name string) (Event, bool) {
 	case s != nil:
 		return c.snapshot(s), true
 	default:
-		// The service does not exist. The client may still have instances if they disappeared before the history begins.
+		// The service does not exist. The client may still have instances if they disappeared before the change log begins.
 		empty := api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}
-		return newEvent(api.EventSnapshot, empty), !c.synced || c.position < state.ChangeLogFloor()
+		return NewEvent(api.EventSnapshot, empty), !c.synced || c.position < state.ChangeLogFloor()
 	}
 }
 

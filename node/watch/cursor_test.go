@@ -77,7 +77,7 @@ var everything = watch.Selection{All: true}
 func advance(t *testing.T, c *watch.Cursor, s *catalog.State) []string {
 	t.Helper()
 	var lines []string
-	for e := range c.Advance(s, 0) {
+	for _, e := range c.Advance(s, 0) {
 		lines = append(lines, line(t, e))
 	}
 	return lines
@@ -218,20 +218,6 @@ func TestReset(t *testing.T) {
 	wantEvents(t, c, catalog.NewState(), "reset 0", "bookmark 0 id:0")
 }
 
-func TestPositionStaysIfCallerStops(t *testing.T) {
-	s := apply(t, catalog.NewState(), register("a", "1"), register("b", "1"))
-	c := watch.Resume(everything, 0)
-	for e := range c.Advance(s, 0) {
-		if e.Last {
-			t.Errorf("the first of two events has the ID %d", e.ID)
-		}
-		break
-	}
-	if c.Position() != 0 {
-		t.Errorf("the position is %d", c.Position())
-	}
-}
-
 func TestBookmarkHasAge(t *testing.T) {
 	c := watch.New(of("a"))
 	advance(t, c, catalog.NewState())
@@ -239,7 +225,7 @@ func TestBookmarkHasAge(t *testing.T) {
 	if got, want := string(e.Data), `{"index":7,"age":"12ms"}`; got != want || e.ID != 7 || c.Position() != 7 {
 		t.Errorf("got %s with the ID %d, want %s", got, e.ID, want)
 	}
-	for e := range watch.Resume(of("a"), 0).Advance(catalog.NewState(), time.Second) {
+	for _, e := range watch.Resume(of("a"), 0).Advance(catalog.NewState(), time.Second) {
 		if got, want := string(e.Data), `{"index":0,"age":"1s"}`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}

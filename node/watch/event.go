@@ -21,7 +21,8 @@ type Event struct {
 	ID   uint64
 }
 
-func newEvent(kind api.EventType, body any) Event { return Event{Kind: kind, Data: encode(body)} }
+// NewEvent returns an event without an ID. The body is a type of package api.
+func NewEvent(kind api.EventType, body any) Event { return Event{Kind: kind, Data: encode(body)} }
 
 func encode(body any) []byte {
 	b, err := api.Encode(body)
@@ -34,7 +35,7 @@ func encode(body any) []byte {
 // bookmark returns an event without changes. The age tells how long the node has not confirmed its state with the leader.
 func bookmark(index uint64, age time.Duration) Event {
 	rounded := registry.Duration(age.Truncate(time.Millisecond))
-	e := newEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded})
+	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded})
 	e.Last, e.ID = true, index
 	return e
 }
@@ -43,13 +44,11 @@ func bookmark(index uint64, age time.Duration) Event {
 func (c *Cursor) snapshot(s *catalog.Service) Event {
 	key := catalog.EncodingKey{Kind: string(api.EventSnapshot), Query: c.key}
 	return Event{Kind: api.EventSnapshot, Data: s.EncodedAs(key, func(s *catalog.Service) []byte {
-		return encode(api.DiscoverResponse{
-			Index: s.Index(), Service: s.Name(), Instances: s.Select(c.query), Preserved: PreservationOf(s),
-		})
+		return encode(Discover(s, c.query))
 	})}
 }
 
-// changes returns what changed in a service since the position: a delta, or a snapshot if the history does not reach
+// changes returns what changed in a service since the position: a delta, or a snapshot if the change log does not reach
 // back that far. It returns false if no selected instance changed.
 func (c *Cursor) changes(s *catalog.Service) (Event, bool) {
 	if s.Index() <= c.position {
@@ -66,7 +65,7 @@ func (c *Cursor) changes(s *catalog.Service) (Event, bool) {
 
 func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
 	body := api.Delta{
-		Index: s.Index(), Service: s.Name(), Preserved: PreservationOf(s),
+		Index: s.Index(), Service: s.Name(), Preserved: preservationOf(s),
 		Upserted: []*registry.Instance{}, Removed: []string{},
 	}
 	diffs, _ := s.DiffSince(from)
@@ -84,15 +83,20 @@ func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
 	return encode(body)
 }
 
-// mayHave reports whether a client may have received an instance with these earlier versions. The history does not contain
+// mayHave reports whether a client may have received an instance with these earlier versions. The change log does not contain
 // versions in which only an output changed, so a filter on outputs may have selected any of them.
 func (c *Cursor) mayHave(versions []*registry.Instance) bool {
 	return c.query.Filter != nil && strings.Contains(c.query.Filter.String(), "output") ||
 		slices.ContainsFunc(versions, c.query.Match)
 }
 
-// PreservationOf returns why instances of a service are preserved, or nil if none is.
-func PreservationOf(s *catalog.Service) *api.Preservation {
+// Discover returns the instances of a service that match a query. Reads and snapshot events have this form.
+func Discover(s *catalog.Service, query registry.Query) api.DiscoverResponse {
+	return api.DiscoverResponse{Index: s.Index(), Service: s.Name(), Instances: s.Select(query), Preserved: preservationOf(s)}
+}
+
+// preservationOf returns why instances of a service are preserved, or nil if none is.
+func preservationOf(s *catalog.Service) *api.Preservation {
 	if s.Preserved() == 0 {
 		return nil
 	}

@@ -227,7 +227,7 @@ func (w *watcher) follow(ctx context.Context) {
 	defer subscription.Close()
 	defer w.replica.Interrupt()
 	for p.checkKilled(nil) == nil {
-		for e := range cursor.Advance(p.state(), 0) {
+		for _, e := range cursor.Advance(p.state(), 0) {
 			if w.random.IntN(200) == 0 {
 				return // The connection breaks between two events.
 			}

@@ -96,7 +96,7 @@ func (w *watcher) read(t *rapid.T, limit int) {
 		return
 	}
 	state := w.node.state()
-	for e := range w.cursor.Advance(state, 0) {
+	for _, e := range w.cursor.Advance(state, 0) {
 		if limit == 0 {
 			w.disconnect()
 			return
