@@ -2,18 +2,19 @@ package http
 
 import (
 	"cmp"
+	"context"
 	"math"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
 )
 
-// cluster describes all nodes.
-func (h *handler) cluster(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Cluster(r.Context(), callerOf(r)))
+// show returns a handler that answers with the result of a method of the node.
+func show[T any](method func(context.Context, node.Caller) T) handlerFunc {
+	return noParams(func(w *response, r *nethttp.Request) error {
+		return w.writeJSON(nethttp.StatusOK, method(r.Context(), callerOf(r)))
+	})
 }
 
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
@@ -30,7 +31,7 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 
 // initCluster forms a new cluster of the nodes that wait for one.
 func (h *handler) initCluster(w *response, r *nethttp.Request) error {
-	if err := cmp.Or(noParams(r), refuseHeaders(r, api.HeaderIdempotencyKey)); err != nil {
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
 	var body api.InitClusterRequest
@@ -46,25 +47,9 @@ func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusCreated, formed)
 }
 
-// self describes this node. It also works if the node has no leader.
-func (h *handler) self(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Self(r.Context(), callerOf(r)))
-}
-
-// diagnosis checks the disk and the network of this node. It also works if the node has no leader.
-func (h *handler) diagnosis(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Diagnose(r.Context(), callerOf(r)))
-}
-
 // transfer transfers leadership to the node in the body, or to any node if the body is empty.
 func (h *handler) transfer(w *response, r *nethttp.Request) error {
-	if err := cmp.Or(noParams(r), refuseHeaders(r, api.HeaderIdempotencyKey)); err != nil {
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
 	var body api.TransferRequest
@@ -84,11 +69,8 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	force := p.flag(api.ParamForce)
-	if err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey)); err != nil {
-		return err
-	}
 	name, err := pathName(r, "id")
-	if err != nil {
+	if err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), err); err != nil {
 		return err
 	}
 	removed, err := h.node.RemoveNode(r.Context(), callerOf(r), name, force)
@@ -96,12 +78,4 @@ func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 		return err
 	}
 	return w.writeJSON(nethttp.StatusOK, removed)
-}
-
-// me tells the client what it may do.
-func (h *handler) me(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Me(r.Context(), callerOf(r)))
 }

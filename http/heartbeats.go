@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/internal/api"
@@ -9,7 +8,7 @@ import (
 
 // heartbeat renews the lease of the instance in the path. The body may be empty.
 func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
-	if err := checkHeartbeatRequest(r); err != nil {
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
 	service, id, err := pathInstance(r)
@@ -25,16 +24,12 @@ func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
 		}
 	}
 	heartbeat := api.Heartbeat{Service: service, ID: id, RegistrationID: body.RegistrationID}
-	if err := h.node.HeartbeatOne(r.Context(), callerOf(r), heartbeat); err != nil {
-		return err
-	}
-	w.WriteHeader(nethttp.StatusNoContent)
-	return nil
+	return w.noContent(h.node.HeartbeatOne(r.Context(), callerOf(r), heartbeat))
 }
 
 // heartbeats renews the leases of many instances.
 func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
-	if err := checkHeartbeatRequest(r); err != nil {
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
 	var body api.HeartbeatRequest
@@ -46,8 +41,4 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 		return err
 	}
 	return w.writeJSON(nethttp.StatusOK, result)
-}
-
-func checkHeartbeatRequest(r *nethttp.Request) error {
-	return cmp.Or(noParams(r), refuseHeaders(r, ifMatch, ifNoneMatch, api.HeaderIdempotencyKey))
 }

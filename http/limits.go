@@ -12,7 +12,7 @@ const (
 	requestTimeout = 15 * time.Second // to receive headers and body
 	idleTimeout    = 60 * time.Second // between two requests of a connection
 
-	// responseTimeout is how long a client may take to receive a response. It counts from the first byte, because the node
-	// limits the time before that.
+	// responseTimeout is how long a client may take to receive a response. It counts from the start of the response,
+	// because a read may wait for minutes before that.
 	responseTimeout = 15 * time.Second
 )

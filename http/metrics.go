@@ -1,7 +1,6 @@
 package http
 
 import (
-	"errors"
 	"fmt"
 	nethttp "net/http"
 	"strconv"
@@ -43,13 +42,10 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Help: "Events sent to watches, by type.",
 		}, []string{"event"}),
 	}
-	collectors := []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events}
-	var errs []error
-	for _, c := range collectors {
-		errs = append(errs, registerer.Register(c))
-	}
-	if err := errors.Join(errs...); err != nil {
-		return nil, fmt.Errorf("http: register metrics: %w", err)
+	for _, c := range []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events} {
+		if err := registerer.Register(c); err != nil {
+			return nil, fmt.Errorf("http: register metrics: %w", err)
+		}
 	}
 	return m, nil
 }
@@ -72,9 +68,6 @@ func methodLabel(method string) string {
 
 // showMetrics returns the metrics in the format of Prometheus.
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
 	h.metricsHandler.ServeHTTP(w, r)
 	return nil
 }

@@ -55,21 +55,24 @@ func (p *params) addError(err error) {
 	}
 }
 
-// noParams returns an error if a request has query parameters.
-func noParams(r *nethttp.Request) error { return newParams(r).err() }
+// noParams returns a handler that refuses all query parameters.
+func noParams(handle handlerFunc) handlerFunc {
+	return func(w *response, r *nethttp.Request) error {
+		if err := newParams(r).err(); err != nil {
+			return err
+		}
+		return handle(w, r)
+	}
+}
 
 // text takes a parameter. It returns false if the parameter is missing or if there was an error.
 func (p *params) text(name string) (string, bool) {
-	values, ok := p.rest[name]
-	if !ok {
+	values := p.list(name)
+	if len(values) == 0 {
 		return "", false
 	}
-	delete(p.rest, name)
-	switch {
-	case len(values) > 1:
+	if len(values) > 1 {
 		p.fail(name, "is given %d times, but only one value is allowed", len(values))
-	case values[0] == "":
-		p.fail(name, "is empty; omit it if you don't need it")
 	}
 	return values[0], p.firstErr == nil
 }

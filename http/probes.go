@@ -13,18 +13,12 @@ type probeResponse struct {
 }
 
 // healthz reports that the process works. It does not depend on a leader: restarting the node would not help.
-func (h *handler) healthz(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
+func (h *handler) healthz(w *response, _ *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, probeResponse{"ok"})
 }
 
 // readyz reports whether the node should receive requests.
-func (h *handler) readyz(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
+func (h *handler) readyz(w *response, _ *nethttp.Request) error {
 	if err := h.node.Ready(); err != nil {
 		if api.ErrorCode(err).Status() != nethttp.StatusServiceUnavailable {
 			err = fmt.Errorf("%w: %w", fault.ErrNotReady, err)

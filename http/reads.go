@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"fmt"
 	nethttp "net/http"
 
@@ -117,7 +116,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
 func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	service, err := pathName(r, "service")
-	if err := cmp.Or(err, noParams(r)); err != nil {
+	if err != nil {
 		return err
 	}
 	return w.writeJSON(nethttp.StatusOK, h.node.Watchers(r.Context(), callerOf(r), service))

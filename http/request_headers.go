@@ -36,8 +36,8 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 		}
 		p.Absent = true
 	case len(match) > 0:
-		index, ok := parseETag(match)
-		if !ok {
+		index, ok := parseETag(match[0])
+		if !ok || len(match) > 1 {
 			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`, strings.Join(match, ", "))
 		}
 		p.Match = index
@@ -45,11 +45,8 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	return p, nil
 }
 
-func parseETag(values []string) (uint64, bool) {
-	if len(values) != 1 {
-		return 0, false
-	}
-	text, opened := strings.CutPrefix(values[0], `"`)
+func parseETag(etag string) (uint64, bool) {
+	text, opened := strings.CutPrefix(etag, `"`)
 	text, closed := strings.CutSuffix(text, `"`)
 	index, err := strconv.ParseUint(text, 10, 64)
 	return index, opened && closed && err == nil && index > 0

@@ -69,6 +69,14 @@ func (w *response) writeJSON(status int, v any) error {
 	return nil
 }
 
+// noContent answers without a body if a call has succeeded. It returns the error of the call.
+func (w *response) noContent(err error) error {
+	if err == nil {
+		w.WriteHeader(nethttp.StatusNoContent)
+	}
+	return err
+}
+
 // writeBody writes the whole response. It ignores errors: they mean that the client has disconnected.
 func (w *response) writeBody(status int, contentType string, body []byte) {
 	header := w.Header()

@@ -25,10 +25,11 @@ type route struct {
 	method  string // GET also allows HEAD
 	path    string
 	maxBody int64 // bytes
-
-	// handle answers a request. If it returns an error, it must not have written anything.
-	handle func(w *response, r *nethttp.Request) error
+	handle  handlerFunc
 }
+
+// handlerFunc answers a request. If it returns an error, it must not have written anything.
+type handlerFunc func(w *response, r *nethttp.Request) error
 
 // routeUnmatched is the name of requests that match no route.
 const routeUnmatched = "unmatched"
@@ -42,39 +43,39 @@ func (h *handler) routes() []route {
 	return []route{
 		{"services", get, api.PathServices, maxBody, h.listServices},
 		{"discover", get, service, maxBody, h.discover},
-		{"watchers", get, service + "/watchers", maxBody, h.watchers},
+		{"watchers", get, service + "/watchers", maxBody, noParams(h.watchers)},
 		{"calls", get, api.PathCalls, maxBody, h.calls},
 
 		{"register", post, instances, maxBody, h.postInstance},
 		{"register_as", put, instance, maxBody, h.putInstance},
 		{"instance", get, instance, maxBody, h.getInstance},
 		{"deregister", del, instance, maxBody, h.deleteInstance},
-		{"report_health", put, instance + "/health", maxBody, h.reportHealth},
-		{"set_maintenance", put, instance + "/maintenance", maxBody, h.setMaintenance},
+		{"report_health", put, instance + "/health", maxBody, noParams(h.reportHealth)},
+		{"set_maintenance", put, instance + "/maintenance", maxBody, noParams(h.setMaintenance)},
 		{"maintenance", get, api.PathMaintenances, maxBody, h.listMaintenance},
 		{"history", get, instance + "/history", maxBody, h.history},
 		{"transitions", get, api.PathTransitions, maxBody, h.transitions},
-		{"heartbeat", post, instance + "/heartbeat", maxBody, h.heartbeat},
-		{"heartbeats", post, api.PathHeartbeats, maxBatchBody, h.heartbeats},
+		{"heartbeat", post, instance + "/heartbeat", maxBody, noParams(h.heartbeat)},
+		{"heartbeats", post, api.PathHeartbeats, maxBatchBody, noParams(h.heartbeats)},
 		{"batch", post, api.PathBatch, maxBatchBody, h.batch},
 
 		{"watch", get, api.PathWatch, maxBody, h.watch},
-		{"end_watch", del, api.PathWatch + "/{id}", maxBody, h.endWatch},
-		{"acknowledge", post, api.PathWatch + "/{id}/ack", maxBody, h.acknowledge},
+		{"end_watch", del, api.PathWatch + "/{id}", maxBody, noParams(h.endWatch)},
+		{"acknowledge", post, api.PathWatch + "/{id}/ack", maxBody, noParams(h.acknowledge)},
 
-		{"cluster", get, api.PathCluster, maxBody, h.cluster},
-		{"init_cluster", post, api.PathCluster, maxBody, h.initCluster},
-		{"self", get, api.PathSelf, maxBody, h.self},
-		{"diagnosis", get, api.PathDiagnosis, maxBody, h.diagnosis},
+		{"cluster", get, api.PathCluster, maxBody, show(h.node.Cluster)},
+		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},
+		{"self", get, api.PathSelf, maxBody, show(h.node.Self)},
+		{"diagnosis", get, api.PathDiagnosis, maxBody, show(h.node.Diagnose)},
 		{"cluster_events", get, api.PathEvents, maxBody, h.clusterEvents},
-		{"transfer", post, api.PathLeadership, maxBody, h.transfer},
+		{"transfer", post, api.PathLeadership, maxBody, noParams(h.transfer)},
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},
-		{"save_snapshot", get, api.PathSnapshot, maxBody, h.saveSnapshot},
-		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, h.restoreSnapshot},
-		{"me", get, api.PathMe, maxBody, h.me},
-		{"healthz", get, api.PathHealthz, maxBody, h.healthz},
-		{"readyz", get, api.PathReadyz, maxBody, h.readyz},
-		{"metrics", get, api.PathMetrics, maxBody, h.showMetrics},
+		{"save_snapshot", get, api.PathSnapshot, maxBody, noParams(h.saveSnapshot)},
+		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, noParams(h.restoreSnapshot)},
+		{"me", get, api.PathMe, maxBody, show(h.node.Me)},
+		{"healthz", get, api.PathHealthz, maxBody, noParams(h.healthz)},
+		{"readyz", get, api.PathReadyz, maxBody, noParams(h.readyz)},
+		{"metrics", get, api.PathMetrics, maxBody, noParams(h.showMetrics)},
 
 		{"dashboard", get, "/ui/{file:.*}", maxBody, h.dashboard},
 		{"to_dashboard", get, "/{path:(?:ui)?}", maxBody, redirectToDashboard},

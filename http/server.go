@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"
 )
 
@@ -42,12 +44,8 @@ func New(c Config) (*Server, error) {
 	if c.Node == nil {
 		return nil, errors.New("http: Config.Node is required")
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	if c.Metrics == nil {
-		c.Metrics = prometheus.NewRegistry()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Metrics = cmp.Or(c.Metrics, prometheus.NewRegistry())
 	handler, err := newHandler(c)
 	if err != nil {
 		return nil, err
@@ -87,10 +85,7 @@ func (s *Server) Serve(l net.Listener) error {
 // answered. If ctx ends first, Shutdown closes the connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
-	select {
-	case <-time.After(shutdownDelay):
-	case <-ctx.Done():
-	}
+	pause.For(ctx, shutdownDelay)
 	if err := s.http.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http.Close())
 	}

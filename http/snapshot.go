@@ -18,9 +18,6 @@ import (
 
 // saveSnapshot streams the state, including every write that was acknowledged before.
 func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
 	backup, err := h.node.Backup(r.Context(), callerOf(r))
 	if err != nil {
 		return err
@@ -60,7 +57,7 @@ func (l longResponse) Write(b []byte) (written int, err error) {
 // restoreSnapshot replaces the state of the cluster with the snapshot in the body.
 func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
 	isSnapshot := func(mediaType string) bool { return mediaType == api.TypeSnapshot }
-	err := cmp.Or(noParams(r), refuseHeaders(r, api.HeaderIdempotencyKey), checkContentType(r, api.TypeSnapshot, isSnapshot))
+	err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), checkContentType(r, api.TypeSnapshot, isSnapshot))
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package http
 
 import (
-	"errors"
 	"mime"
 	nethttp "net/http"
 	"strconv"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/watch"
 )
 
@@ -153,9 +151,6 @@ func appendEventHeader(b []byte, format string, e watch.Event) (_ []byte, end st
 
 // acknowledge records what the client of a watch has applied.
 func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
 	var body api.AckRequest
 	if err := decodeBody(r, &body); err != nil {
 		return err
@@ -163,25 +158,10 @@ func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
 	if body.Index == nil {
 		return invalid("index", "is missing: send the id of the last event that was applied")
 	}
-	err := h.node.Acknowledge(r.Context(), callerOf(r), mux.Vars(r)["id"], *body.Index)
-	return respondToWatchChange(w, err, "; resume the watch on any node, and acknowledge with its new id")
+	return w.noContent(h.node.Acknowledge(r.Context(), callerOf(r), mux.Vars(r)["id"], *body.Index))
 }
 
 // endWatch removes an acknowledging watch whose data the client no longer uses, so that drains do not wait for it.
 func (h *handler) endWatch(w *response, r *nethttp.Request) error {
-	if err := noParams(r); err != nil {
-		return err
-	}
-	return respondToWatchChange(w, h.node.EndWatch(r.Context(), callerOf(r), mux.Vars(r)["id"]), "")
-}
-
-func respondToWatchChange(w *response, err error, hint string) error {
-	if errors.Is(err, drain.ErrUnknownWatch) {
-		return api.NewProblem(api.CodeWatchNotFound, err.Error()+hint)
-	}
-	if err != nil {
-		return err
-	}
-	w.WriteHeader(nethttp.StatusNoContent)
-	return nil
+	return w.noContent(h.node.EndWatch(r.Context(), callerOf(r), mux.Vars(r)["id"]))
 }

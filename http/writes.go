@@ -47,24 +47,16 @@ func (h *handler) postInstance(w *response, r *nethttp.Request) error {
 func (h *handler) register(w *response, r *nethttp.Request, service, id string) error {
 	p := newParams(r)
 	again := p.flag(api.ParamAgain)
-	if err := p.err(); err != nil {
-		return err
-	}
 	condition, err := precondition(r)
-	if err != nil {
+	if err := cmp.Or(p.err(), err); err != nil {
 		return err
 	}
 	var instance registry.Instance
 	if err := decodeBody(r, &instance); err != nil {
 		return err
 	}
-	if err := setFromPath("service", &instance.Service, service); err != nil {
+	if err := cmp.Or(setFromPath("service", &instance.Service, service), setFromPath("id", &instance.ID, id)); err != nil {
 		return err
-	}
-	if id != "" {
-		if err := setFromPath("id", &instance.ID, id); err != nil {
-			return err
-		}
 	}
 	op := operation.Register{Instance: instance.Normalize(), If: condition, Again: again}
 	written, err := h.write(w, r, 0, op)
@@ -81,12 +73,12 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 	return w.writeJSON(nethttp.StatusCreated, result.Instance)
 }
 
-// setFromPath sets a field of the body from the path. It returns an error if the body has another value.
+// setFromPath sets a field of the body from the path, if the path has it. It returns an error if the body has another value.
 func setFromPath(field string, value *string, path string) error {
-	if *value != "" && *value != path {
+	if path != "" && *value != "" && *value != path {
 		return invalid(field, "is %q in the body, but %q in the path", *value, path)
 	}
-	*value = path
+	*value = cmp.Or(path, *value)
 	return nil
 }
 
@@ -103,11 +95,8 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	if draining && timeout == 0 {
 		p.fail(api.ParamDrain, "must be more than 0s")
 	}
-	if err := cmp.Or(p.err(), refuseHeaders(r, ifNoneMatch)); err != nil {
-		return err
-	}
 	condition, err := precondition(r)
-	if err != nil {
+	if err := cmp.Or(p.err(), refuseHeaders(r, ifNoneMatch), err); err != nil {
 		return err
 	}
 	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
@@ -156,7 +145,7 @@ func decodeUpdate(r *nethttp.Request, body any) (service, id string, err error) 
 	if service, id, err = pathInstance(r); err != nil {
 		return "", "", err
 	}
-	if err := cmp.Or(noParams(r), refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return "", "", err
 	}
 	return service, id, decodeBody(r, body)

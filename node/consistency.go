@@ -84,8 +84,8 @@ func (n *Node) view(c Consistency, confirmedAt time.Time) (View, error) {
 	return View{State: n.state(), Age: age, machine: n.machine}, nil
 }
 
-// waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns when the read
-// index was requested.
+// waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns the time at
+// which it has requested the read index.
 func (n *Node) waitForConsistency(ctx context.Context, c Consistency) (confirmedAt time.Time, err error) {
 	if ours := n.ClusterID(); c.Cluster != "" && ours != "" && c.Cluster != ours {
 		return confirmedAt, fmt.Errorf("%w: the index belongs to cluster %q, and this node to cluster %q; "+
@@ -109,7 +109,7 @@ func (n *Node) waitForMinIndex(ctx context.Context, c Consistency) error {
 		return nil
 	}
 	if _, ready := n.freshness(); !ready && !c.Linearizable {
-		return n.notCaughtUp() // Another node has the index sooner.
+		return n.notCaughtUp() // The caller gets the index sooner from another node.
 	}
 	wait := min(c.Wait, maxWait)
 	return n.waitForIndex(ctx, c.MinIndex, wait, func() error {

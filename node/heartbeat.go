@@ -22,7 +22,7 @@ func (n *Node) Heartbeat(ctx context.Context, _ Caller, r api.HeartbeatRequest) 
 	if err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	n.traffic.Report(r.Calls) // Only now, because the caller may repeat a request that has failed.
+	n.traffic.Report(r.Calls) // The caller may repeat a failed request, so its reports must not count.
 	return response, nil
 }
 

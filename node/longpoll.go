@@ -13,7 +13,7 @@ import (
 // commitIndexInterval is how often the leader is asked for the end of the log while a caller waits for an unknown index.
 const commitIndexInterval = 250 * time.Millisecond
 
-// Poll is the change that a long poll waits for. Without Service and Transitions, every write is one.
+// Poll is the change that a long poll waits for. Without Service and Transitions, it waits for any write.
 type Poll struct {
 	After   uint64        // the index that the caller has
 	Timeout time.Duration // at most 10 minutes; the node adds up to a sixteenth
@@ -94,7 +94,7 @@ func waitFor(ctx context.Context, changes *catalog.Subscription, condition func(
 //
 // A wrong result does no harm: the client starts again with a full snapshot.
 func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
-	logReached := false // in the previous round
+	logReached := false // The log of the leader had reached the index in the previous round.
 	for n.Applied() < index {
 		maxCommit, err := query(ctx, n.log.MaxCommitIndex)
 		if err == nil && maxCommit < index {

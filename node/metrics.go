@@ -33,32 +33,21 @@ func (n *Node) Metrics() []prometheus.Collector {
 			func() uint64 { return n.leases.Stats().Revived }),
 		metric.Counter("muster_leases_deleted_total", "Instances deregistered after their lease expired while this node led.", nil,
 			func() uint64 { return n.leases.Stats().Deregistered }),
-		leaseCollector{n},
+		n.leaseGauge("running", false),
+		n.leaseGauge("expired", true),
 	}
 }
 
-// leaseCollector counts the leases in the state when the metrics are read.
-type leaseCollector struct{ node *Node }
-
-var leasesDesc = prometheus.NewDesc("muster_leases", "Leases in the state of this node.", []string{"state"}, nil)
-
-// Describe implements [prometheus.Collector].
-func (leaseCollector) Describe(descs chan<- *prometheus.Desc) { descs <- leasesDesc }
-
-// Collect implements [prometheus.Collector].
-func (c leaseCollector) Collect(metrics chan<- prometheus.Metric) {
-	var running, expired float64
-	for service := range c.node.state().Services() {
-		for i := range service.Instances() {
-			switch {
-			case i.Lease == nil:
-			case i.Expired:
-				expired++
-			default:
-				running++
+// leaseGauge counts the running or the expired leases when the metrics are read.
+func (n *Node) leaseGauge(state string, expired bool) prometheus.Collector {
+	return metric.Gauge("muster_leases", "Leases in the state of this node.", prometheus.Labels{"state": state}, func() (count float64) {
+		for service := range n.state().Services() {
+			for i := range service.Instances() {
+				if i.Lease != nil && i.Expired == expired {
+					count++
+				}
 			}
 		}
-	}
-	metrics <- prometheus.MustNewConstMetric(leasesDesc, prometheus.GaugeValue, running, "running")
-	metrics <- prometheus.MustNewConstMetric(leasesDesc, prometheus.GaugeValue, expired, "expired")
+		return count
+	})
 }

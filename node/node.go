@@ -40,7 +40,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Node answers the callers of one node. All methods are safe for concurrent use. Errors of packages registry and fault are meant
+// Node answers the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are meant
 // for the caller. A front end logs other errors, and does not show them.
 type Node struct {
 	config  Config
@@ -73,7 +73,7 @@ func New(c Config) *Node {
 	c.Peers.HandleStream(lease.CallHandOver, n.leases.HandleHandOver)
 
 	n.watchers = drain.NewWatchers(time.Now())
-	n.drainer = drain.New(c.Peers, c.Peers.NodeNames, n.watchers, c.Machine.WaitForIndex)
+	n.drainer = drain.New(c.Peers, n.watchers, c.Machine.WaitForIndex)
 	c.Peers.Handle(drain.CallProgress, n.drainer.HandleProgress)
 
 	n.traffic = traffic.NewMonitor(c.Peers)

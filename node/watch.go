@@ -221,14 +221,14 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch
 	return slices.Insert(events, max(firstID, 0), e)
 }
 
-// Acknowledge records the index that the caller of an acknowledging watch has applied. The error is [drain.ErrUnknownWatch] if the
+// Acknowledge records the index that the caller of an acknowledging watch has applied. The error is [api.ErrWatchNotFound] if the
 // watch is not open on this node, and [fault.ErrConflict] if the index was not sent.
 func (n *Node) Acknowledge(_ context.Context, _ Caller, watchID string, index uint64) error {
 	return n.watchers.Acknowledge(watchID, index)
 }
 
 // EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. The error is
-// [drain.ErrUnknownWatch].
+// [api.ErrWatchNotFound].
 func (n *Node) EndWatch(_ context.Context, _ Caller, watchID string) error {
 	return n.watchers.Remove(watchID)
 }

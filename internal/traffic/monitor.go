@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -21,7 +22,7 @@ const (
 // answerTimeout is how long a query waits for other nodes.
 const answerTimeout = 500 * time.Millisecond
 
-// Cluster is what this package needs of package cluster. Its methods are called from many goroutines.
+// Cluster is what this package needs of [node.Peers]. Its methods are called from many goroutines.
 type Cluster interface {
 	RaftID() string
 
@@ -61,10 +62,7 @@ func (m *Monitor) Report(reports []api.CallReport) {
 // Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
 func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
 	answers, missing := askAll(ctx, m, CallCalls, service, m.calls.of)
-	var all []*pairCalls
-	for _, calls := range answers {
-		all = append(all, calls...)
-	}
+	all := slices.Concat(slices.Collect(maps.Values(answers))...)
 	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
 }
 

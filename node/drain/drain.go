@@ -37,9 +37,12 @@ const (
 	answerTimeout = 250 * time.Millisecond
 )
 
-// Cluster is what this package needs of package cluster. Its methods are called from many goroutines.
+// Cluster is what this package needs of [node.Peers]. Its methods are called from many goroutines.
 type Cluster interface {
 	RaftID() string
+
+	// NodeNames returns the names of all nodes by Raft ID, this one included.
+	NodeNames() map[string]string
 
 	// FormedCluster reports whether this process has run since the cluster was formed.
 	FormedCluster() bool
@@ -51,18 +54,14 @@ type Cluster interface {
 // Drainer runs drains. All methods are safe for concurrent use.
 type Drainer struct {
 	cluster      Cluster
-	nodes        func() map[string]string
 	watchers     *Watchers
 	waitForIndex func(ctx context.Context, index uint64) error
 }
 
-// New returns the drainer of a node. The function nodes returns the names of all nodes by Raft ID, this one included. The
-// function waitForIndex returns when this node has applied an index, or an error if ctx ends before.
-func New(
-	cluster Cluster, nodes func() map[string]string, watchers *Watchers,
-	waitForIndex func(ctx context.Context, index uint64) error,
-) *Drainer {
-	return &Drainer{cluster: cluster, nodes: nodes, watchers: watchers, waitForIndex: waitForIndex}
+// New returns the drainer of a node. The function waitForIndex returns when this node has applied an index, or an error if ctx
+// ends before.
+func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Context, index uint64) error) *Drainer {
+	return &Drainer{cluster: cluster, watchers: watchers, waitForIndex: waitForIndex}
 }
 
 // progressRequest is the request of [CallProgress]. The answer is a [Progress].
@@ -89,15 +88,15 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(answerTimeout))
 	defer cancel()
 	nodes := map[string]*nodeStatus{}
-	for id, name := range d.nodes() {
+	for id, name := range d.cluster.NodeNames() {
 		nodes[id] = &nodeStatus{name: name}
 	}
 	found := map[string]bool{} // names that have acknowledged the index on another node than the one that lost them
+	var missing []string       // names that were lost and not found yet
 	for delay := minPause; ; delay = min(2*delay, maxPause) {
 		left := max(0, time.Until(deadline))
-		d.askAll(ctx, nodes, progressRequest{
-			Service: service, Index: index, Wait: min(left, maxWait), Names: missing(nodes, found),
-		})
+		d.askAll(ctx, nodes, progressRequest{Service: service, Index: index, Wait: min(left, maxWait), Names: missing})
+		missing = nil
 		complete := true
 		for _, s := range nodes {
 			for _, name := range s.progress.Found {
@@ -106,24 +105,13 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 		}
 		for _, s := range nodes {
 			s.progress.Lost = slices.DeleteFunc(s.progress.Lost, func(name string) bool { return found[name] })
+			missing = append(missing, s.progress.Lost...)
 			complete = complete && s.complete()
 		}
 		if complete || left == 0 || !pause.For(ctx, min(delay, time.Until(deadline))) {
 			return result(nodes)
 		}
 	}
-}
-
-// missing returns the names of the clients that were lost and not found again.
-func missing(nodes map[string]*nodeStatus, found map[string]bool) (names []string) {
-	for _, s := range nodes {
-		for _, name := range s.progress.Lost {
-			if !found[name] {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
 }
 
 // askAll updates the status of all nodes that may have something new to tell.

@@ -36,6 +36,10 @@ type member struct {
 
 func (m member) RaftID() string { return m.id }
 
+func (member) NodeNames() map[string]string {
+	return map[string]string{"R1": "n1", "R2": "n2", "R3": "n3"}
+}
+
 func (m member) FormedCluster() bool { return m.founders[m.id] }
 
 func (m member) Call(ctx context.Context, id, _ string, request []byte) ([]byte, error) {
@@ -79,11 +83,10 @@ func testWithCluster(t *testing.T, test func(c *testCluster)) {
 			T: t, drainers: map[string]*Drainer{}, catalogs: map[string]*catalog.Catalog{},
 			unreachable: map[string]bool{}, founders: map[string]bool{}, calls: map[string]int{},
 		}
-		nodes := func() map[string]string { return map[string]string{"R1": "n1", "R2": "n2", "R3": "n3"} }
-		for id := range nodes() {
+		for id := range (member{}).NodeNames() {
 			c.catalogs[id] = catalog.New(catalog.NewState())
 			c.apply(id, 7)
-			c.drainers[id] = New(member{c, id}, nodes, oldWatchers(), c.catalogs[id].WaitForIndex)
+			c.drainers[id] = New(member{c, id}, oldWatchers(), c.catalogs[id].WaitForIndex)
 		}
 		test(c)
 	})

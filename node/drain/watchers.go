@@ -3,9 +3,7 @@ package drain
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -35,9 +34,6 @@ const (
 	// allServices stands for a watch of all services. No service has this name.
 	allServices = ""
 )
-
-// ErrUnknownWatch means that this node has no open watch with the given ID.
-var ErrUnknownWatch = errors.New("no such watch")
 
 // Watchers are the watches of one node whose clients acknowledge what they have applied. It also remembers lost watches for
 // a while: those that ended without [Watchers.Remove], for example because the connection was lost. All methods are safe for
@@ -134,13 +130,13 @@ func validateName(name string) error {
 }
 
 // Acknowledge records that the client of a watch has applied everything up to an index. Late and repeated calls do no harm.
-// The error is [ErrUnknownWatch], or [fault.ErrConflict] if the client was not sent this index.
+// The error is [api.ErrWatchNotFound], or [fault.ErrConflict] if the client was not sent this index.
 func (ws *Watchers) Acknowledge(id string, index uint64) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	w, err := ws.find(id)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; resume the watch on any node, and acknowledge with its new id", err)
 	}
 	if index > w.sent {
 		return fmt.Errorf("%w: the watch was sent everything up to index %d, but not %d", fault.ErrConflict, w.sent, index)
@@ -153,7 +149,7 @@ func (ws *Watchers) Acknowledge(id string, index uint64) error {
 }
 
 // Remove ends a watch at the request of its client, which does not use the data any more. No drain waits for it, or for lost
-// watches with its name on this node. The error is [ErrUnknownWatch].
+// watches with its name on this node. The error is [api.ErrWatchNotFound].
 func (ws *Watchers) Remove(id string) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -174,7 +170,7 @@ func (ws *Watchers) Remove(id string) error {
 func (ws *Watchers) find(id string) (*Watch, error) {
 	w := ws.watches[id]
 	if w == nil {
-		return nil, fmt.Errorf("%w on this node: it may have ended, or belong to another node", ErrUnknownWatch)
+		return nil, fmt.Errorf("%w on this node: it may have ended, or belong to another node", api.ErrWatchNotFound)
 	}
 	return w, nil
 }
@@ -262,10 +258,10 @@ func (w *Watch) signal() {
 
 // Progress tells which watches of a service have acknowledged an index, on one node. Names are sorted and unique.
 type Progress struct {
-	Acknowledged int      `json:"acknowledged"`      // number of watches
-	Pending      []string `json:"pending,omitempty"` // names of open watches that have not
-	Lost         []string `json:"lost,omitempty"`    // names of lost watches, unless any watch of that name has
-	Found        []string `json:"found,omitempty"`   // those of the given names that have
+	Acknowledged int      `json:"acknowledged"`      // number of watches that have acknowledged the index
+	Pending      []string `json:"pending,omitempty"` // names of the other open watches
+	Lost         []string `json:"lost,omitempty"`    // names of lost watches, unless a watch of that name has acknowledged
+	Found        []string `json:"found,omitempty"`   // names that other nodes have lost, and that have acknowledged here
 
 	// JustStarted means that the node may not know of watches that were lost before it started.
 	JustStarted bool `json:"just_started,omitempty"`
@@ -283,7 +279,7 @@ func (ws *Watchers) Progress(ctx context.Context, service string, index uint64, 
 	defer ws.mu.Unlock()
 	p := Progress{JustStarted: time.Since(ws.started) < Retention}
 	acknowledged, pending, lost := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for of := range ws.watching(service) {
+	for _, of := range ws.watching(service) {
 		for w := range of.open {
 			if w.acknowledged >= index {
 				p.Acknowledged++
@@ -293,7 +289,7 @@ func (ws *Watchers) Progress(ctx context.Context, service string, index uint64, 
 			}
 		}
 	}
-	for of := range ws.watching(service) {
+	for _, of := range ws.watching(service) {
 		for name, l := range of.lost {
 			switch {
 			case l.expired() || acknowledged[name]:
@@ -316,14 +312,9 @@ func (ws *Watchers) Progress(ctx context.Context, service string, index uint64, 
 }
 
 // watching returns the watches of a service and those of all services.
-func (ws *Watchers) watching(service string) iter.Seq[*serviceWatches] {
-	return func(yield func(*serviceWatches) bool) {
-		for _, name := range []string{service, allServices} {
-			if of := ws.services[name]; of != nil && !yield(of) {
-				return
-			}
-		}
-	}
+func (ws *Watchers) watching(service string) []*serviceWatches {
+	both := []*serviceWatches{ws.services[service], ws.services[allServices]}
+	return slices.DeleteFunc(both, func(of *serviceWatches) bool { return of == nil })
 }
 
 // request asks the open watches of a service to send an index to their clients, and returns those that have not acknowledged
@@ -331,7 +322,7 @@ func (ws *Watchers) watching(service string) iter.Seq[*serviceWatches] {
 func (ws *Watchers) request(service string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	for of := range ws.watching(service) {
+	for _, of := range ws.watching(service) {
 		for w := range of.open {
 			if w.acknowledged >= index {
 				continue

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -166,14 +167,14 @@ func TestInvalidAcknowledgements(t *testing.T) {
 	if err := ws.Acknowledge(w.ID(), 8); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("an index that was not sent: %v; want a conflict", err)
 	}
-	if err := ws.Acknowledge(w.ID()+"x", 7); !errors.Is(err, ErrUnknownWatch) {
+	if err := ws.Acknowledge(w.ID()+"x", 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("an unknown ID: %v; want that the watch is not found", err)
 	}
 	w.Close()
-	if err := ws.Acknowledge(w.ID(), 7); !errors.Is(err, ErrUnknownWatch) {
+	if err := ws.Acknowledge(w.ID(), 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("a watch that has ended: %v; want that the watch is not found", err)
 	}
-	if err := ws.Remove(w.ID()); !errors.Is(err, ErrUnknownWatch) {
+	if err := ws.Remove(w.ID()); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("removal of a watch that has ended: %v; want that the watch is not found", err)
 	}
 	wantProgress(t, ws, 7, Progress{Lost: []string{"a"}})
