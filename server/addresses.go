@@ -15,7 +15,7 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 		{flag: "--peer-addr", advertiseFlag: "--advertise-peer", bound: c.PeerAddr, advertised: c.AdvertisePeer},
 		{flag: "--gossip-addr", advertiseFlag: "--advertise-gossip", bound: c.GossipAddr, advertised: c.AdvertiseGossip, resolved: true},
 	}
-	// What shows that there are other machines.
+	// remote is a flag with its value that shows that the cluster has other machines.
 	remote := ""
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && !ip.IsLoopback() {

@@ -125,8 +125,7 @@ func describe(n cluster.Node) api.Node {
 		described.Role = "voter"
 	}
 	if n.LastContact != nil {
-		contact := registry.Duration(*n.LastContact)
-		described.LastContact = &contact
+		described.LastContact = new(registry.Duration(*n.LastContact))
 	}
 	return described
 }

@@ -81,14 +81,8 @@ func (c Config) withDefaults() Config {
 		c.BootstrapExpect = 1
 	}
 	c.RaftMultiplier = cmp.Or(c.RaftMultiplier, 1)
-	if c.Network == nil {
-		c.Network = peer.TCP{}
-	}
-	if c.Metrics == nil {
-		c.Metrics = prometheus.NewRegistry()
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Network = cmp.Or[peer.Network](c.Network, peer.TCP{})
+	c.Metrics = cmp.Or(c.Metrics, prometheus.NewRegistry())
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return c
 }

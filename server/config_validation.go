@@ -5,15 +5,18 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"strconv"
-	"strings"
 	"time"
 )
 
 // Validate returns an error if the configuration is invalid. The error names the flag of the command line.
 func (c Config) Validate() error {
-	if err := validateID(c.ID); err != nil {
-		return err
+	if c.ID == "" {
+		return errors.New("--node-id is missing")
+	}
+	if !validID.MatchString(c.ID) {
+		return fmt.Errorf("--node-id %q is not 1 to 63 letters, digits, dots, dashes or underscores", c.ID)
 	}
 	if c.DataDir == "" {
 		return errors.New("--data-dir is missing: set the directory for the log and the state")
@@ -67,18 +70,7 @@ func (c Config) Validate() error {
 	return nil
 }
 
-func validateID(id string) error {
-	if id == "" {
-		return errors.New("--node-id is missing")
-	}
-	valid := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-", r)
-	}
-	if len(id) > 63 || strings.ContainsFunc(id, func(r rune) bool { return !valid(r) }) {
-		return fmt.Errorf("--node-id %q is not 1 to 63 letters, digits, dots, dashes or underscores", id)
-	}
-	return nil
-}
+var validID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)
 
 func validateAddress(flag, address string) error {
 	_, port, err := net.SplitHostPort(address)

@@ -16,10 +16,7 @@ import (
 // checks of loopback addresses give them no access that they do not have already.
 func (s *Server) onlyLocal() bool {
 	for _, address := range []string{s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr} {
-		host, _, err := net.SplitHostPort(address)
-		if err != nil {
-			return false
-		}
+		host, _, _ := net.SplitHostPort(address) // The configuration is valid.
 		if ip, err := netip.ParseAddr(host); err != nil && host != "localhost" || err == nil && !ip.IsLoopback() {
 			return false
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -55,20 +56,13 @@ func (s *Server) recordRun(ctx context.Context) {
 	path := filepath.Join(s.config.DataDir, runName)
 	record := runRecord{StartedAt: s.run.StartedAt, Version: s.run.Version}
 	s.writeRun(path, record)
-	tick := time.NewTicker(runInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case now := <-tick.C:
-			if err := os.Chtimes(path, now, now); err != nil {
-				s.config.Logger.Debug("can't record that the node is running", "error", err)
-			}
-		case <-ctx.Done():
-			record.StoppedAt = time.Now().UTC()
-			s.writeRun(path, record)
-			return
+	for pause.For(ctx, runInterval) {
+		if err := os.Chtimes(path, time.Time{}, time.Now()); err != nil {
+			s.config.Logger.Debug("can't record that the node is running", "error", err)
 		}
 	}
+	record.StoppedAt = time.Now().UTC()
+	s.writeRun(path, record)
 }
 
 func (s *Server) writeRun(path string, r runRecord) {

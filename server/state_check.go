@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -62,13 +63,8 @@ type stateChecker struct {
 
 // run checks the state until ctx ends, and then returns nil. If the state is corrupted, it returns the result of that check.
 func (c *stateChecker) run(ctx context.Context) *stateCheck {
-	pause := firstStateCheck
-	for {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return nil
-		}
+	delay := firstStateCheck
+	for pause.For(ctx, delay) {
 		if check := c.check(ctx); check != nil {
 			if check.corrupted() {
 				return check
@@ -76,8 +72,9 @@ func (c *stateChecker) run(ctx context.Context) *stateCheck {
 			c.report(check)
 			c.last.Store(check)
 		}
-		pause = stateCheckInterval*4/5 + rand.N(stateCheckInterval*2/5) //nolint:gosec // only keeps the nodes from asking at the same time
+		delay = stateCheckInterval*4/5 + rand.N(stateCheckInterval*2/5) // The jitter keeps the nodes from asking at the same time.
 	}
+	return nil
 }
 
 // check asks all voters for their hash at this node's newest index. It returns nil if this node has no hash to compare.
@@ -237,11 +234,6 @@ func (s *Server) awaitHandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	for s.member.IsLeader() && ctx.Err() == nil {
-		_, changed := s.member.Leader()
-		select {
-		case <-changed:
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-		}
+		pause.For(ctx, 20*time.Millisecond)
 	}
 }
