@@ -3,6 +3,7 @@ package http
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/gorilla/mux"
 
@@ -133,13 +134,16 @@ func TestHeadHasHeadersOfGet(t *testing.T) {
 		if method != "HEAD" {
 			return
 		}
-		f := newFixture(t)
-		f.register("payments", "payments-1")
-		get, head := f.get(path), f.call("HEAD", path, "")
-		head.wantStatus(get.Code)
-		if name != "metrics" {
-			head.wantHeader("Content-Length", get.Header().Get("Content-Length"))
-		}
+		// Some responses have the current time, whose length varies.
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.register("payments", "payments-1")
+			get, head := f.get(path), f.call("HEAD", path, "")
+			head.wantStatus(get.Code)
+			if name != "metrics" {
+				head.wantHeader("Content-Length", get.Header().Get("Content-Length"))
+			}
+		})
 	})
 }
 
