@@ -111,47 +111,34 @@ func (kv keyValues) String() string {
 // networks is a flag for a list of networks. An address stands for a network with only this address.
 type networks []netip.Prefix
 
-func (n *networks) Set(text string) error {
-	for part := range strings.SplitSeq(text, ",") {
-		if err := n.Append(part); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (n *networks) Set(text string) error { return n.add(strings.Split(text, ",")) }
 
-// Append implements [pflag.SliceValue].
-func (n *networks) Append(text string) error {
-	network, err := parseNetwork(strings.TrimSpace(text))
-	if err == nil {
-		*n = append(*n, network)
-	}
-	return err
-}
-
-// Replace implements [pflag.SliceValue].
+// Replace sets a list from the configuration file, like the method of [pflag.SliceValue].
 func (n *networks) Replace(list []string) error {
 	*n = nil
-	for _, text := range list {
-		if err := n.Append(text); err != nil {
-			return err
-		}
-	}
-	return nil
+	return n.add(list)
 }
 
-// GetSlice implements [pflag.SliceValue].
-func (n *networks) GetSlice() []string {
-	list := make([]string, len(*n))
-	for i, network := range *n {
-		list[i] = network.String()
+func (n *networks) add(list []string) error {
+	for _, text := range list {
+		network, err := parseNetwork(strings.TrimSpace(text))
+		if err != nil {
+			return err
+		}
+		*n = append(*n, network)
 	}
-	return list
+	return nil
 }
 
 func (n *networks) Type() string { return "network" }
 
-func (n *networks) String() string { return strings.Join(n.GetSlice(), ",") }
+func (n *networks) String() string {
+	list := make([]string, len(*n))
+	for i, network := range *n {
+		list[i] = network.String()
+	}
+	return strings.Join(list, ",")
+}
 
 func parseNetwork(text string) (netip.Prefix, error) {
 	if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {

@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 
-	"github.com/knadh/koanf/providers/env/v2"
-	"github.com/knadh/koanf/v2"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -19,50 +18,27 @@ import (
 const (
 	configFlag = "config"
 	envPrefix  = "MUSTER_"
-
-	// noDelimiter keeps koanf from splitting keys with dots. No key contains this character.
-	noDelimiter = "\x00"
 )
 
 // loadSettings sets the flags that are not on the command line from the environment and the configuration file. All values
 // go through the parsers of the flags, so they mean the same everywhere.
 func (p *program) loadSettings(cmd *cobra.Command) error {
-	settings := koanf.New(noDelimiter)
 	file, err := p.readConfigFile(cmd)
 	if err != nil {
 		return err
 	}
-	if file != nil {
-		if err := file.selectKeys(cmd); err != nil {
-			return err
-		}
-		if err := settings.Load(file, nil); err != nil {
-			return err
-		}
-	}
-	// An empty variable counts as missing.
-	environment := env.Provider(noDelimiter, env.Opt{
-		Prefix:      envPrefix,
-		EnvironFunc: p.environ,
-		TransformFunc: func(key, value string) (string, any) {
-			if value == "" {
-				return "", nil
-			}
-			return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(key, envPrefix), "_", "-")), value
-		},
-	})
-	if err := settings.Load(environment, nil); err != nil {
-		return err
-	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if err != nil || f.Changed || !isSetting(cmd, f.Name) || !settings.Exists(f.Name) {
+		if err != nil || f.Changed || !isSetting(cmd, f.Name) {
 			return
 		}
-		if setErr := setFlag(f, settings.Get(f.Name)); setErr != nil {
-			source := variableName(f.Name)
-			if p.getenv(source) == "" {
-				source = file.position(f.Name)
-			}
+		source, value := file.position(f.Name), file.values[f.Name]
+		if text := p.getenv(variableName(f.Name)); text != "" { // An empty variable counts as missing.
+			source, value = variableName(f.Name), text
+		}
+		if value == nil {
+			return
+		}
+		if setErr := setFlag(f, value); setErr != nil {
 			err = usagef("%s: %w", source, setErr)
 		}
 	})
@@ -91,7 +67,7 @@ func (p *program) getenv(name string) (value string) {
 	return value
 }
 
-// setFlag sets a flag to a string, []string or map[string]any. Flags for several values split a string at its commas.
+// setFlag sets a flag to a string, []string or keyValues. Flags for several values split a string at its commas.
 func setFlag(f *pflag.Flag, value any) error {
 	f.Changed = true
 	keyValue, isKeyValue := f.Value.(keyValues)
@@ -107,14 +83,12 @@ func setFlag(f *pflag.Flag, value any) error {
 		}
 		return nil
 	case []string:
-		if list, ok := f.Value.(pflag.SliceValue); ok {
+		if list, ok := f.Value.(interface{ Replace(list []string) error }); ok {
 			return list.Replace(value)
 		}
-	case map[string]any:
+	case keyValues:
 		if isKeyValue {
-			for k, v := range value {
-				keyValue[k] = fmt.Sprint(v)
-			}
+			maps.Copy(keyValue, value)
 			return nil
 		}
 	}
@@ -127,10 +101,10 @@ type configFile struct {
 	shared bool           // comes from MUSTER_CONFIG, which is usually set for all commands
 	keys   []string       // in the order of the file
 	lines  map[string]int // of the keys
-	values map[string]any // string, []string, or map[string]any of strings
+	values map[string]any // string, []string, or keyValues
 }
 
-// readConfigFile reads the file from --config or MUSTER_CONFIG. It returns nil if neither is set.
+// readConfigFile reads the file from --config or MUSTER_CONFIG. It is empty if neither is set.
 func (p *program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	path := cmd.Flag(configFlag).Value.String()
 	shared := path == ""
@@ -138,7 +112,7 @@ func (p *program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 		path = p.getenv(variableName(configFlag))
 	}
 	if path == "" {
-		return nil, nil
+		return &configFile{}, nil
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -148,7 +122,7 @@ func (p *program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	if err := c.parse(text); err != nil {
 		return nil, usagef("%s: %w", path, err)
 	}
-	return c, nil
+	return c, c.selectKeys(cmd)
 }
 
 func (c *configFile) parse(text []byte) error {
@@ -212,7 +186,7 @@ func configValue(n *yaml.Node) (any, error) {
 		}
 		return list, nil
 	default:
-		m := make(map[string]any, len(n.Content)/2)
+		m := make(keyValues, len(n.Content)/2)
 		for i := 0; i < len(n.Content); i += 2 {
 			if n.Content[i+1].Kind != yaml.ScalarNode {
 				return nil, errors.New("a map can only contain single values")
@@ -253,9 +227,3 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 func (c *configFile) position(key string) string {
 	return fmt.Sprintf("%s, line %d: %s", c.path, c.lines[key], key)
 }
-
-// Read implements [koanf.Provider].
-func (c *configFile) Read() (map[string]any, error) { return c.values, nil }
-
-// ReadBytes implements [koanf.Provider].
-func (c *configFile) ReadBytes() ([]byte, error) { return nil, errors.ErrUnsupported }
