@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -26,16 +25,13 @@ func (p *program) cluster() *cobra.Command {
 	return cmd
 }
 
-func showCluster(w io.Writer, response api.Response[api.Cluster]) error {
+func showCluster(response api.Response[api.Cluster]) string {
 	c := response.Body
 	if c.ID == "" {
-		_, err := fmt.Fprintln(w, c.Writes.Reason) // It says what the node waits for.
-		return err
+		return c.Writes.Reason + "\n" // It says what the node waits for.
 	}
-	if _, err := fmt.Fprintf(w, "%s\n\ncluster %s, leader %s, term %d, commit index %d\n\n", clusterSummary(c),
-		c.ID, cmp.Or(c.Leader, "none"), c.Term, c.CommitIndex); err != nil {
-		return err
-	}
+	summary := fmt.Sprintf("%s\n\ncluster %s, leader %s, term %d, commit index %d\n\n", clusterSummary(c),
+		c.ID, cmp.Or(c.Leader, "none"), c.Term, c.CommitIndex)
 	var rows [][]string
 	for _, n := range c.Nodes {
 		lastContact := ""
@@ -56,7 +52,7 @@ func showCluster(w io.Writer, response api.Response[api.Cluster]) error {
 			rows[i] = append(rows[i], n.RaftID)
 		}
 	}
-	return writeTable(w, header, rows)
+	return summary + table(header, rows)
 }
 
 func (p *program) clusterInit() *cobra.Command {
@@ -79,9 +75,8 @@ instead, or use 'muster recover' if most of them are lost. Use --force only if a
 	return cmd
 }
 
-func showInit(w io.Writer, response api.Response[api.InitClusterResponse]) error {
-	_, err := fmt.Fprintf(w, "%s formed the new cluster %s\n", strings.Join(response.Body.Voters, ", "), response.Body.ID)
-	return err
+func showInit(response api.Response[api.InitClusterResponse]) string {
+	return fmt.Sprintf("%s formed the new cluster %s\n", strings.Join(response.Body.Voters, ", "), response.Body.ID)
 }
 
 // ambiguousNames returns the names that stand for more than one node. Commands need the Raft ids of these nodes.
@@ -117,9 +112,8 @@ func (p *program) clusterTransfer() *cobra.Command {
 	}
 }
 
-func showTransfer(w io.Writer, response api.Response[api.TransferResponse]) error {
-	_, err := fmt.Fprintf(w, "%s is now the leader\n", response.Body.Leader)
-	return err
+func showTransfer(response api.Response[api.TransferResponse]) string {
+	return fmt.Sprintf("%s is now the leader\n", response.Body.Leader)
 }
 
 func (p *program) clusterRemove() *cobra.Command {
@@ -143,7 +137,6 @@ would lose its quorum.`,
 	return cmd
 }
 
-func showRemoval(w io.Writer, response api.Response[api.RemoveNodeResponse]) error {
-	_, err := fmt.Fprintf(w, "removed %s (%s)\n", response.Body.ID, response.Body.RaftID)
-	return err
+func showRemoval(response api.Response[api.RemoveNodeResponse]) string {
+	return fmt.Sprintf("removed %s (%s)\n", response.Body.ID, response.Body.RaftID)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +34,7 @@ The times are local.`,
 	return cmd
 }
 
-func showClusterEvents(w io.Writer, response api.Response[api.ClusterEventList]) error {
+func showClusterEvents(response api.Response[api.ClusterEventList]) string {
 	elections, starts, crashes := 0, 0, 0
 	var rows [][]string
 	for _, e := range response.Body.Events {
@@ -50,11 +49,9 @@ func showClusterEvents(w io.Writer, response api.Response[api.ClusterEventList])
 		}
 		rows = append(rows, []string{e.Time.Local().Format(time.RFC3339), e.Node, describeEvent(e)})
 	}
-	if _, err := fmt.Fprintf(w, "%s, %s of nodes, %d after a crash\n\n",
-		countOf(elections, "election"), countOf(starts, "start"), crashes); err != nil {
-		return err
-	}
-	return writeTable(w, []string{"TIME", "NODE", "EVENT"}, rows)
+	summary := fmt.Sprintf("%s, %s of nodes, %d after a crash\n\n",
+		countOf(elections, "election"), countOf(starts, "start"), crashes)
+	return summary + table([]string{"TIME", "NODE", "EVENT"}, rows)
 }
 
 // lateStartEvent is the delay from which an event shows the time of the start. A start is recorded only when there is a leader.

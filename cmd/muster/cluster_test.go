@@ -76,12 +76,9 @@ func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "n1", RaftID: "R2"}}, true},
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "R1", RaftID: "R2"}}, true},
 	} {
-		var table strings.Builder
-		if err := showCluster(&table, api.Response[api.Cluster]{Body: api.Cluster{ID: "C1", Nodes: test.nodes}}); err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Contains(table.String(), "RAFT ID") && strings.Contains(table.String(), "R2"); got != test.want {
-			t.Errorf("the table shows Raft ids: %t, want %t\n%s", got, test.want, &table)
+		table := showCluster(api.Response[api.Cluster]{Body: api.Cluster{ID: "C1", Nodes: test.nodes}})
+		if got := strings.Contains(table, "RAFT ID") && strings.Contains(table, "R2"); got != test.want {
+			t.Errorf("the table shows Raft ids: %t, want %t\n%s", got, test.want, table)
 		}
 	}
 }
@@ -94,10 +91,9 @@ func TestClusterInit(t *testing.T) {
 
 // A node without a cluster has no leader and no other nodes to show.
 func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
-	var out strings.Builder
 	response := api.Response[api.Cluster]{Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}}}
-	if err := showCluster(&out, response); err != nil || out.String() != response.Body.Writes.Reason+"\n" {
-		t.Errorf("%q, %v, want only the reason", out.String(), err)
+	if got := showCluster(response); got != response.Body.Writes.Reason+"\n" {
+		t.Errorf("got %q, want only the reason", got)
 	}
 }
 

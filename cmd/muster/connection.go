@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -72,8 +71,8 @@ func (c *connectionFlags) sdkClient() (*client.Client, error) {
 	return sdk, nil
 }
 
-// showFunc prints a response for people, as text or as a table.
-type showFunc[T any] func(w io.Writer, response api.Response[T]) error
+// showFunc formats a response for people, as text or as a table.
+type showFunc[T any] func(response api.Response[T]) string
 
 // send sends a request and prints the response. With --curl, it prints the command instead.
 func send[T any](ctx context.Context, p *program, call api.Call[T], show showFunc[T]) error {
@@ -96,12 +95,5 @@ func send[T any](ctx context.Context, p *program, call api.Call[T], show showFun
 	if err != nil {
 		return err
 	}
-	return printResponse(p, response, show)
-}
-
-func printResponse[T any](p *program, response api.Response[T], show showFunc[T]) error {
-	if p.connection.format.value == formatTable {
-		return show(p.stdout, response)
-	}
-	return p.encode(response.Body)
+	return p.print(response.Body, show(response))
 }

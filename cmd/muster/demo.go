@@ -158,7 +158,7 @@ func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samp
 		Killed: killed.Name, Leader: leader.Name, ElectionMS: election.Milliseconds(), Calls: stats.Calls,
 		Failed: stats.Failed, CallsPerSecond: math.Round(stats.Rate), P99MS: milliseconds(stats.P99),
 	}
-	err := p.printLine(result, fmt.Sprintf("Killed the leader %s. %s became the leader after %s, and %[1]s is back.\n%[4]s",
+	err := p.print(result, fmt.Sprintf("Killed the leader %s. %s became the leader after %s, and %[1]s is back.\n%[4]s\n",
 		killed.Name, leader.Name, election, statsLine(stats)))
 	if stats.Failed > 0 {
 		return fmt.Errorf("%s failed; the last error: %s", countOf(stats.Failed, "call"), stats.LastError.Error())

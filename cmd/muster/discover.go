@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,12 +61,12 @@ func (p *program) services() *cobra.Command {
 	return cmd
 }
 
-func showServices(w io.Writer, response api.Response[api.ServiceList]) error {
+func showServices(response api.Response[api.ServiceList]) string {
 	var rows [][]string
 	for _, s := range response.Body.Services {
 		rows = append(rows, []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy), strings.Join(s.Tags, ",")})
 	}
-	return writeTable(w, []string{"SERVICE", "INSTANCES", "HEALTHY", "TAGS"}, rows)
+	return table([]string{"SERVICE", "INSTANCES", "HEALTHY", "TAGS"}, rows)
 }
 
 func (p *program) discover() *cobra.Command {
@@ -93,7 +91,7 @@ another status, or with --status any all of them.`,
 	return cmd
 }
 
-func (p *program) showInstances(w io.Writer, response api.Response[api.DiscoverResponse]) error {
+func (p *program) showInstances(response api.Response[api.DiscoverResponse]) string {
 	var rows [][]string
 	for _, i := range response.Body.Instances {
 		rows = append(rows, []string{
@@ -101,7 +99,7 @@ func (p *program) showInstances(w io.Writer, response api.Response[api.DiscoverR
 		})
 	}
 	if len(rows) == 0 {
-		fmt.Fprintf(p.stderr, "%s has no matching instance; '--status any' shows all\n", response.Body.Service)
+		p.hintf("%s has no matching instance; '--status any' shows all", response.Body.Service)
 	}
-	return writeTable(w, []string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}, rows)
+	return table([]string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}, rows)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,18 +43,15 @@ func (p *program) runDoctor(ctx context.Context) error {
 		return fmt.Errorf("the checks did not finish within %s; raise --timeout: %w", p.connection.timeout, err)
 	case err != nil:
 		return err
-	case p.connection.format.value == formatTable:
-		err = showReport(p.stdout, report)
-	default:
-		err = p.encode(report)
 	}
+	err = p.print(report, showReport(report))
 	if err == nil && report.Status == doctor.Failed {
 		err = fmt.Errorf("found %s", countOf(report.Count(doctor.Failed), "failure"))
 	}
 	return err
 }
 
-func showReport(w io.Writer, report doctor.Report) error {
+func showReport(report doctor.Report) string {
 	const row = "  %-7s  %-12s  %s\n"
 	var b strings.Builder
 	for i, r := range report.Results {
@@ -77,6 +73,5 @@ func showReport(w io.Writer, report doctor.Report) error {
 	if report.Status == doctor.Warning {
 		fmt.Fprintf(&b, "No check failed; %s.\n", countOf(report.Count(doctor.Warning), "warning"))
 	}
-	_, err := io.WriteString(w, strings.TrimPrefix(b.String(), "\n"))
-	return err
+	return strings.TrimPrefix(b.String(), "\n")
 }

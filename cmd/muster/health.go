@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -38,9 +37,8 @@ func (p *program) health() *cobra.Command {
 	return cmd
 }
 
-func showStatus(w io.Writer, response api.Response[registry.Instance]) error {
+func showStatus(response api.Response[registry.Instance]) string {
 	i := response.Body
 	status := cmp.Or(statusOf(&i), "neither in maintenance nor registered")
-	_, err := fmt.Fprintf(w, "%s %s is now %s (index %d)\n", i.Service, i.ID, status, response.Index)
-	return err
+	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Service, i.ID, status, response.Index)
 }

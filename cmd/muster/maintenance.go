@@ -1,7 +1,6 @@
 package main
 
 import (
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -49,7 +48,7 @@ A maintenance continues after a restart of the program, if the instance is regis
 	return cmd
 }
 
-func showMaintenance(w io.Writer, response api.Response[api.MaintenanceList]) error {
+func showMaintenance(response api.Response[api.MaintenanceList]) string {
 	var rows [][]string
 	for _, m := range response.Body.Instances {
 		registered, until := "yes", ""
@@ -58,5 +57,5 @@ func showMaintenance(w io.Writer, response api.Response[api.MaintenanceList]) er
 		}
 		rows = append(rows, []string{m.Service, m.ID, registered, until, m.Reason})
 	}
-	return writeTable(w, []string{"SERVICE", "ID", "REGISTERED", "UNTIL", "REASON"}, rows)
+	return table([]string{"SERVICE", "ID", "REGISTERED", "UNTIL", "REASON"}, rows)
 }

@@ -2,12 +2,13 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -19,9 +20,24 @@ const (
 	formatYAML  = "yaml"
 )
 
-// encode prints v as JSON or YAML, with the fields that the API documents.
-func (p *program) encode(v any) error { return encode(p.stdout, p.connection.format.value, v) }
+// print prints a text for people. If the format is JSON or YAML, it prints the value instead.
+func (p *program) print(value any, text string) error {
+	if format := p.connection.format.value; format != formatTable {
+		return encode(p.stdout, format, value)
+	}
+	_, err := io.WriteString(p.stdout, text)
+	for _, hint := range p.hints {
+		fmt.Fprintln(p.stderr, hint)
+	}
+	return err
+}
 
+// hintf adds a line that [program.print] writes to the standard error, below a text for people.
+func (p *program) hintf(format string, args ...any) {
+	p.hints = append(p.hints, fmt.Sprintf(format, args...))
+}
+
+// encode prints v as JSON or YAML, with the fields that the API documents.
 func encode(w io.Writer, format string, v any) error {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -43,7 +59,7 @@ func (p *program) encodeItem(v any) error {
 		if _, err := io.WriteString(p.stdout, "---\n"); err != nil {
 			return err
 		}
-		return p.encode(v)
+		return encode(p.stdout, formatYAML, v)
 	}
 	encoder := json.NewEncoder(p.stdout)
 	encoder.SetEscapeHTML(false)
@@ -84,22 +100,28 @@ func setBlockStyle(n *yaml.Node) {
 	}
 }
 
-// writeTable prints rows in columns. Empty cells are printed as "-", so that every row has the same number of words.
-func writeTable(w io.Writer, header []string, rows [][]string) error {
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, row := range append([][]string{header}, rows...) {
-		cells := make([]string, len(row))
-		for i, cell := range row {
-			cells[i] = cell
-			if cell == "" {
-				cells[i] = "-"
-			}
-		}
-		if _, err := io.WriteString(columns, strings.Join(cells, "\t")+"\n"); err != nil {
-			return err
+func table(header []string, rows [][]string) string {
+	return alignColumns(make([]int, len(header)), append([][]string{header}, rows...))
+}
+
+// alignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every row has
+// the same number of words.
+func alignColumns(widths []int, rows [][]string) string {
+	for _, row := range rows {
+		for n, cell := range row {
+			row[n] = cmp.Or(cell, "-")
+			widths[n] = max(widths[n], utf8.RuneCountInString(row[n]))
 		}
 	}
-	return columns.Flush()
+	var text strings.Builder
+	for _, row := range rows {
+		last := len(row) - 1
+		for n, cell := range row[:last] {
+			fmt.Fprintf(&text, "%-*s  ", widths[n], cell)
+		}
+		text.WriteString(row[last] + "\n")
+	}
+	return text.String()
 }
 
 // countOf returns "1 node" or "3 nodes".
@@ -108,13 +130,4 @@ func countOf(n int, noun string) string {
 		return "1 " + noun
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// printLine prints a line for people, or the value if the format is JSON or YAML.
-func (p *program) printLine(value any, line string) error {
-	if p.connection.format.value != formatTable {
-		return p.encode(value)
-	}
-	_, err := fmt.Fprintln(p.stdout, line)
-	return err
 }

@@ -20,6 +20,7 @@ type program struct {
 	startNode      startFunc
 
 	connection connectionFlags
+	hints      []string // see [program.hintf]
 }
 
 // The groups of commands in the help.

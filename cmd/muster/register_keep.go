@@ -31,7 +31,7 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 		return errors.Join(err, r.deregister(ctx)) // The registration may have succeeded without an answer.
 	}
 	response := api.Response[registry.Instance]{Body: r.Instance(), Created: status.Created, Index: status.Index}
-	if err := printResponse(p, response, showRegistration); err != nil {
+	if err := p.print(response.Body, showRegistration(response)); err != nil {
 		return errors.Join(err, r.deregister(ctx))
 	}
 	r.reportProblems(ctx)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -79,7 +80,7 @@ func (p *program) saveSnapshot(cmd *cobra.Command, client *api.Client, path stri
 				_, err = fmt.Fprintf(p.stderr, "saved %s\n", describeSnapshot(summary))
 			}
 		} else if summary, err = writeSnapshotFile(path, snapshot); err == nil {
-			return p.printLine(summary, fmt.Sprintf("saved %s to %s", describeSnapshot(summary), path))
+			return p.print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), path))
 		}
 		if err != nil {
 			return fmt.Errorf("save the snapshot to %s: %w", path, err)
@@ -143,12 +144,9 @@ func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, path s
 	if err != nil {
 		return err
 	}
-	return printResponse(p, response, func(w io.Writer, response api.Response[api.RestoreResponse]) error {
-		r := response.Body
-		_, err := fmt.Fprintf(w, "restored %s of %s from %s (index %d)\n",
-			countOf(r.Instances, "instance"), countOf(r.Services, "service"), path, r.Index)
-		return err
-	})
+	r := response.Body
+	return p.print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
+		countOf(r.Instances, "instance"), countOf(r.Services, "service"), path, r.Index))
 }
 
 func (p *program) snapshotInspect() *cobra.Command {
@@ -160,14 +158,10 @@ func (p *program) snapshotInspect() *cobra.Command {
 		PreRunE: p.refuseCurl,
 		RunE: func(_ *cobra.Command, args []string) error {
 			summary, err := inspectSnapshotFile(args[0])
-			switch {
-			case err != nil:
+			if err != nil {
 				return err
-			case p.connection.format.value != formatTable:
-				return p.encode(summary)
-			default:
-				return showSummary(p.stdout, summary)
 			}
+			return p.print(summary, showSummary(summary))
 		},
 	}
 }
@@ -185,7 +179,7 @@ func (p *program) snapshotVerify() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.printLine(summary, args[0]+" is valid: "+describeSnapshot(summary))
+			return p.print(summary, args[0]+" is valid: "+describeSnapshot(summary)+"\n")
 		},
 	}
 }
@@ -217,7 +211,8 @@ func describeSnapshot(s fsm.Summary) string {
 		humanize.IBytes(uint64(s.Bytes)))
 }
 
-func showSummary(w io.Writer, s fsm.Summary) error {
+func showSummary(s fsm.Summary) string {
+	var text strings.Builder
 	for _, line := range [][2]string{
 		{"format", strconv.Itoa(s.Format)},
 		{"cluster", s.ClusterID},
@@ -229,19 +224,14 @@ func showSummary(w io.Writer, s fsm.Summary) error {
 		{"state hash", s.StateHash},
 		{"SHA-256", s.SHA256.String()},
 	} {
-		if _, err := fmt.Fprintf(w, "%-11s %s\n", line[0], line[1]); err != nil {
-			return err
-		}
+		fmt.Fprintf(&text, "%-11s %s\n", line[0], line[1])
 	}
 	if len(s.Services) == 0 {
-		return nil
-	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
+		return text.String()
 	}
 	var rows [][]string
 	for _, service := range s.Services {
 		rows = append(rows, []string{service.Name, strconv.Itoa(service.Instances), strconv.FormatUint(service.Index, 10)})
 	}
-	return writeTable(w, []string{"SERVICE", "INSTANCES", "INDEX"}, rows)
+	return text.String() + "\n" + table([]string{"SERVICE", "INSTANCES", "INDEX"}, rows)
 }

@@ -47,7 +47,7 @@ func (p *program) version() *cobra.Command {
 		Args:  exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			b := currentBuild()
-			return p.printLine(b, b.String())
+			return p.print(b, b.String()+"\n")
 		},
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
@@ -121,23 +120,7 @@ func (t *watchTable) print() error {
 			}
 		}
 	}
-	for _, row := range t.rows {
-		for n, cell := range row {
-			if cell == "" {
-				row[n] = "-"
-			}
-			t.widths[n] = max(t.widths[n], utf8.RuneCountInString(row[n]))
-		}
-	}
-	var text strings.Builder
-	for _, row := range t.rows {
-		last := len(row) - 1
-		for n, cell := range row[:last] {
-			fmt.Fprintf(&text, "%-*s  ", t.widths[n], cell)
-		}
-		text.WriteString(row[last] + "\n")
-	}
+	_, err := io.WriteString(t.stdout, alignColumns(t.widths, t.rows))
 	t.rows = nil
-	_, err := io.WriteString(t.stdout, text.String())
 	return err
 }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -33,8 +31,8 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 			if len(args) == 2 && query.Since == "" && query.Until == "" && !cmd.Flags().Changed("limit") {
 				// Unlike the other call, this one fails if the instance never existed.
 				call := api.GetHistory(args[0], args[1], api.Query{Linearizable: query.Linearizable})
-				return send(cmd.Context(), p, call, func(w io.Writer, response api.Response[api.History]) error {
-					return showTransitions(w, response.Body.Transitions)
+				return send(cmd.Context(), p, call, func(response api.Response[api.History]) string {
+					return showTransitions(response.Body.Transitions)
 				})
 			}
 			args = append(args, "", "")
@@ -76,22 +74,21 @@ func timeRange(since, until string, now time.Time) (from, to string) {
 	return from, convert(until)
 }
 
-func (p *program) showTransitionList(w io.Writer, response api.Response[api.TransitionList]) error {
+func (p *program) showTransitionList(response api.Response[api.TransitionList]) string {
 	list := response.Body
-	err := showTransitions(w, list.Transitions)
 	if len(list.Transitions) == 0 {
-		fmt.Fprintln(p.stderr, "no changes were found")
+		p.hintf("no changes were found")
 	}
 	if begin := list.CompleteSince; begin != nil {
-		fmt.Fprintf(p.stderr, "older changes are incomplete: the registry has forgotten some from before %s\n", localTime(*begin))
+		p.hintf("older changes are incomplete: the registry has forgotten some from before %s", localTime(*begin))
 	}
 	if list.More {
-		fmt.Fprintln(p.stderr, "there are older changes; show them with --until or a higher --limit")
+		p.hintf("there are older changes; show them with --until or a higher --limit")
 	}
-	return err
+	return showTransitions(list.Transitions)
 }
 
-func showTransitions(w io.Writer, transitions []api.Transition) error {
+func showTransitions(transitions []api.Transition) string {
 	var rows [][]string
 	for _, t := range transitions {
 		by := strings.Join(t.Cause.SeenBy, ",")
@@ -104,7 +101,7 @@ func showTransitions(w io.Writer, transitions []api.Transition) error {
 		}
 		rows = append(rows, []string{t.Time.Local().Format(time.DateTime), t.Service, t.ID, t.From, t.To, singleLine(by), why})
 	}
-	return writeTable(w, []string{"TIME", "SERVICE", "ID", "FROM", "TO", "BY", "WHY"}, rows)
+	return table([]string{"TIME", "SERVICE", "ID", "FROM", "TO", "BY", "WHY"}, rows)
 }
 
 // singleLine removes line breaks and control characters, because the text may be the output of a health check.
