@@ -59,7 +59,8 @@ func TestBadInstance(t *testing.T) {
 					s.serve(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) })
 				}
 				var bad counter
-				s.serve(bad.respond(500))
+				// Without the time of a round trip, a caller could make all its calls before another instance has responded once.
+				s.serve(delayed(200*time.Microsecond, bad.respond(500)))
 				c := s.client(WithStrategy(strategy))
 				var callers sync.WaitGroup
 				for range 8 {
