@@ -83,7 +83,7 @@ func TestReadsFailIfStateIsCorrupted(t *testing.T) {
 func TestLinearizableReadWaitsForReadIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReadFixture(t)
-		f.node.readIndex = 5
+		f.node.readIndex = 6
 		time.AfterFunc(time.Second, func() { f.node.advance(6) })
 		r := f.get(instance1 + "?consistency=linearizable").wantStatus(200)
 		r.wantHeader(api.HeaderIndex, "6")

@@ -306,6 +306,8 @@ func TestCancel(t *testing.T) {
 					if r.Method == http.MethodPost {
 						reached <- struct{}{}
 						handle(w, r)
+						// A return would complete the response. With TLS, the client can still receive it while it closes the connection.
+						panic(http.ErrAbortHandler)
 					}
 				}), p)
 				defer server.kill()
