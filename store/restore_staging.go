@@ -8,6 +8,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"weak"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/table"
@@ -108,7 +109,7 @@ func (s RestoreStaging) Segments() iter.Seq[table.Segment] {
 	}
 	for n, chunk := range s.chunks {
 		key := chunkKey(n, s.id)
-		segments = append(segments, table.Segment{Start: key, Records: table.OneRecord(key, chunk), Version: &chunk[0]})
+		segments = append(segments, table.Segment{Start: key, Records: table.OneRecord(key, chunk), Version: weak.Make(&chunk[0])})
 	}
 	return slices.Values(segments)
 }
