@@ -55,6 +55,7 @@ linters:
         - filepathJoin # paths below /proc
         - sloppyReassign
     gomoddirectives:
+      replace-local: true
       replace-allow-list: [github.com/musterhq/muster] # for the module test
     govet:
       enable-all: true
