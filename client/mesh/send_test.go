@@ -296,7 +296,6 @@ func TestCancel(t *testing.T) {
 				_, _ = io.WriteString(w, "ten")
 				_ = http.NewResponseController(w).Flush()
 				<-r.Context().Done()
-				panic(http.ErrAbortHandler) // Otherwise the response could still end successfully.
 			},
 		} {
 			t.Run(point, func(t *testing.T) {
