@@ -101,7 +101,7 @@ func (id *identity) RaftID() string { return id.get().RaftID }
 // ClusterID returns the id of the cluster, or "" if the node is no member yet.
 func (id *identity) ClusterID() string { return id.get().ClusterID }
 
-// chosenCluster returns the cluster of which the node is a member or for which it has voted.
+// chosenCluster returns the cluster that the node has joined or voted for.
 func (id *identity) chosenCluster() string {
 	rec := id.get()
 	if rec.ClusterID == "" && rec.Vote != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// Member is this process as a member of a cluster. It assembles, starts and closes the parts, none of which knows the member.
+// Member is this process as a member of a cluster. It assembles, starts and closes the parts. No part knows the member.
 // Its methods can be called concurrently.
 type Member struct {
 	// The exported methods of these parts are those of the member.

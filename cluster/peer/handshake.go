@@ -72,7 +72,7 @@ func readString(r io.Reader) (string, error) {
 	return string(s), err
 }
 
-// replayConn is a connection of which some bytes were already read.
+// replayConn is a connection whose first bytes were already read.
 type replayConn struct {
 	net.Conn
 	read *bytes.Reader
