@@ -6,9 +6,15 @@ package history
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"iter"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
 )
 
@@ -62,4 +68,159 @@ func (h History) Load(key, value []byte) (_ History, err error) {
 func transitionHash(number uint64, t *Transition) codec.Hash {
 	b := append(make([]byte, 0, 512), "#transition\x00"...)
 	return sha256.Sum256(appendTransition(table.AppendNumber(b, number), t))
+}
+
+// Transition is a change of an instance, for its history. If the condition stays the same, it is an update.
+type Transition struct {
+	Service, ID string
+	Index       uint64 // of the log entry
+	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
+	From, To    Condition
+	Cause       *Cause // transitions may share it
+}
+
+// IsUpdate reports whether something else than the condition has changed, such as the port of the instance.
+func (t *Transition) IsUpdate() bool { return t.From == t.To }
+
+// Condition summarizes an instance in its history. The numbers are part of the replicated state.
+type Condition uint8
+
+// The conditions.
+const (
+	ConditionAbsent Condition = iota // not registered
+	ConditionHealthy
+	ConditionUnhealthy
+	ConditionUnknown
+	ConditionMaintenance // with any status
+
+	NumConditions // one more than the highest condition
+)
+
+// ConditionOf returns the condition of an instance, which may be nil.
+func ConditionOf(i *registry.Instance) Condition {
+	switch {
+	case i == nil:
+		return ConditionAbsent
+	case i.Maintenance.Enabled:
+		return ConditionMaintenance
+	case i.Status == registry.Healthy:
+		return ConditionHealthy
+	case i.Status == registry.Unhealthy:
+		return ConditionUnhealthy
+	default:
+		return ConditionUnknown
+	}
+}
+
+func (c Condition) String() string {
+	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
+}
+
+// Cause is the reason for a transition.
+type Cause struct {
+	Rule  Rule
+	By    codec.Client // who requested the change; zero if the registry decided it
+	Term  uint64       // in which the entry was committed
+	Check string       // the name of the check that was reported; empty for the whole instance
+	operation.Cause
+
+	Changes []FieldChange // the fields in which a registration differs from the one that it replaced
+}
+
+// Equal reports whether two causes are equal.
+func (c *Cause) Equal(other *Cause) bool {
+	return c.Rule == other.Rule && c.By == other.By && c.Term == other.Term && c.Check == other.Check &&
+		c.Evidence == other.Evidence && slices.Equal(c.SeenBy, other.SeenBy) && slices.Equal(c.Changes, other.Changes)
+}
+
+const (
+	transitionService protowire.Number = 1
+	transitionID      protowire.Number = 2
+	transitionIndex   protowire.Number = 3
+	transitionTime    protowire.Number = 4
+	transitionFrom    protowire.Number = 5
+	transitionTo      protowire.Number = 6
+	transitionRule    protowire.Number = 7
+	transitionTerm    protowire.Number = 8
+	transitionCheck   protowire.Number = 9
+	transitionCause   protowire.Number = 10
+	transitionBy      protowire.Number = 11
+	transitionChange  protowire.Number = 12 // one for each field
+
+	changeField protowire.Number = 1
+	changeOld   protowire.Number = 2
+	changeNew   protowire.Number = 3
+)
+
+// appendTransition appends an encoded transition to b.
+func appendTransition(b []byte, t *Transition) []byte {
+	b = codec.AppendText(b, transitionService, t.Service)
+	b = codec.AppendText(b, transitionID, t.ID)
+	b = codec.AppendNumber(b, transitionIndex, t.Index)
+	b = codec.AppendNumber(b, transitionTime, t.Time)
+	b = codec.AppendNumber(b, transitionFrom, t.From)
+	b = codec.AppendNumber(b, transitionTo, t.To)
+	b = codec.AppendNumber(b, transitionRule, t.Cause.Rule)
+	b = codec.AppendNumber(b, transitionTerm, t.Cause.Term)
+	b = codec.AppendText(b, transitionCheck, t.Cause.Check)
+	b = codec.AppendCause(b, transitionCause, t.Cause.Cause)
+	b = codec.AppendClient(b, transitionBy, t.Cause.By)
+	for _, change := range t.Cause.Changes {
+		start := len(b)
+		b = codec.AppendText(b, changeField, change.Field)
+		b = codec.AppendText(b, changeOld, change.Old)
+		b = codec.EndMessage(codec.AppendText(b, changeNew, change.New), start, transitionChange)
+	}
+	return b
+}
+
+// decodeTransition decodes what [appendTransition] has appended.
+func decodeTransition(b []byte) (*Transition, error) {
+	t := &Transition{Cause: new(Cause)}
+	err := codec.Decode(b, func(f codec.Field) error {
+		switch f.Number {
+		case transitionService:
+			return codec.DecodeText(f, "service", &t.Service)
+		case transitionID:
+			return codec.DecodeText(f, "id", &t.ID)
+		case transitionIndex:
+			return codec.DecodeNumber(f, "index", &t.Index)
+		case transitionTime:
+			return codec.DecodeNumber(f, "time", &t.Time)
+		case transitionFrom:
+			return codec.DecodeEnum(f, "from", &t.From, int(NumConditions))
+		case transitionTo:
+			return codec.DecodeEnum(f, "to", &t.To, int(NumConditions))
+		case transitionRule:
+			return codec.DecodeEnum(f, "rule", &t.Cause.Rule, int(NumRules))
+		case transitionTerm:
+			return codec.DecodeNumber(f, "term", &t.Cause.Term)
+		case transitionCheck:
+			return codec.DecodeText(f, "check", &t.Cause.Check)
+		case transitionCause:
+			return codec.DecodeCause(f, &t.Cause.Cause)
+		case transitionBy:
+			return f.Message("by", t.Cause.By.DecodeField)
+		case transitionChange:
+			t.Cause.Changes = append(t.Cause.Changes, FieldChange{})
+			return f.Message("change", t.Cause.Changes[len(t.Cause.Changes)-1].decodeField)
+		}
+		return nil
+	})
+	if err == nil && (t.Service == "" || t.ID == "" || t.Cause.Rule == 0) {
+		err = fmt.Errorf("%w: the instance or the rule is missing", codec.ErrCorrupt)
+	}
+	return t, err
+}
+
+func (c *FieldChange) decodeField(f codec.Field) error {
+	switch f.Number {
+	case changeField:
+		return codec.DecodeText(f, "field", &c.Field)
+	case changeOld:
+		return codec.DecodeText(f, "old", &c.Old)
+	case changeNew:
+		return codec.DecodeText(f, "new", &c.New)
+	}
+	return nil
 }
