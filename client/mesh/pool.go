@@ -1,10 +1,16 @@
 package mesh
 
 import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/registry"
 )
@@ -158,4 +164,173 @@ func (p *pools) close() {
 		c.remove()
 	}
 	clear(p.pools)
+}
+
+// connSet holds the open connections of a pool. [http.Transport] can't close all of them: an HTTP/2 connection whose
+// last request was canceled is not idle yet, nor is a connection that is still being dialed.
+type connSet struct {
+	mu     sync.Mutex
+	conns  map[*trackedConn]bool
+	closed bool
+}
+
+type trackedConn struct {
+	net.Conn
+	set *connSet
+}
+
+func (s *connSet) add(c net.Conn) (net.Conn, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		_ = c.Close()
+		return nil, net.ErrClosed
+	}
+	if s.conns == nil {
+		s.conns = map[*trackedConn]bool{}
+	}
+	t := &trackedConn{c, s}
+	s.conns[t] = true
+	if tcp, ok := c.(*net.TCPConn); ok {
+		return trackedTCPConn{tcp, t}, nil
+	}
+	return t, nil
+}
+
+func (c *trackedConn) Close() error {
+	c.set.mu.Lock()
+	delete(c.set.conns, c)
+	c.set.mu.Unlock()
+	return c.Conn.Close()
+}
+
+func (c *trackedConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+// closeWrite closes the sending side of a connection.
+func closeWrite(conn io.Writer) error {
+	if c, ok := conn.(interface{ CloseWrite() error }); ok {
+		return c.CloseWrite()
+	}
+	return fmt.Errorf("CloseWrite: %w", http.ErrNotSupported)
+}
+
+// trackedTCPConn is a trackedConn with all methods of a [net.TCPConn].
+type trackedTCPConn struct {
+	*net.TCPConn
+	tracked *trackedConn
+}
+
+func (c trackedTCPConn) Close() error { return c.tracked.Close() }
+
+func (s *connSet) close() {
+	s.mu.Lock()
+	s.closed = true
+	conns := s.conns
+	s.conns = nil
+	s.mu.Unlock()
+	for c := range conns {
+		_ = c.Close()
+	}
+}
+
+// newInstanceTransport returns a copy of base that dials address for every host, without a proxy.
+func newInstanceTransport(base *http.Transport, address string, conns *connSet) *http.Transport {
+	t := base.Clone()
+	detach(t)
+	t.Proxy = nil
+	dial, dialTLS := dialFuncs(base)
+	t.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		c, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return conns.add(c)
+	}
+	if dialTLS != nil {
+		t.DialTLSContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return dialTLS(ctx, network, address)
+		}
+	}
+	return t
+}
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// dialFuncs returns the functions that a transport dials with. dialTLS is nil if net/http does the TLS handshake.
+//
+//nolint:staticcheck // Dial and DialTLS are deprecated, but net/http still uses them.
+func dialFuncs(t *http.Transport) (dial, dialTLS dialFunc) {
+	dial, dialTLS = t.DialContext, t.DialTLSContext
+	if dial == nil && t.Dial != nil {
+		dial = func(_ context.Context, network, address string) (net.Conn, error) { return t.Dial(network, address) }
+	}
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	if dialTLS == nil && t.DialTLS != nil {
+		dialTLS = func(_ context.Context, network, address string) (net.Conn, error) { return t.DialTLS(network, address) }
+	}
+	return dial, dialTLS
+}
+
+// detach gives the clone of a transport its own HTTP/2 connections, unless HTTP/2 is disabled.
+func detach(t *http.Transport) {
+	if t.TLSClientConfig != nil { // net/http changes this list in place.
+		t.TLSClientConfig.NextProtos = slices.Clone(t.TLSClientConfig.NextProtos)
+	}
+	if t.TLSNextProto == nil {
+		t.ForceAttemptHTTP2 = true // By default, net/http does not use HTTP/2 with custom dial functions.
+	}
+	// These functions add connections to the HTTP/2 pool of the original, for example after http2.ConfigureTransports.
+	// That pool keeps one connection for each host, so all calls to a service would go to one instance.
+	if t.TLSNextProto["h2"] != nil {
+		delete(t.TLSNextProto, "h2")
+		delete(t.TLSNextProto, "unencrypted_http2")
+		if t.Protocols == nil {
+			t.Protocols = new(http.Protocols)
+			t.Protocols.SetHTTP1(true)
+			t.Protocols.SetHTTP2(true)
+		}
+	}
+}
+
+// The limits of how long an HTTP/2 connection may be silent before it gets a ping.
+const (
+	minPingInterval = 500 * time.Millisecond
+	maxPingInterval = 10 * time.Second
+)
+
+// newBase returns a copy of the base transport with the TLS configuration and HTTP/2 pings. The pings close a dead
+// connection after about timeout; 0 means the longest time. Without pings, calls would use the connection until TCP gives
+// up, because a canceled request does not close an HTTP/2 connection.
+func (o *options) newBase(timeout time.Duration) *http.Transport {
+	t := o.base.Clone()
+	if o.tls != nil {
+		t.TLSClientConfig = o.tls.Clone()
+	}
+	detach(t)
+	interval := maxPingInterval
+	if timeout > 0 {
+		interval = min(max(timeout/3, minPingInterval), maxPingInterval)
+	}
+	t.HTTP2 = cmp.Or(t.HTTP2, &http.HTTP2Config{})
+	if t.HTTP2.SendPingTimeout == 0 {
+		t.HTTP2.SendPingTimeout = interval
+		t.HTTP2.PingTimeout = cmp.Or(t.HTTP2.PingTimeout, 2*interval)
+	}
+	return t
+}
+
+// defaultBase returns a transport like [http.DefaultTransport], but with a shorter dial timeout and more idle
+// connections for each host: all calls to a service share a few instances.
+func defaultBase() *http.Transport {
+	return &http.Transport{
+		Proxy:                 http.ProxyFromEnvironment,
+		DialContext:           (&net.Dialer{Timeout: 3 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
+		ForceAttemptHTTP2:     true,
+		MaxIdleConnsPerHost:   128,
+		IdleConnTimeout:       90 * time.Second,
+		TLSHandshakeTimeout:   5 * time.Second,
+		ExpectContinueTimeout: time.Second,
+	}
 }

@@ -2,13 +2,21 @@ package mesh
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"sync/atomic"
 	"testing"
+	"testing/fstest"
+	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -175,5 +183,153 @@ func TestDeregisteredServerCanShutDown(t *testing.T) {
 	s.deregister(id)
 	if err := <-done; err != nil {
 		t.Errorf("the server waits for an unused connection: %v", err)
+	}
+}
+
+func TestProxyIsNotUsedForServices(t *testing.T) {
+	var proxied counter
+	proxy := httptest.NewServer(proxied.respond(407))
+	t.Cleanup(proxy.Close)
+	proxyURL, err := url.Parse(proxy.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := newTestService(t)
+	s.serve(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RequestURI) })
+	base := defaultBase()
+	base.Proxy = http.ProxyURL(proxyURL)
+	c := s.client(WithBase(base))
+	get(t, c, 200, "/") // A proxy would get the whole URL.
+	if proxied.Load() != 0 {
+		t.Error("a call to a service used the proxy")
+	}
+	r, err := c.Get("http://example.invalid:80/")
+	checkResponse(t, r, err, 407, "407 ")
+}
+
+func TestHTTP2IsUsedUnlessDisabled(t *testing.T) {
+	disabled := map[string]func(string, *tls.Conn) http.RoundTripper{}
+	for major, base := range map[int]*http.Transport{
+		1: {TLSClientConfig: insecureTLS(), TLSNextProto: disabled}, 2: {TLSClientConfig: insecureTLS()},
+	} {
+		s := newTestService(t)
+		s.serveHTTP2(new(counter).respond(200), nil)
+		r, err := s.client(WithBase(base)).Get("https://payments/")
+		checkResponse(t, r, err, 200, "200 ")
+		if r.ProtoMajor != major {
+			t.Errorf("got %s, want HTTP/%d", r.Proto, major)
+		}
+	}
+}
+
+func TestInstancesShareNoHTTP2Connections(t *testing.T) {
+	// Like after http2.ConfigureTransports, TLSNextProto belongs to a connection pool that exists already.
+	other := &http.Transport{}
+	other.CloseIdleConnections() // This sets up HTTP/2.
+	for name, base := range map[string]*http.Transport{
+		"configured": {TLSNextProto: other.TLSNextProto},
+		"Protocols": {
+			TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
+			Protocols:    protocols()["HTTP2 with TLS"].protocols,
+		},
+	} {
+		s := newTestService(t)
+		var a, b counter
+		defer s.start(a.respond(200), protocols()["HTTP2 with TLS"]).kill()
+		defer s.start(b.respond(200), protocols()["HTTP2 with TLS"]).kill()
+		c := s.client(WithBase(base), WithTLSConfig(insecureTLS()))
+		for range 4 {
+			r, err := c.Get("https://payments/")
+			checkResponse(t, r, err, 200, "200 ")
+		}
+		if a.Load() != 2 || b.Load() != 2 {
+			t.Errorf("%s: the instances got %d and %d calls", name, a.Load(), b.Load())
+		}
+	}
+}
+
+func TestDeprecatedDialFunctions(t *testing.T) {
+	s := newTestService(t)
+	s.serve(new(counter).respond(200))
+	var dials atomic.Int64
+	dial := func(network, address string) (net.Conn, error) {
+		dials.Add(1)
+		return net.Dial(network, address)
+	}
+	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) //nolint:staticcheck // programs still use them
+	for _, scheme := range []string{"http", "https"} {
+		r, err := s.client(base).Get(scheme + "://payments/")
+		checkResponse(t, r, err, 200, "200 ")
+	}
+	if dials.Load() != 2 {
+		t.Errorf("%d dials, want 2", dials.Load())
+	}
+	if _, err := New(lb.Local(s.registry), base, WithTLSConfig(insecureTLS())); !errors.Is(err, ErrInvalid) {
+		t.Errorf("WithTLSConfig and DialTLS: %v, want %v", err, ErrInvalid)
+	}
+}
+
+func TestOptionsApplyToOtherHosts(t *testing.T) {
+	server := httptest.NewTLSServer(new(counter).respond(200))
+	defer server.Close()
+	base := &http.Transport{}
+	base.RegisterProtocol("file", http.NewFileTransportFS(fstest.MapFS{"a": {Data: []byte("200 ")}}))
+	c := newTestService(t).client(WithBase(base), WithTLSConfig(insecureTLS()))
+	for _, target := range []string{server.URL, "file:///a"} {
+		r, err := c.Get(target)
+		checkResponse(t, r, err, 200, "200 ")
+	}
+}
+
+// lossyConn drops all that is written after a time.
+type lossyConn struct {
+	net.Conn
+	after time.Time
+}
+
+func (c lossyConn) Write(p []byte) (int, error) {
+	if time.Now().After(c.after) {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+func TestDeadHTTP2ConnectionIsReplaced(t *testing.T) {
+	p := protocols()["unencrypted HTTP2"]
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestService(t)
+		base := s.serveInMemory(p, new(counter).respond(200))
+		dial := base.DialContext
+		base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			c, err := dial(ctx, network, address)
+			return lossyConn{c, time.Now().Add(time.Second)}, err
+		}
+		c := s.client(WithBase(base), WithRetries(0))
+		get(t, c, 200, "200 ")
+		time.Sleep(16 * time.Second)
+		get(t, c, 200, "200 ")
+	})
+}
+
+func TestUpgradedConnectionCanBeHalfClosed(t *testing.T) {
+	s := newTestService(t)
+	s.serveConns(func(c net.Conn) {
+		readRequest(c)
+		_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+		_, _ = io.Copy(io.Discard, c)
+		_, _ = io.WriteString(c, "answer")
+	})
+	wrapping := &http.Transport{DialContext: func(_ context.Context, network, address string) (net.Conn, error) {
+		c, err := net.Dial(network, address)
+		tcp, _ := c.(*net.TCPConn)
+		return struct{ *net.TCPConn }{tcp}, err
+	}}
+	for _, base := range []*http.Transport{nil, wrapping} {
+		request := newRequest(t, "GET", "http://payments/", nil, "Connection", "Upgrade", "Upgrade", "tcp")
+		r, err := s.client(WithBase(base)).Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkResponse(t, r, closeWrite(r.Body.(io.Writer)), 101, "answer")
 	}
 }

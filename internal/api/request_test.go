@@ -1,12 +1,15 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -31,5 +34,100 @@ func TestRequestsOfCalls(t *testing.T) {
 	}
 	if want := "GET /v1/services/a%2Fb?filter=id+%3D%3D+%22x%26y%22&tag=a&tag=b"; got != want {
 		t.Errorf("%s, want %s", got, want)
+	}
+}
+
+func TestErrorsUnwrapToTheSentinelsOfTheServer(t *testing.T) {
+	for code, want := range map[Code]error{
+		CodeServiceNotFound:  registry.ErrServiceNotFound,
+		CodeInstanceNotFound: registry.ErrInstanceNotFound,
+		CodeNoLeader:         fault.ErrNoLeader,
+		CodeForbidden:        ErrForbidden,
+	} {
+		_, err := Do(t.Context(), client(t, serve(t, failing(code, "")).url), Discover("payments", Query{}))
+		if !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", code, err, want)
+		}
+	}
+}
+
+// A proxy may send anything with status 200.
+func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
+	heartbeats := []Heartbeat{{Service: "payments", ID: "p1"}, {Service: "payments", ID: "p2"}}
+	instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 80}
+	for _, body := range []string{
+		"", "{}", "null", `[]`, `{"status": "ok"}`,
+		`{"type": "about:blank", "title": "No leader", "status": 503, "code": "no_leader"}`,
+		`{"service": "payments", "instances": [null]}`, `{"service": "orders", "id": "p1", "instances": []}`,
+		`{"renewed": 1}`, `{"results": [{}]}`,
+	} {
+		node := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
+		c := client(t, node.url)
+		for what, err := range map[string]error{
+			"discovery":      fails(t, c, Discover("payments", Query{})),
+			"registration":   fails(t, c, Register(instance)),
+			"registrations":  fails(t, c, RegisterAll(instance, instance)),
+			"deregistration": fails(t, c, Deregister("payments", "p1", 0)),
+			"report":         fails(t, c, ReportHealth("payments", "p1", HealthReport{Status: registry.Healthy})),
+			"maintenance":    fails(t, c, SetMaintenance("payments", "p1", registry.Maintenance{})),
+			"heartbeats":     fails(t, c, SendHeartbeats(time.Second, heartbeats...)),
+		} {
+			if err == nil || !strings.Contains(err.Error(), "is it a Muster node?") ||
+				fault.IsUnknown(err) == (what == "discovery") {
+				t.Errorf("%s, answered %q: %v, want an error that asks whether this is a Muster node", what, body, err)
+			}
+		}
+	}
+}
+
+func fails[T any](t *testing.T, c *Client, call Call[T]) error {
+	t.Helper()
+	_, err := Do(t.Context(), c, call)
+	return err
+}
+
+// Redirects come from proxies. The client must not send the token or the body to another server.
+func TestRedirectsAreNotFollowed(t *testing.T) {
+	elsewhere := serve(t, answering)
+	for _, status := range []int{301, 302, 303, 307, 308} {
+		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			proxy := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				http.Redirect(w, r, elsewhere.url+r.URL.Path, status)
+			})
+			node := serve(t, answering)
+			alone := clientWith(t, Options{Addresses: []string{proxy.url}, Token: "secret"})
+			instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
+			errs := map[string]error{}
+			_, errs["read"] = Do(t.Context(), alone, ListServices(Query{}))
+			_, errs["write"] = Do(t.Context(), alone, Register(instance))
+			_, errs["heartbeat"] = Do(
+				t.Context(),
+				alone,
+				SendHeartbeats(localTimeout, Heartbeat{Service: "payments", ID: "p1"}),
+			)
+			errs["confirmation"] = Acknowledge(t.Context(), alone, proxy.url, "w1", 7)
+			for what, err := range errs {
+				if err == nil || !strings.Contains(err.Error(), fmt.Sprint(status)) ||
+					!strings.Contains(err.Error(), "is it one?") {
+					t.Errorf("%s: %v, want an error that asks whether this is a Muster node", what, err)
+				}
+			}
+			if !fault.IsUnknown(errs["write"]) {
+				t.Errorf("the outcome must be unknown: %v", errs["write"])
+			}
+			for _, err := range Watch(t.Context(), alone, WatchRequest{Services: []string{"payments"}}, nil) {
+				if err == nil {
+					t.Error("the watch started")
+				}
+				break
+			}
+			both := client(t, proxy.url, node.url)
+			if _, err := Do(t.Context(), both, Deregister("payments", "p1", 0)); err != nil || node.asked.Load() == 0 {
+				t.Errorf("the next node is not asked: %v", err)
+			}
+		})
+	}
+	if n := elsewhere.asked.Load(); n > 0 {
+		t.Errorf("%d redirects were followed, want 0", n)
 	}
 }
