@@ -8,10 +8,15 @@ import (
 	"log/slog"
 	"net"
 	nethttp "net/http"
+	"runtime/debug"
 	"time"
 
+	"github.com/gorilla/mux"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"
 )
@@ -90,4 +95,129 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http.Close())
 	}
 	return nil
+}
+
+// handler answers all requests.
+type handler struct {
+	node           *node.Node
+	log            *slog.Logger
+	router         *mux.Router
+	origins        *nethttp.CrossOriginProtection
+	metrics        *metrics
+	metricsHandler nethttp.Handler
+}
+
+func newHandler(c Config) (*handler, error) {
+	metrics, err := newMetrics(c.Metrics)
+	if err != nil {
+		return nil, err
+	}
+	h := &handler{
+		node:    c.Node,
+		log:     c.Logger,
+		origins: nethttp.NewCrossOriginProtection(),
+		metrics: metrics,
+		// If one metric fails, show the others.
+		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
+	}
+	h.router = h.newRouter()
+	return h, nil
+}
+
+// ServeHTTP answers a request.
+func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
+	w := &response{ResponseWriter: rw, route: routeUnmatched, closeConnection: h.node.ShuttingDown}
+	h.metrics.inFlight.Inc()
+	defer h.observe(w, r, time.Now())
+	defer h.handlePanic(w, r)
+	h.setCommonHeaders(w)
+	h.router.ServeHTTP(w, r)
+}
+
+// setCommonHeaders sets the headers of every response. Handlers that return a certain state, or write, set the index again.
+func (h *handler) setCommonHeaders(w *response) {
+	header := w.Header()
+	header.Set("Cache-Control", "no-store")
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set(api.HeaderNode, h.node.Name())
+	if cluster := h.node.ClusterID(); cluster != "" {
+		header.Set(api.HeaderCluster, cluster)
+	}
+	if leader := h.node.LeaderURL(); leader != "" {
+		header.Set(api.HeaderLeader, leader)
+	}
+	w.setIndex(h.node.Applied())
+}
+
+// observe updates the metrics after a response, and logs the request at level debug.
+func (h *handler) observe(w *response, r *nethttp.Request, start time.Time) {
+	duration := time.Since(start)
+	h.metrics.inFlight.Dec()
+	h.metrics.observe(w, r, duration)
+	if !h.log.Enabled(r.Context(), slog.LevelDebug) {
+		return
+	}
+	h.log.LogAttrs(r.Context(), slog.LevelDebug, "request",
+		slog.String("route", w.route),
+		slog.String("method", r.Method),
+		slog.String("path", r.URL.EscapedPath()),
+		slog.Int("status", w.status),
+		slog.Int64("bytes", w.bytes),
+		slog.Duration("duration", duration),
+		slog.String("from", r.RemoteAddr),
+	)
+}
+
+// handlePanic answers a request whose handler has panicked. If the response has begun, it closes the connection, so that the
+// client notices that the response is incomplete.
+func (h *handler) handlePanic(w *response, r *nethttp.Request) {
+	cause := recover()
+	if cause == nil {
+		return
+	}
+	if err, ok := cause.(error); ok && errors.Is(err, nethttp.ErrAbortHandler) {
+		panic(cause)
+	}
+	h.log.LogAttrs(r.Context(), slog.LevelError, "panic in a request",
+		slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()),
+		slog.Any("panic", cause), slog.String("stack", string(debug.Stack())))
+	if w.status != 0 {
+		panic(nethttp.ErrAbortHandler)
+	}
+	h.writeError(w, r, fault.Unknown(fmt.Errorf("panic: %v", cause)))
+}
+
+// serveRoute returns a handler that checks a request, calls the handler of the route, and writes its error.
+func (h *handler) serveRoute(rt route) nethttp.Handler {
+	return nethttp.HandlerFunc(func(rw nethttp.ResponseWriter, r *nethttp.Request) {
+		w := rw.(*response) // from ServeHTTP
+		w.route = rt.name
+		err := h.checkRequest(w, r, rt.maxBody)
+		if err == nil {
+			err = rt.handle(w, r)
+		}
+		if err != nil {
+			h.writeError(w, r, err)
+		}
+	})
+}
+
+// checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and bodies
+// that are too large.
+func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) error {
+	if err := h.origins.Check(r); err != nil {
+		return api.NewProblem(api.CodeForbidden, err.Error()+": browsers may write only from pages of this node")
+	}
+	if err := h.node.CheckCluster(r.Header.Get(api.HeaderCluster)); err != nil {
+		return err
+	}
+	if r.ContentLength > maxBody {
+		return tooLarge(maxBody)
+	}
+	r.Body = nethttp.MaxBytesReader(w.ResponseWriter, r.Body, maxBody)
+	return nil
+}
+
+func tooLarge(limit int64) error {
+	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("the body is larger than the limit of %d KiB", limit>>10))
 }

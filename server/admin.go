@@ -1,9 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 )
 
 // admin implements [node.Admin]. Its other methods are in cluster_status.go and diagnosis.go.
@@ -33,4 +39,129 @@ func (a admin) TransferLeadership(ctx context.Context, to string) (leader string
 func (a admin) RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error) {
 	removed, err := a.member.RemoveNode(ctx, node, force, reason)
 	return api.RemoveNodeResponse{ID: removed.Name, RaftID: removed.RaftID}, err
+}
+
+// Cluster implements [node.Admin]. It asks each node for its status.
+func (a admin) Cluster(ctx context.Context) api.Cluster {
+	nodes, health, events := a.member.Nodes(ctx), a.health(ctx), a.machine.ClusterEvents()
+	c := api.Cluster{
+		ID:          a.member.ClusterID(),
+		Leader:      a.member.LeaderName(),
+		Term:        a.member.Term(),
+		CommitIndex: a.machine.Applied(),
+		Writes:      a.writes(),
+		Nodes:       make([]api.Node, len(nodes)),
+		Elections:   events.Elections(),
+		LeaderSince: a.leaderSince(events),
+		StateCheck:  a.lastStateCheck(),
+	}
+	if health != nil {
+		c.FailureTolerance = health.FailureTolerance
+	}
+	leader, _ := a.member.Leader()
+	for i, node := range nodes {
+		c.Nodes[i] = describe(node)
+		c.Nodes[i].Health, c.Nodes[i].HealthSince = nodeHealth(node, health, events)
+		c.Nodes[i].Elections = events.ElectionsOf(node.RaftID)
+		if node.RaftID == leader {
+			c.Leader = node.Name // Gossip may still have the name from before a restart.
+		}
+		c.CommitIndex = max(c.CommitIndex, node.AppliedIndex) // What any node has applied is committed.
+	}
+	return c
+}
+
+// writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. Writes that
+// fail return the same reason.
+func (s *Server) writeError() error {
+	return cmp.Or(s.member.Removed(), s.machine.Healthy(), s.member.WriteError())
+}
+
+func (s *Server) writes() api.Writes {
+	if err := s.writeError(); err != nil {
+		return api.Writes{Reason: err.Error()}
+	}
+	return api.Writes{Available: true, Reason: s.member.LeaderFault()}
+}
+
+// healthTimeout limits how long the leader may take to answer which nodes are healthy.
+const healthTimeout = 500 * time.Millisecond
+
+// health asks the leader for the health of the cluster. Without an answer, it returns nil.
+func (s *Server) health(ctx context.Context) *cluster.Health {
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+	defer cancel()
+	health, err := s.member.Health(ctx)
+	if err != nil {
+		return nil
+	}
+	return &health
+}
+
+// leaderSince returns since when the cluster has its leader, or since when this node knows none.
+func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
+	if last, ok := events.Latest("", store.LeaderElected); ok && s.member.LeaderName() != "" && last.Term == s.member.Term() {
+		return last.Time
+	}
+	return s.member.LeaderSince().UTC()
+}
+
+// nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
+// leader, health is nil, and the health depends on whether the node answers this one.
+func nodeHealth(node cluster.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
+	answers := node.State != ""
+	if health == nil && answers || health != nil && slices.Contains(health.Healthy, node.RaftID) {
+		return api.NodeHealthy, time.Time{}
+	}
+	last, _ := events.Latest(
+		node.RaftID, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
+	switch {
+	case last.Type == store.NodeStopped && !answers:
+		return api.NodeStopped, last.Time
+	case last.Type == store.NodeUnreachable:
+		return api.NodeUnreachable, cmp.Or(last.LastSeen, last.Time)
+	case answers:
+		return api.NodeCatchingUp, time.Time{}
+	case node.LastContact != nil:
+		return api.NodeUnreachable, time.Now().Add(-*node.LastContact).UTC()
+	default:
+		return api.NodeUnreachable, time.Time{}
+	}
+}
+
+func describe(n cluster.Node) api.Node {
+	described := api.Node{
+		ID:           n.Name,
+		RaftID:       n.RaftID,
+		HTTP:         baseURL(n.HTTPAddr),
+		Peer:         n.PeerAddr,
+		Gossip:       n.GossipAddr,
+		Zone:         n.Zone,
+		Datacenter:   n.Datacenter,
+		Meta:         n.Meta,
+		Version:      n.Version,
+		Role:         "nonvoter",
+		State:        cmp.Or(n.State, "unknown"),
+		GossipState:  n.GossipState,
+		AppliedIndex: n.AppliedIndex,
+		StartedAt:    n.StartedAt,
+		DiskFree:     n.Disk.Free,
+		DiskSize:     n.Disk.Total,
+		DiskReserve:  n.Disk.Reserve,
+	}
+	described.StateHash, described.StateHashIndex = n.StateHash.Hash, n.StateHash.Index
+	if n.Voter {
+		described.Role = "voter"
+	}
+	if n.LastContact != nil {
+		described.LastContact = new(registry.Duration(*n.LastContact))
+	}
+	return described
+}
+
+func baseURL(address string) string {
+	if address == "" {
+		return ""
+	}
+	return "http://" + address
 }

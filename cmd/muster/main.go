@@ -1,10 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/registry"
 )
 
 func main() {
@@ -21,4 +30,133 @@ func untilSignal(ctx context.Context) context.Context {
 	}
 	context.AfterFunc(ctx, stop)
 	return ctx
+}
+
+// program is one run of the command line. Tests replace its fields.
+type program struct {
+	stdout, stderr io.Writer
+	environ        func() []string
+	startNode      startFunc
+
+	connection connectionFlags
+	hints      []string // see [program.hintf]
+}
+
+// The groups of commands in the help.
+const (
+	groupServer = "server"
+	groupClient = "client"
+)
+
+// run executes a command line and returns the exit status.
+func (p *program) run(ctx context.Context, args []string) int {
+	started := false
+	root := p.root(&started)
+	root.SetArgs(args)
+	root.SetOut(p.stdout)
+	root.SetErr(p.stderr)
+	defer p.flushOutput()
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exitOK
+	}
+	if child, ok := errors.AsType[*childError](err); ok {
+		return child.status
+	}
+	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+		fmt.Fprintln(p.stderr, "muster: interrupted")
+		return exitFailed
+	}
+	if !started { // Cobra did not accept the arguments.
+		err = &usageError{err}
+	}
+	fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err))
+	status := exitStatus(err)
+	if status == exitUsage {
+		fmt.Fprintf(p.stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
+	}
+	return status
+}
+
+// root returns the tree of commands. It sets started when the arguments are valid and the command starts.
+func (p *program) root(started *bool) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "muster",
+		Short: "Muster is a distributed service registry",
+		Long: `Muster is a distributed service registry. Three or five nodes replicate which instances of which services exist and
+whether they are healthy. Services register with any node, and clients discover them on any node.
+
+Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
+Flags override the environment, and the environment overrides the file.
+
+Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no node reachable, 5 no leader,
+6 conflict or failed precondition, 7 access denied, 8 timeout.`,
+		Version:       currentBuild().String(),
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmp.Or(p.loadSettings(cmd), refuseZeros(cmd.Flags())); err != nil {
+				return err
+			}
+			*started = true
+			return nil
+		},
+	}
+	root.SetFlagErrorFunc(flagError)
+	root.SetVersionTemplate("{{.Version}}\n")
+	p.connection.addTo(root.PersistentFlags())
+	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are the names of the flags")
+	root.AddGroup(
+		&cobra.Group{ID: groupServer, Title: "Run nodes:"},
+		&cobra.Group{ID: groupClient, Title: "Use a cluster:"},
+	)
+	for _, cmd := range []*cobra.Command{p.dev(), p.server(), p.recover()} {
+		cmd.GroupID = groupServer
+		p.disableConnectionFlags(cmd)
+		root.AddCommand(cmd)
+	}
+	for _, cmd := range []*cobra.Command{
+		p.register(), p.runCommand(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(), p.why(),
+		p.cluster(), p.doctor(), p.snapshot(),
+	} {
+		cmd.GroupID = groupClient
+		root.AddCommand(cmd)
+	}
+	root.AddCommand(p.demo(), p.version())
+	return root
+}
+
+// exactArgs requires exactly these arguments. Those called SERVICE and ID must be valid names.
+func exactArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) < len(names) {
+			return usagef("%s is missing: %s", strings.Join(names[len(args):], " and "), usageLine(cmd))
+		}
+		if len(args) > len(names) {
+			return usagef("unexpected argument %q: %s", args[len(names)], usageLine(cmd))
+		}
+		for i, arg := range args {
+			if (names[i] == "SERVICE" || names[i] == "ID") && !registry.ValidName(arg) {
+				return invalidName(names[i], arg)
+			}
+		}
+		return nil
+	}
+}
+
+// optionalArg allows one argument.
+func optionalArg(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return exactArgs(name)(cmd, args)
+	}
+}
+
+func usageLine(cmd *cobra.Command) string { return cmd.Parent().CommandPath() + " " + cmd.Use }
+
+func invalidName(argument, value string) error {
+	return usagef("%s: %q is not a valid name: use 1 to %d characters of A-Z a-z 0-9 . _ : - /, not starting with a dot",
+		argument, value, registry.MaxNameBytes)
 }

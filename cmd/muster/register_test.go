@@ -1,9 +1,19 @@
 package main
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"io"
+	nethttp "net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -60,4 +70,118 @@ acknowledged by 1, not acknowledged by 2
   "unconfirmed": []
 }
 `)
+}
+
+// registerAndKeep runs until it is interrupted.
+const registerAndKeep = "register payments --address 10.0.0.7 --port 8080 --id p1 --ttl 1s --keep"
+
+func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
+	t.Parallel()
+	addr := serveCluster(t)
+	c := start(t, addr, registerAndKeep)
+	c.stdout.waitFor(t, "registered payments p1")
+
+	run(t, addr, "deregister payments p1").wantSuccess()
+	waitForInstance(t, addr, "payments", "p1", true)
+
+	run(t, addr, "register payments --address 10.0.0.8 --port 1 --id p1").wantSuccess()
+	eventually(t, func() error {
+		if i := findInstance(t, addr, "payments", "p1"); i == nil || i.Port != 8080 {
+			return fmt.Errorf("the instance is %+v", i)
+		}
+		return nil
+	})
+
+	c.stderr.waitFor(t, "the instance was not registered any more")
+	c.stderr.waitFor(t, "another document was registered for the instance")
+	c.stop(exitOK)
+	c.stderr.waitFor(t, "deregistered payments p1")
+	waitForInstance(t, addr, "payments", "p1", false)
+}
+
+// newProxy returns the URL of a server that forwards requests to a node, unless intercept returns true.
+func newProxy(t *testing.T, node string, intercept func(w nethttp.ResponseWriter, r *nethttp.Request) bool) string {
+	t.Helper()
+	target, err := url.Parse(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	return serveHandler(t, func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		if !intercept(w, r) {
+			proxy.ServeHTTP(w, r)
+		}
+	})
+}
+
+func TestKeepReportsFailureOnce(t *testing.T) {
+	t.Parallel()
+	var failing atomic.Bool
+	addr := newProxy(t, serveCluster(t), func(w nethttp.ResponseWriter, r *nethttp.Request) bool {
+		if !failing.Load() || r.URL.Path != api.PathHeartbeats {
+			return false
+		}
+		w.WriteHeader(nethttp.StatusServiceUnavailable)
+		_, _ = io.WriteString(w, `{"code": "no_leader", "status": 503, "title": "No leader"}`)
+		return true
+	})
+	c := start(t, addr, registerAndKeep)
+	c.stdout.waitFor(t, "registered")
+	failing.Store(true)
+	c.stderr.waitFor(t, "retrying")
+	time.Sleep(500 * time.Millisecond) // several attempts
+	failing.Store(false)
+	c.stderr.waitFor(t, "heartbeats succeed")
+	c.stop(exitOK)
+	if n := strings.Count(c.stderr.String(), "retrying"); n != 1 {
+		t.Errorf("the failure was reported %d times: %s", n, c.stderr.String())
+	}
+}
+
+// newSlowProxy returns a proxy that delays registrations, and forwards them even if the client has disconnected.
+func newSlowProxy(t *testing.T, node string) string {
+	t.Helper()
+	return newProxy(t, node, func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return true
+		}
+		if r.Method == nethttp.MethodPut || r.Method == nethttp.MethodPost {
+			time.Sleep(300 * time.Millisecond)
+		}
+		// The context must be cancelable. Otherwise the proxy cancels the request when the client disconnects.
+		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+		t.Cleanup(cancel)
+		*r = *r.WithContext(ctx)
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		return false
+	})
+}
+
+func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
+	t.Parallel()
+	addr := serveCluster(t)
+	c := start(t, newSlowProxy(t, addr), registerAndKeep)
+	time.Sleep(100 * time.Millisecond) // The registration is in progress.
+	c.interrupt()
+	<-c.status
+	time.Sleep(500 * time.Millisecond) // A late registration would arrive in this time.
+	if i := findInstance(t, addr, "payments", "p1"); i != nil {
+		t.Errorf("still registered: %+v", i)
+	}
+}
+
+func TestKeepEndsWhenANewerProcessRegisters(t *testing.T) {
+	t.Parallel()
+	addr := serveCluster(t)
+	old := start(t, addr, "register web --id w1 --address 127.0.0.1 --port 80 --ttl 1s --keep")
+	old.stdout.waitFor(t, "registered")
+	next := start(t, addr, "register web --id w1 --address 127.0.0.1 --port 81 --ttl 1s --keep")
+	old.wantStatus(exitConflict)
+	old.stderr.waitFor(t, "newer process")
+	next.stdout.waitFor(t, "updated")
+	if i := findInstance(t, addr, "web", "w1"); i == nil || i.Port != 81 {
+		t.Errorf("registered: %+v, want the port 81", i)
+	}
+	next.stop(exitOK)
 }

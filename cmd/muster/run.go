@@ -5,10 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
@@ -204,4 +212,126 @@ func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step
 		}
 	}
 	return true
+}
+
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
+// would take all instances of an overloaded service out of discovery.
+func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
+	const closed = "the port refuses connections"
+	for open, reported := true, false; pause.For(ctx, portInterval); {
+		if !reported && r.Instance().Reported.Output == closed {
+			open = false // An earlier process has reported it, and has ended without a deregistration.
+		}
+		// The client repeats a report that has failed.
+		switch err := tryPort(ctx, instance); {
+		case open && errors.Is(err, syscall.ECONNREFUSED):
+			open, reported = false, true
+			_ = r.Report(ctx, registry.Unhealthy, closed)
+		case !open && err == nil:
+			open, reported = true, true
+			_ = r.Report(ctx, registry.Healthy, "")
+		}
+	}
+}
+
+// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port of
+// localhost counts too: a machine behind NAT may be unable to reach its own public address.
+func tryPort(ctx context.Context, instance *registry.Instance) error {
+	connect := func(host string) error {
+		dialer := net.Dialer{Timeout: portInterval}
+		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+	if isLocal(ctx, instance.Address) {
+		return connect(instance.Address)
+	}
+	err := connect("localhost")
+	if err != nil && connect(instance.Address) == nil {
+		return nil
+	}
+	return err
+}
+
+// isLocal reports whether a program on this machine can listen at a host.
+func isLocal(ctx context.Context, host string) bool {
+	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
+	return err == nil && socket.Close() == nil
+}
+
+// childError is the exit status of a program that has failed. It becomes the exit status of this process.
+type childError struct{ status int }
+
+func (e *childError) Error() string {
+	return fmt.Sprintf("the program exited with status %d", e.status)
+}
+
+type childProcess struct {
+	command *exec.Cmd
+	signals chan os.Signal
+}
+
+var forwardedSignals = []os.Signal{
+	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
+	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
+}
+
+// startChild starts a program with the terminal and the process group of this one.
+func (p *program) startChild(ctx context.Context, line []string) (*childProcess, error) {
+	c := &childProcess{signals: make(chan os.Signal, 16)}
+	c.command = exec.CommandContext(context.WithoutCancel(ctx), line[0], line[1:]...) //nolint:gosec // the user's command
+	c.command.Stdin, c.command.Stdout, c.command.Stderr = os.Stdin, p.stdout, p.stderr
+	// Signals that are ignored here, for example by nohup, must stay ignored: the program inherits that only if nothing here
+	// listens for them.
+	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)...)
+	if err := c.command.Start(); err != nil {
+		signal.Stop(c.signals)
+		return nil, fmt.Errorf("start the program: %w", err)
+	}
+	return c, nil
+}
+
+// wait forwards signals until the program exits, and calls beforeStop before it forwards SIGTERM or SIGINT. It returns a
+// [childError] if the status is not 0.
+func (c *childProcess) wait(beforeStop func()) error {
+	var forwarding sync.WaitGroup
+	forwarding.Go(func() {
+		for s := range c.signals {
+			if s == syscall.SIGTERM || s == syscall.SIGINT {
+				beforeStop()
+			}
+			if !sentByTerminal(s) {
+				_ = c.command.Process.Signal(s) // fails if the program has exited
+			}
+		}
+	})
+	err := c.command.Wait()
+	signal.Stop(c.signals)
+	close(c.signals)
+	forwarding.Wait()
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return err
+	}
+	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return &childError{128 + int(status.Signal())}
+	}
+	return &childError{exit.ExitCode()}
+}
+
+// sentByTerminal reports whether the terminal sends a signal to the whole process group. The program has received it
+// already, and many programs exit at once after a second one.
+func sentByTerminal(s os.Signal) bool {
+	if s != syscall.SIGINT && s != syscall.SIGQUIT && s != syscall.SIGWINCH {
+		return false
+	}
+	terminal, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	defer func() { _ = terminal.Close() }()
+	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
+	return err == nil && foreground == unix.Getpgrp()
 }

@@ -5,17 +5,24 @@
 package memlog
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store"
 )
@@ -213,3 +220,138 @@ func (m *Member) ReadyTerm() uint64 {
 	}
 	return 0
 }
+
+// ClusterID implements [node.Peers].
+func (m *Member) ClusterID() string { return m.log.clusterID }
+
+// RaftID implements [node.Peers].
+func (m *Member) RaftID() string { return m.name }
+
+// Voters implements [node.Peers]. All members are voters.
+func (m *Member) Voters() []string { return slices.Sorted(maps.Keys(m.NodeNames())) }
+
+// NodeNames implements [node.Peers].
+func (m *Member) NodeNames() map[string]string {
+	names := map[string]string{}
+	for _, member := range m.log.all() {
+		names[member.name] = member.name
+	}
+	return names
+}
+
+// LeaderURL implements [node.Peers].
+func (m *Member) LeaderURL() string {
+	if leader, _ := m.log.leadership(); leader != nil {
+		return leader.url
+	}
+	return ""
+}
+
+// FormedCluster implements [node.Peers]. Members never restart.
+func (m *Member) FormedCluster() bool { return true }
+
+// Removed implements [node.Peers]. Members are never removed.
+func (m *Member) Removed() error { return nil }
+
+type handler = func(ctx context.Context, request []byte) ([]byte, error)
+
+// Handle implements [node.Peers].
+func (m *Member) Handle(name string, h handler) { m.handlers.Store(name, h) }
+
+// HandleStream implements [node.Peers].
+func (m *Member) HandleStream(name string, h func(ctx context.Context, request []byte, answer io.Writer) error) {
+	m.Handle(name, func(ctx context.Context, request []byte) ([]byte, error) {
+		var answer bytes.Buffer
+		err := h(ctx, request, &answer)
+		return answer.Bytes(), err
+	})
+}
+
+// Call implements [node.Peers].
+func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
+	for _, to := range m.log.all() {
+		if h, ok := to.handlers.Load(name); ok && to.name == raftID {
+			return h.(handler)(ctx, request)
+		}
+	}
+	return nil, fmt.Errorf("%w: no node %q answers the call %q", fault.ErrNodeNotFound, raftID, name)
+}
+
+// Stream implements [node.Peers].
+func (m *Member) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
+	answer, err := m.Call(ctx, raftID, name, request)
+	return io.NopCloser(bytes.NewReader(answer)), err
+}
+
+// CallLeaderIdempotent implements [node.Peers]. It repeats the call until a new leader has noticed its election.
+func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
+	for {
+		leader, _ := m.log.leadership()
+		if leader == nil {
+			return nil, errNoLeader
+		}
+		if answer, err := m.Call(ctx, leader.name, name, request); !errors.Is(err, fault.ErrNotLeader) {
+			return answer, err
+		}
+		if !pause.For(ctx, time.Millisecond) {
+			return nil, errNoLeader
+		}
+	}
+}
+
+// Cluster implements [node.Admin].
+func (m *Member) Cluster(context.Context) api.Cluster {
+	leader, term := m.log.leadership()
+	c := api.Cluster{ID: m.ClusterID(), Term: term, Writes: api.Writes{Reason: errNoLeader.Error()}}
+	if leader != nil {
+		c.Leader, c.Writes = leader.name, api.Writes{Available: true}
+	}
+	for _, member := range m.log.all() {
+		state, _ := member.RaftState()
+		applied := member.Machine.Applied()
+		c.CommitIndex = max(c.CommitIndex, applied)
+		c.Nodes = append(c.Nodes, api.Node{
+			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: state, Health: api.NodeHealthy,
+			AppliedIndex: applied,
+		})
+	}
+	return c
+}
+
+// RaftState implements [node.Admin].
+func (m *Member) RaftState() (state string, targetIndex uint64) {
+	if m.ReadyTerm() > 0 {
+		return "leader", 0
+	}
+	return "follower", 0
+}
+
+// Diagnose implements [node.Admin]. There is no disk or network to measure.
+func (m *Member) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
+
+var errFixedCluster = fmt.Errorf("%w: this cluster runs in the memory of a test, and requests can't change it", fault.ErrConflict)
+
+// InitCluster implements [node.Admin]. It always fails.
+func (m *Member) InitCluster(context.Context, bool) (api.InitClusterResponse, error) {
+	return api.InitClusterResponse{}, errFixedCluster
+}
+
+// TransferLeadership implements [node.Admin]. It always fails; use [Log.SetLeader].
+func (m *Member) TransferLeadership(context.Context, string) (string, error) {
+	return "", errFixedCluster
+}
+
+// RemoveNode implements [node.Admin]. It always fails.
+func (m *Member) RemoveNode(context.Context, string, bool, string) (api.RemoveNodeResponse, error) {
+	return api.RemoveNodeResponse{}, errFixedCluster
+}
+
+// saveUpload implements [node.Config.SaveUpload].
+func saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
+	b, err := io.ReadAll(upload)
+	return savedUpload{bytes.NewReader(b)}, err
+}
+
+type savedUpload struct{ *bytes.Reader }
+
+func (savedUpload) Close() error { return nil }

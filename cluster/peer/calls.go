@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,8 +11,81 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 )
+
+var (
+	// ErrUnreachable means that there was no connection to send a call on. Nothing was done.
+	ErrUnreachable = errors.New("can't be reached")
+
+	// ErrNoAnswer means that a call was sent and no complete answer came. The other node may have handled the call.
+	ErrNoAnswer = errors.New("no answer")
+)
+
+// Call sends a request of up to 4 MiB to a node, and returns the answer of its [Handler]. After [fault.ErrNotLeader] and
+// [ErrUnreachable] nothing was done. After [ErrNoAnswer] the other node may have handled the call. Any other error is that
+// of the handler.
+func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
+	body, err := p.Stream(ctx, to, name, request)
+	if err != nil {
+		return nil, err
+	}
+	return readAnswer(body, to)
+}
+
+// CallLocal calls a handler of this node, without a connection.
+func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]byte, error) {
+	if handler := p.handlers[name]; handler != nil {
+		return handler(ctx, request)
+	}
+	return nil, fmt.Errorf("no such call between nodes: %s", name)
+}
+
+// Stream is like [Port.Call], for the answer of a [StreamHandler], which has any length. The caller must close it.
+func (p *Port) Stream(ctx context.Context, to Address, name string, request []byte) (io.ReadCloser, error) {
+	if len(request) > maxRequest {
+		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
+			to.HostPort, len(request), maxRequest)
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+to.HostPort+pathPrefix+name, bytes.NewReader(request))
+	if err != nil {
+		return nil, err
+	}
+	r.Header.Set(headerCluster, p.config.ClusterID())
+	r.Header.Set(headerTo, to.RaftID)
+	response, err := p.client.Do(r)
+	switch {
+	case errors.Is(err, ErrUnreachable):
+		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoAnswer, err)
+	case response.StatusCode == http.StatusOK:
+		return response.Body, nil
+	}
+	answer, err := readAnswer(response.Body, to)
+	switch {
+	case err != nil:
+		return nil, err
+	case response.StatusCode == http.StatusMisdirectedRequest:
+		return nil, fault.ErrNotLeader
+	}
+	return nil, decodeError(answer)
+}
+
+// readAnswer reads and closes the body of a response.
+func readAnswer(body io.ReadCloser, from Address) ([]byte, error) {
+	defer body.Close()
+	answer, err := io.ReadAll(io.LimitReader(body, maxAnswer+1))
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("call node %s: %w: %w", from.HostPort, ErrNoAnswer, err)
+	case len(answer) > maxAnswer:
+		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", from.HostPort, ErrNoAnswer, maxAnswer)
+	}
+	return answer, nil
+}
 
 const (
 	pathPrefix = "/peer/v1/"
@@ -172,3 +246,65 @@ func (w *streamWriter) Write(b []byte) (int, error) {
 	}
 	return w.to.Write(b)
 }
+
+// EncodedError is an error on its way to another node, as JSON.
+type EncodedError struct {
+	Text     string   `json:"text"`
+	Code     api.Code `json:"code"`
+	Position *int     `json:"position,omitempty"` // of a [operation.Error]
+	Index    uint64   `json:"index,omitempty"`    // see [fault.IndexOf]
+	Unknown  bool     `json:"unknown,omitempty"`  // see [fault.IsUnknown]
+}
+
+// EncodeError returns an error, which must not be nil, in the form that another node can decode.
+func EncodeError(err error) EncodedError {
+	e := EncodedError{Text: err.Error(), Code: api.ErrorCode(err), Index: fault.IndexOf(err), Unknown: fault.IsUnknown(err)}
+	if op, ok := errors.AsType[*operation.Error](err); ok {
+		e.Position = &op.Position
+	}
+	return e
+}
+
+func writeError(w http.ResponseWriter, status int, err error) {
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
+}
+
+func decodeError(b []byte) error {
+	e := new(EncodedError)
+	if err := json.Unmarshal(b, e); err != nil {
+		return fmt.Errorf("%w that can be read: %w", ErrNoAnswer, err)
+	}
+	return e.Decode()
+}
+
+// Decode returns the equivalent error on this node, or nil if e is nil.
+func (e *EncodedError) Decode() error {
+	if e == nil {
+		return nil
+	}
+	remote := &remoteError{text: e.Text}
+	if e.Code != api.CodeInternal {
+		remote.kind = e.Code.Err()
+	}
+	if e.Position != nil {
+		remote.kind = &operation.Error{Position: *e.Position, Err: remote.kind}
+	}
+	if e.Index > 0 {
+		remote.kind = fault.AtIndex(remote.kind, e.Index)
+	}
+	if e.Unknown {
+		remote.kind = fault.Unknown(remote.kind)
+	}
+	return remote
+}
+
+// remoteError is an error of another node: its text, and an error of the same kind.
+type remoteError struct {
+	text string
+	kind error
+}
+
+func (e *remoteError) Error() string { return e.text }
+
+func (e *remoteError) Unwrap() error { return e.kind }

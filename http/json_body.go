@@ -1,22 +1,94 @@
 package http
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"mime"
+	nethttp "net/http"
+	"os"
 	"reflect"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
+
+// typeForm is the content type that curl sends by default. [handler.checkRequest] refuses forms of other sites.
+const typeForm = "application/x-www-form-urlencoded"
+
+// decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields. The type of v
+// limits how deep the body is nested.
+func decodeBody(r *nethttp.Request, v any) error {
+	isJSON := func(mediaType string) bool {
+		return mediaType == api.TypeJSON || strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")
+	}
+	if err := checkContentType(r, api.TypeJSON, isJSON); err != nil {
+		return err
+	}
+	body, err := readBody(r)
+	if err != nil {
+		return err
+	}
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), strictJSON)
+	if decoder.PeekKind() != '{' {
+		return invalid("body", "must be a JSON object")
+	}
+	if err := json.UnmarshalDecode(decoder, v); err != nil {
+		return explainJSON(err)
+	}
+	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
+		return invalid("body", "has more data after the JSON object")
+	}
+	return nil
+}
+
+// checkContentType returns an error if the body is compressed or has another content type than expected. It accepts requests
+// without a type, and [typeForm].
+func checkContentType(r *nethttp.Request, expected string, accept func(mediaType string) bool) error {
+	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
+		return api.NewProblem(api.CodeUnsupportedMediaType,
+			fmt.Sprintf("Content-Encoding %q is not supported; send the body uncompressed", encoding))
+	}
+	contentType := r.Header.Get("Content-Type")
+	if contentType == "" {
+		return nil
+	}
+	mediaType, _, err := mime.ParseMediaType(contentType)
+	if err == nil && (mediaType == typeForm || accept(mediaType)) {
+		return nil
+	}
+	return api.NewProblem(api.CodeUnsupportedMediaType,
+		fmt.Sprintf("Content-Type %q is not supported; send %s", contentType, expected))
+}
+
+func readBody(r *nethttp.Request) ([]byte, error) {
+	body, err := io.ReadAll(r.Body)
+	if tooMuch, ok := errors.AsType[*nethttp.MaxBytesError](err); ok {
+		return nil, tooLarge(tooMuch.Limit)
+	}
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, fmt.Errorf("%w: the body did not arrive within %s", fault.ErrTimeout, requestTimeout)
+	case err != nil:
+		return nil, invalid("body", "ended after %d bytes: %v", len(body), err)
+	case len(bytes.TrimSpace(body)) == 0:
+		return nil, invalid("body", "is empty, but must be a JSON object")
+	case !utf8.Valid(body):
+		return nil, invalid("body", "is not valid UTF-8")
+	}
+	return body, nil
+}
 
 // strictJSON adds to the defaults of the library, which matches names exactly and refuses duplicates.
 var strictJSON = json.JoinOptions(
