@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
+
 	"github.com/hashicorp/memberlist"
 )
 
@@ -21,27 +23,34 @@ const udpProbes = 4
 // peerProbeTimeout limits the request to the peer port. The probes of the gossip port can take equally long.
 const peerProbeTimeout = 2 * time.Second
 
-// Link tells whether this node reaches the ports of another. The error of a port is nil if it does.
-type Link struct {
-	RaftID, Name               string
-	Peer, GossipTCP, GossipUDP error
-}
-
 // ProbeLinks contacts the peer port and the gossip port of all other nodes. It takes about 2 s if one does not answer.
-func (d *directory) ProbeLinks(ctx context.Context) []Link {
+func (d *directory) ProbeLinks(ctx context.Context) []api.Link {
 	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
 	defer cancel()
 	others := d.raft.others()
-	links := make([]Link, len(others))
+	links := make([]api.Link, len(others))
 	var probes sync.WaitGroup
 	for i, s := range others {
 		link := &links[i]
-		link.RaftID, link.Name = string(s.ID), d.nameOf(string(s.ID))
-		probes.Go(func() { _, link.Peer = d.fetchStatus(ctx, link.RaftID) })
-		probes.Go(func() { link.GossipTCP, link.GossipUDP = d.gossip.probe(link.RaftID) })
+		link.RaftID, link.ID = string(s.ID), d.nameOf(string(s.ID))
+		probes.Go(func() {
+			_, err := d.fetchStatus(ctx, link.RaftID)
+			link.PeerError = errorText(err)
+		})
+		probes.Go(func() {
+			tcp, udp := d.gossip.probe(link.RaftID)
+			link.GossipTCPError, link.GossipUDPError = errorText(tcp), errorText(udp)
+		})
 	}
 	probes.Wait()
 	return links
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
 }
 
 // probe contacts the gossip port of a node over both protocols.

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 
 	"github.com/hashicorp/raft"
 	"github.com/oklog/ulid/v2"
@@ -157,16 +158,12 @@ func (b *bootstrapper) bootstrap(ctx context.Context, vote bootstrapVote) error 
 
 // callVoters calls all voters except this node. It returns the first error.
 func (b *bootstrapper) callVoters(ctx context.Context, call string, vote bootstrapVote) error {
-	request, err := json.Marshal(vote)
-	if err != nil {
-		return err
-	}
 	for _, s := range vote.Servers {
 		if s.RaftID == b.raft.id {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout+b.delay)
-		_, err := b.directory.Call(ctx, s.RaftID, call, request)
+		err := b.directory.callJSON(ctx, s.RaftID, call, vote, nil)
 		cancel()
 		if errors.Is(err, fault.ErrNotLeader) { // the answer to calls that are meant for another node
 			return refusef("node %q can't be part of a new cluster: it is stopping, or another node answers at its peer address %s; "+
@@ -209,27 +206,21 @@ func (b *bootstrapper) handleVote(_ context.Context, vote bootstrapVote) ([]byte
 //
 // The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has heard of one. The
 // parameter force forms a new cluster beside those that the nodes have heard of.
-func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (clusterID string, voters []Server, err error) {
+func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
 	if id := b.identity.ClusterID(); id != "" {
-		return "", nil, refusef("this node is a member of cluster %s already", id)
+		return formed, refusef("this node is a member of cluster %s already", id)
 	}
 	waiting := b.waitingVoters()
 	if len(waiting) == 0 {
-		return "", nil, refusef("only read replicas wait for a cluster, and they can't form one")
+		return formed, refusef("only read replicas wait for a cluster, and they can't form one")
 	}
 	// One node forms the cluster, also if two operators ask different nodes.
-	var answer []byte
-	if first := waiting[0]; first.RaftID == b.raft.id {
-		answer, err = b.handleInit(ctx, force)
-	} else if answer, err = b.directory.Call(ctx, first.RaftID, callInit, strconv.AppendBool(nil, force)); err != nil {
+	first := waiting[0]
+	err = b.directory.callJSON(ctx, first.RaftID, callInit, force, &formed)
+	if err != nil && first.RaftID != b.raft.id {
 		err = refusef("node %q at %s must form the cluster: %w", first.Name, first.PeerAddr, err)
 	}
-	if err != nil {
-		return "", nil, err
-	}
-	var vote bootstrapVote
-	err = json.Unmarshal(answer, &vote)
-	return vote.ClusterID, vote.Servers, err
+	return formed, err
 }
 
 // waitingVoters returns the nodes that can form a cluster, sorted by their Raft ids.
@@ -254,7 +245,11 @@ func (b *bootstrapper) handleInit(ctx context.Context, force bool) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(vote)
+	formed := api.InitClusterResponse{ID: vote.ClusterID}
+	for _, s := range vote.Servers {
+		formed.Voters = append(formed.Voters, s.Name)
+	}
+	return json.Marshal(formed)
 }
 
 // setCluster stores that this node is a member of a cluster, and tells the other nodes.

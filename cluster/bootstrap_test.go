@@ -193,20 +193,20 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 		if !second.identity.hear("GONE") {
 			t.Fatal("the second node knows the cluster already")
 		}
-		if _, _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||
+		if _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||
 			!strings.Contains(err.Error(), "GONE") || first.identity.chosenCluster() != "" {
 			t.Errorf("a cluster beside one that a node has heard of: %v, want a conflict that names GONE, and no vote", err)
 		}
-		id, voters, err := replica.InitCluster(testContext(t), true)
-		if err != nil || len(voters) != 2 {
-			t.Fatalf("voters %v, error %v, want 2", voters, err)
+		formed, err := replica.InitCluster(testContext(t), true)
+		if err != nil || len(formed.Voters) != 2 {
+			t.Fatalf("voters %v, error %v, want 2", formed.Voters, err)
 		}
 		for _, n := range []*testNode{first, second, replica} {
-			if got := n.waitForCluster().ClusterID(); got != id {
-				t.Errorf("%s is in cluster %s, want %s", n.config.Name, got, id)
+			if got := n.waitForCluster().ClusterID(); got != formed.ID {
+				t.Errorf("%s is in cluster %s, want %s", n.config.Name, got, formed.ID)
 			}
 		}
-		if _, _, err := second.InitCluster(testContext(t), true); !errors.Is(err, fault.ErrConflict) {
+		if _, err := second.InitCluster(testContext(t), true); !errors.Is(err, fault.ErrConflict) {
 			t.Errorf("a member forms another cluster: %v, want ErrConflict", err)
 		}
 	})

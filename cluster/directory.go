@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"sync"
@@ -89,7 +90,11 @@ func (d *directory) Voters() []string {
 }
 
 // Call sends a request to the node with a Raft id, and returns the answer of its handler. See [peer.Port.Call] for the errors.
+// A call to this node needs no connection.
 func (d *directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
+	if raftID == d.raft.id {
+		return d.port.CallLocal(ctx, name, request)
+	}
 	to, err := d.lookup(raftID)
 	if err != nil {
 		return nil, err
@@ -106,12 +111,17 @@ func (d *directory) Stream(ctx context.Context, raftID, name string, request []b
 	return d.port.Stream(ctx, to.receiver(), name, request)
 }
 
-// callAny is like Call, but it needs no connection for a call to this node.
-func (d *directory) callAny(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
-	if raftID == d.raft.id {
-		return d.port.CallLocal(ctx, name, request)
+// callJSON is like [Member.Call], for a request and an answer in JSON. It ignores the answer if that parameter is nil.
+func (d *directory) callJSON(ctx context.Context, raftID, name string, request, answer any) error {
+	b, err := json.Marshal(request)
+	if err != nil {
+		return err
 	}
-	return d.Call(ctx, raftID, name, request)
+	b, err = d.Call(ctx, raftID, name, b)
+	if err != nil || answer == nil {
+		return err
+	}
+	return json.Unmarshal(b, answer)
 }
 
 // askAll asks nodes at the same time, and returns the answers that came without an error.

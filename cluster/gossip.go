@@ -47,6 +47,14 @@ func (m nodeMeta) encode() ([]byte, error) {
 	return b, nil
 }
 
+// url returns the base URL of the node's API, or "" if it is unknown.
+func (m nodeMeta) url() string {
+	if m.HTTPAddr == "" {
+		return ""
+	}
+	return "http://" + m.HTTPAddr
+}
+
 // fits checks that the metadata is small enough, also after the node has joined a cluster.
 func (m nodeMeta) fits() error {
 	m.ClusterID = strings.Repeat("0", ulid.EncodedSize)

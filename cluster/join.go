@@ -11,13 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// callJoin asks the leader to add this node to the cluster. The request is a [Server].
+// callJoin asks the leader to add this node to the cluster. The request is a [Server], and the answer the id of the cluster.
 const callJoin = "join"
-
-type joinAnswer struct {
-	ClusterID string `json:"cluster_id"`
-	Refusal   string `json:"refusal,omitempty"`
-}
 
 // joinVia asks the members of a cluster to add this node. Only the leader does.
 func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
@@ -28,15 +23,14 @@ func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
 	}
-	request, err := json.Marshal(f.directory.self)
-	if err != nil {
-		return err
-	}
 	var errs []error
 	for _, n := range members {
-		answer, err := f.requestJoin(ctx, n, request)
+		var clusterID string
+		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+		err := f.directory.callJSON(ctx, n.RaftID, callJoin, f.directory.self, &clusterID)
+		cancel()
 		if err == nil {
-			return f.bootstrapper.setCluster(answer.ClusterID)
+			return f.bootstrapper.setCluster(clusterID)
 		}
 		if !errors.Is(err, fault.ErrNotLeader) {
 			errs = append(errs, err)
@@ -49,22 +43,6 @@ func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
 	return errors.Join(errs...)
 }
 
-func (f *finder) requestJoin(ctx context.Context, n gossipNode, request []byte) (answer joinAnswer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	b, err := f.directory.Call(ctx, n.RaftID, callJoin, request)
-	if err != nil {
-		return answer, err
-	}
-	if err := json.Unmarshal(b, &answer); err != nil {
-		return answer, fmt.Errorf("the answer of node %q can't be read: %w", n.Name, err)
-	}
-	if answer.Refusal != "" {
-		return answer, fmt.Errorf("the cluster refuses this node: %s", answer.Refusal)
-	}
-	return answer, nil
-}
-
 // handleJoin adds a node to the cluster as a nonvoter. Autopilot promotes it when it has the log.
 func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error) {
 	if err := m.lockServers(ctx); err != nil {
@@ -74,8 +52,8 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 	if !m.raft.isLeader() || m.identity.ClusterID() == "" {
 		return nil, fault.ErrNotLeader
 	}
-	if refusal := m.joinRefusal(node); refusal != "" {
-		return json.Marshal(joinAnswer{Refusal: refusal})
+	if err := m.checkJoin(node); err != nil {
+		return nil, fmt.Errorf("the cluster refuses this node: %w", err)
 	}
 	m.contacts.seen(raft.ServerID(node.RaftID))
 	err := m.raft.await(ctx, m.raft.AddNonvoter(raft.ServerID(node.RaftID), node.address(), 0, enqueueTimeout))
@@ -83,22 +61,22 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 		return nil, appendError(err)
 	}
 	m.log.Info("a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr)
-	return json.Marshal(joinAnswer{ClusterID: m.identity.ClusterID()})
+	return json.Marshal(m.identity.ClusterID())
 }
 
-// joinRefusal returns why a node can't join, or "".
-func (m *membership) joinRefusal(node Server) string {
+// checkJoin returns why a node can't join, or nil.
+func (m *membership) checkJoin(node Server) error {
 	if err := validateName(node.Name); err != nil {
-		return err.Error()
+		return err
 	}
 	if other, taken := m.nameHolder(node.Name, node.RaftID); taken {
-		return fmt.Sprintf("a live node (%s) has the name %q: start this node with another --node-id; "+
+		return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+
 			"if it replaces that node, it can join when that node has been unreachable for %s",
 			other.ID, node.Name, replaceAfter)
 	}
 	if used := m.contacts.supportedCommands(); node.CommandVersion < used {
-		return fmt.Sprintf("it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
+		return fmt.Errorf("it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
 			node.CommandVersion, used)
 	}
-	return ""
+	return nil
 }

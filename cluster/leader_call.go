@@ -67,17 +67,13 @@ func (r *router) newCall(try func(context.Context, route) error) leaderCall {
 // newLeaderCall returns a call of the leader's handler with a name. It stores the answer.
 func (r *router) newLeaderCall(name string, request []byte, answer *[]byte) leaderCall {
 	return r.newCall(func(ctx context.Context, to route) (err error) {
-		if to.leader == r.raft.id {
-			*answer, err = r.directory.callAny(ctx, to.leader, name, request)
-		} else {
-			*answer, err = r.callRemoteLeader(ctx, to, name, request)
-		}
+		*answer, err = r.send(ctx, to, name, request)
 		return err
 	})
 }
 
-// callRemoteLeader is one try of a call to another node. It returns [fault.ErrNotLeader] if nothing was done.
-func (r *router) callRemoteLeader(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
+// send is one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
+func (r *router) send(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
 	if to.via != "" {
 		name, request = callForward, forwardRequest(name, request)
 	}

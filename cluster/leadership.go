@@ -145,14 +145,11 @@ func (l *leadership) awaitReady(ctx context.Context) {
 	}
 }
 
-// LeaderHTTP returns the address of the leader's API, or "" if it is unknown. This node may not be able to reach it.
-func (m *Member) LeaderHTTP() string {
+// LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
+func (m *Member) LeaderURL() string {
 	to, _ := m.leadership.route()
-	if to.leader == m.RaftID() {
-		return m.config.AdvertiseHTTP
-	}
-	n, _ := m.gossip.node(to.leader)
-	return n.HTTPAddr
+	n, _ := m.gossip.node(to.leader) // Gossip also knows this node.
+	return n.url()
 }
 
 // LeaderName returns the name of the leader, or "" if it is unknown. This node may not be able to reach it.

@@ -172,7 +172,7 @@ func (m *Member) setHandlers() {
 	m.Handle(callVote, peer.JSONHandler(m.bootstrapper.handleVote))
 	m.Handle(callInit, peer.JSONHandler(m.bootstrapper.handleInit))
 	m.Handle(callJoin, peer.JSONHandler(m.membership.handleJoin))
-	m.Handle(callIsMember, m.membership.handleIsMember)
+	m.Handle(callIsMember, peer.JSONHandler(m.membership.handleIsMember))
 	m.Handle(callPropose, m.proposer.handlePropose)
 	m.Handle(callFit, m.resigner.handleFit)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)

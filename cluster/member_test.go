@@ -155,7 +155,7 @@ func TestCloseDuringCalls(t *testing.T) {
 			_, _ = n.Age()
 			_, _ = n.WriteError(), n.FollowError()
 			_ = n.GossipAddr()
-			_ = n.LeaderHTTP()
+			_ = n.LeaderURL()
 		},
 	}
 	for _, n := range c.nodes {

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -78,11 +81,8 @@ func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
 }
 
 func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
-	answer, err := d.callAny(ctx, raftID, callStatus, nil)
-	if err != nil {
-		return st, err
-	}
-	return st, json.Unmarshal(answer, &st)
+	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
+	return st, err
 }
 
 // fetchStatuses asks servers for their status. Those that do not answer before ctx ends are missing in the result.
@@ -97,67 +97,50 @@ func (d *directory) fetchStatuses(ctx context.Context, servers []raft.Server) ma
 // nodesTimeout is how long [Member.Nodes] waits for the status of a node.
 const nodesTimeout = 500 * time.Millisecond
 
-// Node is a node of the cluster as this member sees it.
-type Node struct {
-	RaftID      string
-	Name        string
-	HTTPAddr    string
-	PeerAddr    string
-	GossipAddr  string
-	Zone        string
-	Datacenter  string
-	Version     string
-	Meta        map[string]string
-	Voter       bool
-	GossipState string // alive or dead
-
-	// The node's own status. The values are zero if the node does not answer.
-	State        string // leader, follower or candidate
-	AppliedIndex uint64
-	StateHash    StateHash
-	StartedAt    time.Time
-	Disk         diskspace.Usage
-
-	// LastContact is the time since the node heard from the leader. If the node does not answer, it is the time since the
-	// leader heard from the node. Nil if it is unknown.
-	LastContact *time.Duration
-}
-
-// Nodes returns the nodes of the cluster, sorted by name. It asks each for its status. Several nodes may have the same name.
-func (m *Member) Nodes(ctx context.Context) []Node {
+// Nodes returns the nodes of the cluster, sorted by name, without their health and elections. It asks each for its status.
+// Several nodes may have the same name.
+func (m *Member) Nodes(ctx context.Context) []api.Node {
 	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
 	defer cancel()
 	servers := m.raft.servers()
 	statuses := m.directory.fetchStatuses(ctx, servers)
 	leader, _ := m.Leader()
 	unreachable := statuses[raft.ServerID(leader)].Unreachable
-	nodes := make([]Node, len(servers))
+
+	nodes := make([]api.Node, len(servers))
 	for i, s := range servers {
-		nodes[i] = m.directory.describe(s)
+		n := m.directory.describe(s)
 		if st, ok := statuses[s.ID]; ok {
-			nodes[i].Name, nodes[i].State, nodes[i].StateHash = st.Name, st.State, st.StateHash
-			nodes[i].AppliedIndex, nodes[i].LastContact = st.AppliedIndex, &st.LastContact
-			nodes[i].StartedAt, nodes[i].Disk = st.Run.StartedAt, st.Disk
+			n.ID, n.State, n.StartedAt = st.Name, st.State, st.Run.StartedAt
+			n.AppliedIndex, n.StateHash, n.StateHashIndex = st.AppliedIndex, st.StateHash.Hash, st.StateHash.Index
+			n.DiskFree, n.DiskSize, n.DiskReserve = st.Disk.Free, st.Disk.Total, st.Disk.Reserve
+			n.LastContact = new(registry.Duration(st.LastContact)) // since the node heard from the leader
 		} else if silent, ok := unreachable[s.ID]; ok {
-			nodes[i].LastContact = &silent
+			n.LastContact = new(registry.Duration(silent)) // since the leader heard from the node
 		}
+		nodes[i] = n
 	}
-	slices.SortFunc(nodes, func(a, b Node) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.RaftID, b.RaftID))
+	slices.SortFunc(nodes, func(a, b api.Node) int {
+		return cmp.Or(strings.Compare(a.ID, b.ID), strings.Compare(a.RaftID, b.RaftID))
 	})
 	return nodes
 }
 
+// StateUnknown is the [api.Node.State] of a node that does not answer.
+const StateUnknown = "unknown"
+
 // describe returns what Raft and gossip know of a server.
-func (d *directory) describe(s raft.Server) Node {
+func (d *directory) describe(s raft.Server) api.Node {
 	at := serverOf(s)
-	node := Node{RaftID: string(s.ID), Name: at.Name, PeerAddr: at.PeerAddr, Voter: s.Suffrage == raft.Voter}
-	node.GossipState = "dead"
-	if n, ok := d.gossip.node(string(s.ID)); ok {
-		node.Name, node.HTTPAddr, node.PeerAddr, node.GossipAddr = n.Name, n.HTTPAddr, n.PeerAddr, n.GossipAddr
+	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: StateUnknown, GossipState: "dead"}
+	if s.Suffrage == raft.Voter {
+		node.Role = "voter"
+	}
+	if n, ok := d.gossip.node(node.RaftID); ok {
+		node.ID, node.HTTP, node.Peer, node.Gossip = n.Name, n.url(), n.PeerAddr, n.GossipAddr
 		node.Zone, node.Datacenter, node.Version, node.Meta = n.Zone, n.DC, n.Version, n.Extra
 	}
-	if d.gossip.isAlive(string(s.ID)) {
+	if d.gossip.isAlive(node.RaftID) {
 		node.GossipState = "alive"
 	}
 	return node

@@ -22,12 +22,12 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 			for i, n := range nodes {
 				of := c.nodes[i]
 				switch {
-				case n.Name != of.config.Name, n.RaftID != of.RaftID(), n.PeerAddr != of.PeerAddr(), n.GossipAddr != of.GossipAddr():
+				case n.ID != of.config.Name, n.RaftID != of.RaftID(), n.Peer != of.PeerAddr(), n.Gossip != of.GossipAddr():
 					return fmt.Errorf("%s is shown as %+v", of.config.Name, n)
-				case n.Zone != "z-"+n.Name, n.Datacenter != "dc", n.Version != "v1", n.Meta["rack"] != "7", n.HTTPAddr != "127.0.0.1:1":
-					return fmt.Errorf("%s has the metadata %+v", n.Name, n)
-				case !n.Voter, n.GossipState != "alive", n.State != of.State():
-					return fmt.Errorf("%s has the state %+v", n.Name, n)
+				case n.Zone != "z-"+n.ID, n.Datacenter != "dc", n.Version != "v1", n.Meta["rack"] != "7", n.HTTP != "http://127.0.0.1:1":
+					return fmt.Errorf("%s has the metadata %+v", n.ID, n)
+				case n.Role != "voter", n.GossipState != "alive", n.State != of.State():
+					return fmt.Errorf("%s has the state %+v", n.ID, n)
 				}
 			}
 			return nil
@@ -35,13 +35,16 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 
 		leader := c.leader()
 		other := c.others(leader)[0]
-		if got := other.LeaderHTTP(); got != "127.0.0.1:1" || other.LeaderName() != leader.config.Name {
-			t.Errorf("the leader is %s at %s, want %s at 127.0.0.1:1", other.LeaderName(), got, leader.config.Name)
+		if got := other.LeaderURL(); got != "http://127.0.0.1:1" || other.LeaderName() != leader.config.Name {
+			t.Errorf("the leader is %s at %s, want %s at http://127.0.0.1:1", other.LeaderName(), got, leader.config.Name)
+		}
+		if got := leader.LeaderURL(); got != other.LeaderURL() {
+			t.Errorf("the leader says that it is at %q, want %q", got, other.LeaderURL())
 		}
 		other.stop()
 		testutil.Eventually(t, testTimeout, func() error {
 			for _, n := range leader.Nodes(t.Context()) {
-				if n.RaftID == other.RaftID() && (n.GossipState != "dead" || n.State != "" || n.Name != other.config.Name) {
+				if n.RaftID == other.RaftID() && (n.GossipState != "dead" || n.State != StateUnknown || n.ID != other.config.Name) {
 					return fmt.Errorf("a dead node is shown as %+v", n)
 				}
 			}

@@ -82,7 +82,7 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 				}
 				return nil
 			})
-			if _, _, err := n.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) {
+			if _, err := n.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) {
 				t.Errorf("%s forms a cluster: %v, want ErrConflict", n.config.Name, err)
 			}
 			if id := n.identity.chosenCluster(); id != "" {

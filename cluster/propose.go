@@ -61,7 +61,7 @@ func (p *proposer) Propose(ctx context.Context, c Command) (result any, err erro
 			result, err = p.batcher.propose(ctx, c)
 			return err
 		}
-		answer, err := p.router.callRemoteLeader(ctx, to, callPropose, c.Data)
+		answer, err := p.router.send(ctx, to, callPropose, c.Data)
 		if err != nil {
 			return err
 		}

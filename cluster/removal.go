@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -38,16 +40,17 @@ type removeRequest struct {
 //
 // The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if several nodes have the name or the other voters would have
 // no quorum. The parameter force skips the check of the quorum. The reason is recorded in the event of the removal.
-func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason string) (removed Node, err error) {
-	if removed, err = m.findNode(ctx, node); err != nil {
-		return Node{}, err
-	}
-	request, err := json.Marshal(removeRequest{removed.RaftID, force, reason})
+func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error) {
+	found, err := m.findNode(ctx, node)
 	if err != nil {
-		return Node{}, err
+		return api.RemoveNodeResponse{}, err
+	}
+	request, err := json.Marshal(removeRequest{found.RaftID, force, reason})
+	if err != nil {
+		return api.RemoveNodeResponse{}, err
 	}
 	_, err = m.CallLeader(ctx, callRemove, request)
-	return removed, err
+	return api.RemoveNodeResponse{ID: found.ID, RaftID: found.RaftID}, err
 }
 
 func (m *membership) handleRemove(ctx context.Context, request removeRequest) ([]byte, error) {
@@ -121,17 +124,17 @@ func (m *membership) removeServer(ctx context.Context, id raft.ServerID) error {
 // findNode finds a node by the name that [Member.Nodes] shows or by its Raft id. Names are compared here and not on the leader,
 // so that a command acts on the node that this member shows. If no node matches, the result has the argument as its Raft id,
 // because the leader may know more nodes.
-func (m *Member) findNode(ctx context.Context, node string) (found Node, err error) {
-	found = Node{Name: node, RaftID: node}
+func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err error) {
+	found = api.Node{ID: node, RaftID: node}
 	var ids []string
 	for _, n := range m.Nodes(ctx) {
-		if n.Name == node || n.RaftID == node {
+		if n.ID == node || n.RaftID == node {
 			found = n
-			ids = append(ids, fmt.Sprintf("%s (%s)", n.RaftID, n.PeerAddr))
+			ids = append(ids, fmt.Sprintf("%s (%s)", n.RaftID, n.Peer))
 		}
 	}
 	if len(ids) > 1 {
-		return Node{}, fmt.Errorf("%w: %q stands for %d nodes; use the Raft id of one of them: %s",
+		return api.Node{}, fmt.Errorf("%w: %q stands for %d nodes; use the Raft id of one of them: %s",
 			fault.ErrConflict, node, len(ids), strings.Join(ids, ", "))
 	}
 	return found, nil
@@ -240,16 +243,13 @@ func (w *removalWatcher) askRemoved(ctx context.Context) bool {
 func (w *removalWatcher) askIsMember(ctx context.Context, leader string) (isMember bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	answer, err := w.directory.Call(ctx, leader, callIsMember, []byte(w.raft.id))
-	if err != nil {
-		return false, err
-	}
-	return isMember, json.Unmarshal(answer, &isMember)
+	err = w.directory.callJSON(ctx, leader, callIsMember, w.raft.id, &isMember)
+	return isMember, err
 }
 
 // handleIsMember answers only while no change is in progress, and if a majority confirms this leader afterwards, so that
 // there can't be a newer configuration.
-func (m *membership) handleIsMember(ctx context.Context, raftID []byte) ([]byte, error) {
+func (m *membership) handleIsMember(ctx context.Context, id raft.ServerID) ([]byte, error) {
 	if err := m.lockServers(ctx); err != nil {
 		return nil, err
 	}
@@ -258,6 +258,6 @@ func (m *membership) handleIsMember(ctx context.Context, raftID []byte) ([]byte,
 	if _, err := m.confirmer.rounds.ask(ctx); err != nil {
 		return nil, fault.ErrNotLeader
 	}
-	_, isMember := serverIn(servers, raft.ServerID(raftID))
+	_, isMember := serverIn(servers, id)
 	return json.Marshal(isMember)
 }

@@ -90,7 +90,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 			t.Errorf("the leadership went to another node than %s: %v", bName, err)
 		}
 		removed, err := b.RemoveNode(testContext(t), aName, false, "")
-		if err != nil || removed.RaftID != a.RaftID() || removed.Name != aName {
+		if err != nil || removed.RaftID != a.RaftID() || removed.ID != aName {
 			t.Errorf("the removal of %s (%s) has removed %+v: %v", aName, a.RaftID(), removed, err)
 		}
 	})

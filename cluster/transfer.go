@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 
 	"github.com/hashicorp/raft"
 
@@ -41,14 +42,14 @@ type transferrer struct {
 // The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if several nodes have the name or the node can't become the
 // leader.
 func (m *Member) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
-	var chosen Node
+	var chosen api.Node
 	if to != "" {
 		if chosen, err = m.findNode(ctx, to); err != nil {
 			return "", err
 		}
 	}
 	answer, err := m.CallLeaderIdempotent(ctx, callTransfer, []byte(chosen.RaftID))
-	return cmp.Or(chosen.Name, string(answer)), err
+	return cmp.Or(chosen.ID, string(answer)), err
 }
 
 func (t *transferrer) handleTransfer(ctx context.Context, to []byte) ([]byte, error) {
@@ -253,11 +254,7 @@ type handover struct {
 func (t *transferrer) announceHandover(ctx context.Context, to raft.ServerID, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	request, err := json.Marshal(handover{Term: t.raft.CurrentTerm(), Reason: reason})
-	if err == nil {
-		_, err = t.directory.Call(ctx, string(to), callHandover, request)
-	}
-	if err != nil {
+	if err := t.directory.callJSON(ctx, string(to), callHandover, handover{Term: t.raft.CurrentTerm(), Reason: reason}, nil); err != nil {
 		t.log.Debug("the next leader does not know the reason of the transfer", "error", err)
 	}
 }

@@ -18,25 +18,25 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// RaftState returns [api.Self.State] and [api.Self.TargetIndex].
-	RaftState() (state string, targetIndex uint64)
+	// State and TargetIndex return the fields of [api.Self].
+	State() string
+	TargetIndex() uint64
 }
 
 // Self describes this node. It needs no other node.
 func (n *Node) Self(context.Context, Caller) api.Self {
 	state := n.machine.State()
 	age, _ := n.freshness()
-	raftState, target := n.config.Admin.RaftState()
 	return api.Self{
 		ID:           n.Name(),
 		RaftID:       n.peers.RaftID(),
 		ClusterID:    state.ClusterID,
-		State:        raftState,
+		State:        n.config.Admin.State(),
 		AppliedIndex: state.Index,
 		StateHash:    state.Hash().String(),
 		Age:          registry.Duration(age),
 		Version:      n.config.Version,
-		TargetIndex:  target,
+		TargetIndex:  n.config.Admin.TargetIndex(),
 		Time:         time.Now().UTC(),
 	}
 }

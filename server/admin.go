@@ -8,37 +8,13 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
 
-// admin implements [node.Admin]. Its other methods are in cluster_status.go and diagnosis.go.
-type admin struct{ *Server }
-
-// RaftState implements [node.Admin].
-func (a admin) RaftState() (state string, targetIndex uint64) {
-	return a.member.State(), a.member.TargetIndex()
-}
-
-// InitCluster implements [node.Admin].
-func (a admin) InitCluster(ctx context.Context, force bool) (api.InitClusterResponse, error) {
-	id, voters, err := a.member.InitCluster(ctx, force)
-	formed := api.InitClusterResponse{ID: id}
-	for _, v := range voters {
-		formed.Voters = append(formed.Voters, v.Name)
-	}
-	return formed, err
-}
-
-// TransferLeadership implements [node.Admin].
-func (a admin) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
-	return a.member.TransferLeadership(ctx, to)
-}
-
-// RemoveNode implements [node.Admin].
-func (a admin) RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error) {
-	removed, err := a.member.RemoveNode(ctx, node, force, reason)
-	return api.RemoveNodeResponse{ID: removed.Name, RaftID: removed.RaftID}, err
+// admin implements [node.Admin]. The member changes the cluster; the server adds what it knows to the descriptions.
+type admin struct {
+	*cluster.Member
+	*Server
 }
 
 // Cluster implements [node.Admin]. It asks each node for its status.
@@ -50,7 +26,7 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 		Term:        a.member.Term(),
 		CommitIndex: a.machine.Applied(),
 		Writes:      a.writes(),
-		Nodes:       make([]api.Node, len(nodes)),
+		Nodes:       nodes,
 		Elections:   events.Elections(),
 		LeaderSince: a.leaderSince(events),
 		StateCheck:  a.lastStateCheck(),
@@ -60,11 +36,10 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 	}
 	leader, _ := a.member.Leader()
 	for i, node := range nodes {
-		c.Nodes[i] = describe(node)
 		c.Nodes[i].Health, c.Nodes[i].HealthSince = nodeHealth(node, health, events)
 		c.Nodes[i].Elections = events.ElectionsOf(node.RaftID)
 		if node.RaftID == leader {
-			c.Leader = node.Name // Gossip may still have the name from before a restart.
+			c.Leader = node.ID // Gossip may still have the name from before a restart.
 		}
 		c.CommitIndex = max(c.CommitIndex, node.AppliedIndex) // What any node has applied is committed.
 	}
@@ -108,8 +83,8 @@ func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
 
 // nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
 // leader, health is nil, and the health depends on whether the node answers this one.
-func nodeHealth(node cluster.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
-	answers := node.State != ""
+func nodeHealth(node api.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
+	answers := node.State != cluster.StateUnknown
 	if health == nil && answers || health != nil && slices.Contains(health.Healthy, node.RaftID) {
 		return api.NodeHealthy, time.Time{}
 	}
@@ -123,45 +98,8 @@ func nodeHealth(node cluster.Node, health *cluster.Health, events store.ClusterE
 	case answers:
 		return api.NodeCatchingUp, time.Time{}
 	case node.LastContact != nil:
-		return api.NodeUnreachable, time.Now().Add(-*node.LastContact).UTC()
+		return api.NodeUnreachable, time.Now().Add(-time.Duration(*node.LastContact)).UTC()
 	default:
 		return api.NodeUnreachable, time.Time{}
 	}
-}
-
-func describe(n cluster.Node) api.Node {
-	described := api.Node{
-		ID:           n.Name,
-		RaftID:       n.RaftID,
-		HTTP:         baseURL(n.HTTPAddr),
-		Peer:         n.PeerAddr,
-		Gossip:       n.GossipAddr,
-		Zone:         n.Zone,
-		Datacenter:   n.Datacenter,
-		Meta:         n.Meta,
-		Version:      n.Version,
-		Role:         "nonvoter",
-		State:        cmp.Or(n.State, "unknown"),
-		GossipState:  n.GossipState,
-		AppliedIndex: n.AppliedIndex,
-		StartedAt:    n.StartedAt,
-		DiskFree:     n.Disk.Free,
-		DiskSize:     n.Disk.Total,
-		DiskReserve:  n.Disk.Reserve,
-	}
-	described.StateHash, described.StateHashIndex = n.StateHash.Hash, n.StateHash.Index
-	if n.Voter {
-		described.Role = "voter"
-	}
-	if n.LastContact != nil {
-		described.LastContact = new(registry.Duration(*n.LastContact))
-	}
-	return described
-}
-
-func baseURL(address string) string {
-	if address == "" {
-		return ""
-	}
-	return "http://" + address
 }

@@ -26,69 +26,27 @@ const (
 // Diagnose measures the disk of this node and contacts the ports of all other nodes. It takes up to 3 s and needs no leader.
 func (a admin) Diagnose(ctx context.Context) api.Diagnosis {
 	usage := a.disk.Latest()
-	d := api.Diagnosis{DiskFree: usage.Free, DiskReserve: usage.Reserve, DiskFull: usage.Low, Links: []api.Link{}}
-	var measuring sync.WaitGroup
-	measuring.Go(func() {
-		duration, err := a.syncProbe.measure(ctx)
-		d.DiskSync, d.DiskError = registry.Duration(duration), errorText(err)
-	})
-	for _, link := range a.member.ProbeLinks(ctx) {
-		d.Links = append(d.Links, api.Link{
-			ID: link.Name, RaftID: link.RaftID, PeerError: errorText(link.Peer),
-			GossipTCPError: errorText(link.GossipTCP), GossipUDPError: errorText(link.GossipUDP),
-		})
+	d := api.Diagnosis{DiskFree: usage.Free, DiskReserve: usage.Reserve, DiskFull: usage.Low}
+	var probing sync.WaitGroup
+	probing.Go(func() { d.Links = a.member.ProbeLinks(ctx) })
+	duration, err := a.measureSync(ctx)
+	d.DiskSync = registry.Duration(duration)
+	if err != nil {
+		d.DiskError = err.Error()
 	}
-	measuring.Wait()
+	probing.Wait()
 	return d
 }
 
-func errorText(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
-// syncProbe measures how long the disk takes to sync a write. A sync can't be cancelled. So a single goroutine measures
-// for all requests, and a stalled disk blocks only this goroutine.
-type syncProbe chan chan<- syncResult
-
-type syncResult struct {
-	duration time.Duration
-	err      error
-}
-
-// run measures the disk of dir on request until ctx ends. Requests that arrive during a measurement share its result.
-func (p syncProbe) run(ctx context.Context, dir string) {
-	for {
-		select {
-		case answer := <-p:
-			duration, err := medianSyncTime(dir)
-			for answer != nil {
-				answer <- syncResult{duration, err}
-				select {
-				case answer = <-p:
-				default:
-					answer = nil
-				}
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (p syncProbe) measure(ctx context.Context) (time.Duration, error) {
+// measureSync returns how long the disk takes to sync a write. A sync can't be cancelled. So concurrent requests share a
+// measurement, and a stalled disk blocks only one goroutine.
+func (s *Server) measureSync(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	answer := make(chan syncResult, 1)
 	select {
-	case p <- answer:
-	case <-ctx.Done():
-	}
-	select {
-	case result := <-answer:
-		return result.duration, result.err
+	case result := <-s.syncProbe.DoChan("", func() (any, error) { return medianSyncTime(s.config.DataDir) }):
+		duration, _ := result.Val.(time.Duration)
+		return duration, result.Err
 	case <-ctx.Done():
 		return 0, fmt.Errorf("a write did not finish within %s", syncTimeout)
 	}

@@ -20,9 +20,6 @@ func (l RaftLog) ProposeAsLeader(ctx context.Context, op fsm.Operation) (fsm.Res
 	return resultOf(l.Member.ProposeAsLeader(ctx, commandOf(op)))
 }
 
-// LeaderURL implements [node.Peers].
-func (l RaftLog) LeaderURL() string { return baseURL(l.LeaderHTTP()) }
-
 func commandOf(op fsm.Operation) cluster.Command {
 	return cluster.Command{Data: op.Command(), Keys: op.Keys(), Version: op.MinVersion(), Idempotent: op.Idempotent()}
 }

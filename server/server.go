@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/hashicorp/memberlist"
 
 	"github.com/musterhq/muster/cluster"
@@ -30,7 +32,6 @@ type Server struct {
 	// The parts, in the order in which they start.
 	dataDir      *datadir.Dir
 	disk         *diskspace.Monitor
-	syncProbe    syncProbe
 	listener     net.Listener
 	checkpoint   *checkpoint.File
 	machine      *fsm.Machine
@@ -45,7 +46,8 @@ type Server struct {
 	storage group // goroutines that run until all others have stopped, to write the last state
 	workers group // all others
 
-	lastCorruption time.Time // when the state that this node has replaced was found to be corrupted
+	syncProbe      singleflight.Group // see measureSync
+	lastCorruption time.Time          // when the state that this node has replaced was found to be corrupted
 
 	failed    chan error
 	closeOnce sync.Once
@@ -90,8 +92,6 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 	s.storage.start(s.disk.Run)
-	s.syncProbe = make(syncProbe)
-	s.storage.start(func(ctx context.Context) { s.syncProbe.run(ctx, s.config.DataDir) })
 	listener, err := sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("open the HTTP port: %w", err)
@@ -123,7 +123,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.createChecker()
 	log := RaftLog{s.member}
 	s.node = node.New(node.Config{
-		Name: s.config.ID, Version: s.config.Version, Machine: s.machine, Log: log, Peers: log, Admin: admin{s},
+		Name: s.config.ID, Version: s.config.Version, Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
 		Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart, Logger: s.config.Logger,
 	})
 	s.createEvaluator()

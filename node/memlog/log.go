@@ -307,24 +307,26 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 		c.Leader, c.Writes = leader.name, api.Writes{Available: true}
 	}
 	for _, member := range m.log.all() {
-		state, _ := member.RaftState()
 		applied := member.Machine.Applied()
 		c.CommitIndex = max(c.CommitIndex, applied)
 		c.Nodes = append(c.Nodes, api.Node{
-			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: state, Health: api.NodeHealthy,
+			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: member.State(), Health: api.NodeHealthy,
 			AppliedIndex: applied,
 		})
 	}
 	return c
 }
 
-// RaftState implements [node.Admin].
-func (m *Member) RaftState() (state string, targetIndex uint64) {
+// State implements [node.Admin].
+func (m *Member) State() string {
 	if m.ReadyTerm() > 0 {
-		return "leader", 0
+		return "leader"
 	}
-	return "follower", 0
+	return "follower"
 }
+
+// TargetIndex implements [node.Admin]. A member has nothing to catch up with after its start.
+func (m *Member) TargetIndex() uint64 { return 0 }
 
 // Diagnose implements [node.Admin]. There is no disk or network to measure.
 func (m *Member) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
