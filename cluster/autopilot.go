@@ -67,8 +67,8 @@ func (p *pilot) run(ctx context.Context) {
 
 // CalculatePromotionsAndDemotions returns the promotions, or the next demotion.
 //
-// A dead voter loses its vote before a new node gets one. In the other order, three voters would become four, of which one is
-// dead, and there would be no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
+// A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead one
+// among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
 // more of the other voters than before.
 func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
 	ready := p.readyServers(c, s)

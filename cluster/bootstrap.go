@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/internal/api"
 
 	"github.com/hashicorp/raft"
@@ -37,8 +39,8 @@ func (r refusal) Unwrap() error { return r.error }
 
 func refusef(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
 
-// maxInitialVoters is the largest number of voters that form a cluster.
-const maxInitialVoters = 9
+// MaxInitialVoters is the largest number of voters that form a cluster.
+const MaxInitialVoters = 9
 
 // bootstrapper forms a new cluster with other nodes.
 type bootstrapper struct {
@@ -50,8 +52,8 @@ type bootstrapper struct {
 	expect    int
 	log       *slog.Logger
 
-	listenUntil time.Time    // see [Config.BootstrapDelay]
-	deciding    contextMutex // held while this node joins a cluster or forms one
+	listenUntil time.Time           // see [Config.BootstrapDelay]
+	deciding    *semaphore.Weighted // held while this node joins a cluster or forms one
 }
 
 // tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id forms
@@ -227,14 +229,14 @@ func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.
 func (b *bootstrapper) waitingVoters() []gossipNode {
 	nodes := slices.DeleteFunc(b.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" || n.NonVoter })
 	sortByID(nodes)
-	return nodes[:min(len(nodes), maxInitialVoters)]
+	return nodes[:min(len(nodes), MaxInitialVoters)]
 }
 
 func (b *bootstrapper) handleInit(ctx context.Context, force bool) ([]byte, error) {
-	if !b.deciding.lock(ctx) {
+	if b.deciding.Acquire(ctx, 1) != nil {
 		return nil, ctx.Err()
 	}
-	defer b.deciding.unlock()
+	defer b.deciding.Release(1)
 	waiting := b.waitingVoters()
 	self := slices.IndexFunc(waiting, func(n gossipNode) bool { return n.RaftID == b.raft.id })
 	if self < 0 {

@@ -20,9 +20,7 @@ type commitNotifier struct {
 
 	pending chan raft.Log // the newest committed entry that was not sent yet
 	sending sync.WaitGroup
-
-	mu   sync.Mutex
-	busy map[raft.ServerID]bool // followers that have not answered the last notification
+	busy    sync.Map // the keys are the followers that have not answered the last notification
 }
 
 // committed is called on the goroutine on which Raft applies entries. It must not block.
@@ -30,17 +28,11 @@ func (n *commitNotifier) committed(index, term uint64) {
 	if n.leadership.readyTerm.Load() != term {
 		return
 	}
-	for {
-		select {
-		case n.pending <- raft.Log{Index: index, Term: term}:
-			return
-		default:
-		}
-		select { // Replace the older entry.
-		case <-n.pending:
-		default:
-		}
+	select { // Discard an older entry. No other goroutine sends, so the channel has room afterwards.
+	case <-n.pending:
+	default:
 	}
+	n.pending <- raft.Log{Index: index, Term: term}
 }
 
 func (n *commitNotifier) run(ctx context.Context) {
@@ -64,7 +56,7 @@ func (n *commitNotifier) notify(entry raft.Log) {
 			continue
 		}
 		n.sending.Go(func() {
-			defer n.done(s.ID)
+			defer n.busy.Delete(s.ID)
 			_ = n.raft.transport.AppendEntries(s.ID, s.Address, request, new(raft.AppendEntriesResponse))
 		})
 	}
@@ -86,19 +78,8 @@ func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
 
 // begin reports whether a follower may get a notification now.
 func (n *commitNotifier) begin(id raft.ServerID) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.busy[id] {
-		return false
-	}
-	n.busy[id] = true
-	return true
-}
-
-func (n *commitNotifier) done(id raft.ServerID) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	delete(n.busy, id)
+	_, busy := n.busy.LoadOrStore(id, true)
+	return !busy
 }
 
 // notifyingMachine is a state machine that reports the entries that it has applied.

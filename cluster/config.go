@@ -3,8 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -15,7 +13,7 @@ import (
 	"github.com/musterhq/muster/store/diskspace"
 )
 
-// Config is the configuration of a [Member].
+// Config is the configuration of a [Member]. The caller validates it, because only the caller can name the flag to correct.
 type Config struct {
 	DataDir string // the identity, the log, the vote and the snapshots; used by one process at a time
 
@@ -122,27 +120,4 @@ func (c Config) withDefaults() Config {
 		c.Disk = func() diskspace.Usage { return diskspace.Usage{} }
 	}
 	return c
-}
-
-// Validate returns an error that names the first invalid field.
-func (c Config) Validate() error {
-	switch {
-	case c.DataDir == "":
-		return errors.New("the data directory is missing")
-	case validateName(c.Name) != nil:
-		return validateName(c.Name)
-	case c.RaftMultiplier < 1 || c.RaftMultiplier > 20:
-		return fmt.Errorf("the Raft multiplier must be from 1 to 20, not %d", c.RaftMultiplier)
-	case c.BootstrapExpect < 0 || c.BootstrapExpect > maxInitialVoters:
-		return fmt.Errorf("a cluster is formed by 1 to %d voters, not %d", maxInitialVoters, c.BootstrapExpect)
-	case c.BootstrapExpect == 0 && len(c.Join) == 0:
-		return errors.New("a node that does not form a cluster needs the address of another node to join")
-	case c.BootstrapExpect > 0 && c.NonVoter:
-		return errors.New("a read replica takes no part in forming a cluster: leave out the number of expected voters")
-	case c.DeadAfter < 0:
-		return fmt.Errorf("the time until a node is dead must not be negative: %s", c.DeadAfter)
-	case c.Network == nil, c.Machine == nil, c.Log == nil:
-		return errors.New("a member needs a network, a state machine and a log")
-	}
-	return nil
 }

@@ -41,11 +41,11 @@ func (f *finder) run(ctx context.Context) {
 	f.joiner.awaitFirstJoin(ctx)
 	reasons := reasonFilter{start: time.Now()}
 	for f.identity.ClusterID() == "" {
-		if !f.bootstrapper.deciding.lock(ctx) {
+		if f.bootstrapper.deciding.Acquire(ctx, 1) != nil {
 			return
 		}
 		err := f.tryFindCluster(ctx)
-		f.bootstrapper.deciding.unlock()
+		f.bootstrapper.deciding.Release(1)
 		if err != nil {
 			f.notFound.Store(&err)
 		}

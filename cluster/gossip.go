@@ -1,13 +1,14 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -308,30 +309,11 @@ func (g *gossip) Peers() []Peer {
 	return peers
 }
 
-func splitAddress(address string) (host string, port int, err error) {
-	host, p, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", 0, fmt.Errorf("%q is not an address of the form host:port", address)
-	}
-	port, err = strconv.Atoi(p)
-	if err != nil || port < 0 || port > 65535 {
-		return "", 0, fmt.Errorf("%q has no port from 0 to 65535", address)
-	}
-	if host == "" {
-		host = "0.0.0.0"
-	}
-	return host, port, nil
-}
-
 // resolveAddress returns the IP address that memberlist needs.
 func resolveAddress(address string) (ip string, port int, err error) {
-	host, port, err := splitAddress(address)
-	if err != nil {
-		return "", 0, err
-	}
-	resolved, err := net.ResolveIPAddr("ip", host)
+	resolved, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
 		return "", 0, fmt.Errorf("resolve %q: %w", address, err)
 	}
-	return resolved.String(), port, nil
+	return cmp.Or(resolved.AddrPort().Addr().Unmap(), netip.IPv4Unspecified()).String(), resolved.Port, nil
 }

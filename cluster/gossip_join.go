@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,8 +38,7 @@ type gossipJoiner struct {
 	join   []string
 	log    *slog.Logger
 
-	tried    atomic.Bool // all addresses were contacted once
-	failures atomic.Pointer[[]joinFailure]
+	failures atomic.Pointer[[]joinFailure] // nil until all addresses were contacted once
 }
 
 // run contacts the join addresses until gossip knows the nodes there, until ctx ends.
@@ -49,7 +50,6 @@ func (j *gossipJoiner) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		j.tried.Store(true)
 		j.failures.Store(&failures)
 		j.warnUnresolved(failures, unresolved)
 		interval := longJoinPause
@@ -110,15 +110,15 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 	var calls sync.WaitGroup
 	for i, address := range j.join {
 		calls.Go(func() {
-			endpoints, err := resolveAll(ctx, address)
+			endpoints, err := Resolve(ctx, address)
 			if err != nil {
 				failures[i] = append(failures[i], joinFailure{address, err})
 			}
 			for _, endpoint := range endpoints {
-				if known[endpoint] || ctx.Err() != nil {
+				if known[endpoint.String()] || ctx.Err() != nil {
 					continue
 				}
-				if err := j.gossip.join(endpoint); err != nil {
+				if err := j.gossip.join(endpoint.String()); err != nil {
 					j.log.Debug("a node to join did not answer", "address", endpoint, "error", err)
 					failures[i] = append(failures[i], joinFailure{address, err})
 				}
@@ -129,19 +129,23 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 	return slices.Concat(failures...)
 }
 
-// resolveAll returns the addresses of all nodes behind a name.
-func resolveAll(ctx context.Context, address string) ([]string, error) {
-	host, port, err := splitAddress(address)
+// Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces. The error names the address.
+func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
+	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%q is not an address of the form host:port", address)
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil {
+		return nil, fmt.Errorf("%q has no port from 0 to 65535", address)
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", cmp.Or(host, "0.0.0.0"))
 	if err != nil {
 		return nil, fmt.Errorf("resolve %q: %w", address, err)
 	}
-	endpoints := make([]string, len(ips))
+	endpoints := make([]netip.AddrPort, len(ips))
 	for i, ip := range ips {
-		endpoints[i] = netip.AddrPortFrom(ip.Unmap(), uint16(port)).String()
+		endpoints[i] = netip.AddrPortFrom(ip.Unmap(), uint16(port))
 	}
 	return endpoints, nil
 }
@@ -149,7 +153,7 @@ func resolveAll(ctx context.Context, address string) ([]string, error) {
 // awaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
 // cluster that it finds for the only one.
 func (j *gossipJoiner) awaitFirstJoin(ctx context.Context) {
-	for start := time.Now(); len(j.join) > 0 && !j.tried.Load() && time.Since(start) < firstJoinWait; {
+	for start := time.Now(); len(j.join) > 0 && j.failures.Load() == nil && time.Since(start) < firstJoinWait; {
 		if !pause.For(ctx, firstJoinWait/100) {
 			return
 		}

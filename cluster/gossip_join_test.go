@@ -2,31 +2,35 @@ package cluster
 
 import (
 	"context"
-	"net"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
 
-func TestResolveAll(t *testing.T) {
+func TestResolve(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]string{
 		"127.0.0.1:7302": "127.0.0.1:7302", "[::1]:7302": "[::1]:7302", "[::ffff:127.0.0.1]:7302": "127.0.0.1:7302",
+		":65535": "0.0.0.0:65535",
 	} {
-		if got, err := resolveAll(t.Context(), address); err != nil || len(got) != 1 || got[0] != want {
+		if got, err := Resolve(t.Context(), address); err != nil || len(got) != 1 || got[0].String() != want {
 			t.Errorf("%s: %v, %v, want %v", address, got, err, want)
 		}
 	}
-	got, err := resolveAll(t.Context(), "localhost:7302")
+	got, err := Resolve(t.Context(), "localhost:7302")
 	if err != nil || len(got) == 0 {
 		t.Fatalf("localhost: %v, %v, want loopback addresses", got, err)
 	}
 	for _, address := range got {
-		if host, _, _ := net.SplitHostPort(address); !net.ParseIP(host).IsLoopback() {
+		if !address.Addr().IsLoopback() {
 			t.Errorf("localhost is resolved to %v, want loopback addresses", got)
 		}
 	}
-	if got, err := resolveAll(t.Context(), "nowhere"); err == nil {
-		t.Errorf("an address without a port: %v, want an error", got)
+	for _, address := range []string{"", "nowhere", "127.0.0.1:", "127.0.0.1:http", "127.0.0.1:65536", "127.0.0.1:-1", "::1:7302"} {
+		if got, err := Resolve(t.Context(), address); err == nil || !strings.Contains(err.Error(), strconv.Quote(address)) {
+			t.Errorf("%q is %v (%v), want an error that names the address", address, got, err)
+		}
 	}
 }
 

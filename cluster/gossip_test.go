@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -55,31 +54,11 @@ func TestMetadataLimitIncludesTheClusterID(t *testing.T) {
 	})
 }
 
-func TestSplitAddress(t *testing.T) {
+func TestResolveAddress(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		address, host string
-		port          int
-		wrong         bool
-	}{
-		{address: "10.0.0.1:7302", host: "10.0.0.1", port: 7302},
-		{address: "[::1]:0", host: "::1", port: 0},
-		{address: ":7302", host: "0.0.0.0", port: 7302},
-		{address: "node.example:65535", host: "node.example", port: 65535},
-		{address: "10.0.0.1", wrong: true},
-		{address: "10.0.0.1:", wrong: true},
-		{address: "10.0.0.1:http", wrong: true},
-		{address: "10.0.0.1:65536", wrong: true},
-		{address: "10.0.0.1:-1", wrong: true},
-		{address: "::1:7302", wrong: true},
-		{address: "", wrong: true},
-	} {
-		host, port, err := splitAddress(c.address)
-		if (err != nil) != c.wrong || host != c.host || port != c.port {
-			t.Errorf("%q is %q and %d: %v, want %q and %d, an error: %t", c.address, host, port, err, c.host, c.port, c.wrong)
-		}
-		if err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q", c.address)) {
-			t.Errorf("%v does not name %q", err, c.address)
+	for address, want := range map[string]string{"127.0.0.2:7302": "127.0.0.2", "[::1]:7302": "::1", ":7302": "0.0.0.0"} {
+		if ip, port, err := resolveAddress(address); err != nil || ip != want || port != 7302 {
+			t.Errorf("%q is %q and %d (%v), want %q and 7302", address, ip, port, err, want)
 		}
 	}
 }

@@ -179,8 +179,8 @@ func (m *Member) watchLeadership(ctx context.Context) {
 			if previous, leader := m.leadership.update(); leader != previous {
 				m.logLeader(previous, leader)
 			}
-			if m.IsLeader() {
-				m.logReachability(unreachable.update(o))
+			if id, changed := unreachable.update(o); changed && m.IsLeader() {
+				m.logReachability(id, unreachable[id])
 			}
 		case <-ctx.Done():
 			return
@@ -240,37 +240,30 @@ const unreachableAfter = 2 * time.Second
 // a longer failure and the recovery are worth a log line.
 type unreachablePeers map[raft.ServerID]bool
 
-type reachability int
-
-const (
-	unchanged reachability = iota
-	becameUnreachable
-	becameReachable
-)
-
-func (u unreachablePeers) update(o raft.Observation) (raft.ServerID, reachability) {
+// update returns the node of an observation, and whether it became unreachable or reachable again.
+func (u unreachablePeers) update(o raft.Observation) (id raft.ServerID, changed bool) {
 	switch data := o.Data.(type) {
 	case raft.FailedHeartbeatObservation:
 		if !u[data.PeerID] && time.Since(data.LastContact) > unreachableAfter {
 			u[data.PeerID] = true
-			return data.PeerID, becameUnreachable
+			return data.PeerID, true
 		}
 	case raft.ResumedHeartbeatObservation:
 		if u[data.PeerID] {
 			delete(u, data.PeerID)
-			return data.PeerID, becameReachable
+			return data.PeerID, true
 		}
 	}
-	return "", unchanged
+	return "", false
 }
 
-func (m *Member) logReachability(id raft.ServerID, change reachability) {
+func (m *Member) logReachability(id raft.ServerID, unreachable bool) {
 	switch {
-	case change == becameReachable:
+	case !unreachable:
 		m.config.Log.Info("a node answers again", "node", m.directory.nameOf(string(id)))
-	case change == becameUnreachable && m.eventRecorder.hasStopped(id):
+	case m.eventRecorder.hasStopped(id):
 		m.config.Log.Info("a node has stopped", "node", m.directory.nameOf(string(id)))
-	case change == becameUnreachable:
+	default:
 		m.config.Log.Warn("a node does not answer", "node", m.directory.nameOf(string(id)))
 	}
 }

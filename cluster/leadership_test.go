@@ -184,15 +184,15 @@ func TestUnreachablePeersAreReportedOnce(t *testing.T) {
 	short := raft.Observation{Data: raft.FailedHeartbeatObservation{PeerID: "x", LastContact: time.Now()}}
 	resumed := raft.Observation{Data: raft.ResumedHeartbeatObservation{PeerID: "x"}}
 	for i, c := range []struct {
-		observation raft.Observation
-		want        reachability
+		observation          raft.Observation
+		changed, unreachable bool
 	}{
-		{resumed, unchanged}, {short, unchanged}, {resumed, unchanged}, {failed, becameUnreachable}, {failed, unchanged},
-		{resumed, becameReachable}, {resumed, unchanged},
-		{failed, becameUnreachable}, {raft.Observation{Data: raft.LeaderObservation{}}, unchanged},
+		{resumed, false, false}, {short, false, false}, {resumed, false, false}, {failed, true, true}, {failed, false, true},
+		{resumed, true, false}, {resumed, false, false},
+		{failed, true, true}, {raft.Observation{Data: raft.LeaderObservation{}}, false, true},
 	} {
-		if _, got := unreachable.update(c.observation); got != c.want {
-			t.Errorf("observation %d: %v, want %v", i, got, c.want)
+		if _, changed := unreachable.update(c.observation); changed != c.changed || unreachable["x"] != c.unreachable {
+			t.Errorf("observation %d: changed %t, unreachable %t, want %t and %t", i, changed, unreachable["x"], c.changed, c.unreachable)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -55,9 +57,6 @@ type Member struct {
 
 // New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
 func New(ctx context.Context, c Config) (*Member, error) {
-	if err := c.Validate(); err != nil {
-		return nil, err
-	}
 	m := &Member{config: c.withDefaults(), cancel: func() {}, failed: make(chan error, 1)}
 	var err error
 	if m.identity, err = openIdentity(c.DataDir, m.fail); err != nil {
@@ -92,22 +91,19 @@ func New(ctx context.Context, c Config) (*Member, error) {
 
 // assemble creates the parts. Each depends only on parts that are created before it.
 func (m *Member) assemble(storage Storage) {
-	c, gate := m.config, new(transferGate)
+	c, gate := m.config, newTransferGate()
 	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
 	m.raft = &raftNode{id: self.RaftID, multiplier: c.RaftMultiplier, storage: storage, stopped: make(chan struct{})}
 	m.gossip = newGossip(c.Log.With("part", "gossip"), self.RaftID, m.gossipMeta(), m.heard.hear)
 	m.leadership = newLeadership(m.raft)
 	m.directory = &directory{raft: m.raft, gossip: m.gossip, port: m.port, self: self}
-	m.notifier = &commitNotifier{
-		raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1),
-		busy: map[raft.ServerID]bool{},
-	}
+	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
 
 	// Finding a cluster, and leaving it.
 	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, log: c.Log}
 	m.bootstrapper = &bootstrapper{
 		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
-		expect: c.BootstrapExpect, log: c.Log, deciding: make(contextMutex, 1),
+		expect: c.BootstrapExpect, log: c.Log, deciding: semaphore.NewWeighted(1),
 	}
 	m.finder = &finder{
 		identity: m.identity, raft: m.raft, gossip: m.gossip, heard: m.heard, directory: m.directory, joiner: m.joiner,
@@ -121,7 +117,7 @@ func (m *Member) assemble(storage Storage) {
 	m.contacts = &contacts{raft: m.raft, gossip: m.gossip, directory: m.directory}
 	m.transferrer = &transferrer{
 		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts, gate: gate,
-		log: c.Log, transferring: make(contextMutex, 1),
+		log: c.Log, transferring: semaphore.NewWeighted(1),
 	}
 	m.resigner = &resigner{unfit: c.Unfit, log: c.Log, cluster: struct {
 		*identity
@@ -154,7 +150,7 @@ func (m *Member) assemble(storage Storage) {
 	m.membership = &membership{
 		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, contacts: m.contacts,
 		transferrer: m.transferrer, confirmer: m.confirmer, addressSettling: c.addressSettling, log: c.Log,
-		changing: make(contextMutex, 1),
+		changing: semaphore.NewWeighted(1),
 	}
 	m.pilot = &pilot{raft: m.raft, contacts: m.contacts, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log}
 	m.eventRecorder = &eventRecorder{

@@ -89,29 +89,6 @@ func TestCloseBeforeStart(t *testing.T) {
 	n.stop()
 }
 
-func TestInvalidConfigIsRejected(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		for message, change := range map[string]func(*Config){
-			"the data directory is missing":   func(c *Config) { c.DataDir = "" },
-			"the node's name is missing":      func(c *Config) { c.Name = "" },
-			"from 1 to 20, not 0":             func(c *Config) { c.RaftMultiplier = 0 },
-			"from 1 to 20, not 21":            func(c *Config) { c.RaftMultiplier = 21 },
-			"1 to 9 voters, not 10":           func(c *Config) { c.BootstrapExpect = 10 },
-			"1 to 9 voters, not -1":           func(c *Config) { c.BootstrapExpect = -1 },
-			"needs the address of another":    func(c *Config) { c.BootstrapExpect = 0 },
-			"a read replica takes no part":    func(c *Config) { c.NonVoter = true },
-			"a network, a state machine and ": func(c *Config) { c.Network = nil },
-		} {
-			n := w.newNode("n1", change)
-			n.config.Machine, n.config.Log = newTestMachine(), n.logs.log()
-			if _, err := New(t.Context(), n.config); err == nil || !strings.Contains(err.Error(), message) {
-				t.Errorf("%q: %v, want an error with that text", message, err)
-			}
-		}
-	})
-}
-
 func TestCloseLeavesNoGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)
 	w := loopback(t)
@@ -206,9 +183,7 @@ func TestCloseDoesNotWaitForAnUnresponsiveNode(t *testing.T) {
 			calling <- err
 		}()
 		testutil.Eventually(t, testTimeout, func() error {
-			leader.notifier.mu.Lock()
-			defer leader.notifier.mu.Unlock()
-			if !leader.notifier.busy["paused"] {
+			if _, busy := leader.notifier.busy.Load(raft.ServerID("paused")); !busy {
 				return errors.New("the notifier has sent nothing")
 			}
 			return nil

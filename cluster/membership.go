@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -23,7 +25,7 @@ type membership struct {
 	addressSettling time.Duration
 	log             *slog.Logger
 
-	changing contextMutex // see lockServers
+	changing *semaphore.Weighted // see lockServers
 	removals removals
 }
 
@@ -33,13 +35,13 @@ type membership struct {
 // Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns the
 // index 0, which disables the condition.
 func (m *membership) lockServers(ctx context.Context) error {
-	if !m.changing.lock(ctx) {
+	if m.changing.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
 	}
 	return nil
 }
 
-func (m *membership) unlockServers() { m.changing.unlock() }
+func (m *membership) unlockServers() { m.changing.Release(1) }
 
 // promote gives a nonvoter a vote. The decision may be two checks old, so it must not add a server that was removed since.
 func (m *membership) promote(ctx context.Context, id raft.ServerID) error {

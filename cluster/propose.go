@@ -137,7 +137,7 @@ func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
 		switch {
 		case err == nil:
 			return future.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && a.gate.isClosed():
+		case errors.Is(err, raft.ErrEnqueueTimeout) && a.gate.closed.Load():
 			return nil, fault.ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
 		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
 			continue

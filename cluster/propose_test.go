@@ -187,7 +187,7 @@ func withStalledDisk(t *testing.T, f func(t *testing.T, m *appender)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		log := &slowLog{disk: make(chan struct{}, 1)}
-		m := &appender{raft: &raftNode{}, gate: &transferGate{}, resigner: &resigner{unfit: noError}}
+		m := &appender{raft: &raftNode{}, gate: newTransferGate(), resigner: &resigner{unfit: noError}}
 		notify := func(int) chan<- bool { return nil }
 		rafts, _ := startRaftsWith(t, 1, notify, func(inner raft.LogStore) raft.LogStore {
 			log.LogStore = inner

@@ -22,7 +22,6 @@ type Recovery struct {
 	servers  []raft.Server // of the latest configuration
 	last     uint64        // index of the last log entry
 	lastTerm uint64
-	checked  bool // see Settle
 }
 
 // OpenRecovery opens the data directory of a stopped node. Like a start, it cleans up after a crash; otherwise it changes
@@ -95,8 +94,7 @@ func (r *Recovery) Others() []Server {
 	var others []Server
 	for _, s := range r.servers {
 		if string(s.ID) != r.rec.RaftID {
-			at := serverOf(s)
-			others = append(others, Server{RaftID: string(s.ID), Name: at.Name, PeerAddr: at.PeerAddr})
+			others = append(others, serverOf(s))
 		}
 	}
 	return others
@@ -108,20 +106,14 @@ func (r *Recovery) ClusterID() string { return r.rec.ClusterID }
 // Last returns the index and the term of the last log entry.
 func (r *Recovery) Last() (index, term uint64) { return r.last, r.lastTerm }
 
-// Settle checks that the node could start, given the index of its checkpoint. Call it before [Recovery.Recover].
-func (r *Recovery) Settle(applied uint64) error {
-	_, err := r.store.Recover(applied)
-	r.checked = err == nil
-	return err
-}
-
 // Recover makes the node the only voter of a new cluster with all its data, and returns the id of that cluster. The state
-// machine must be empty; do not use it afterwards. After an error, Recover can be repeated.
+// machine must be empty; do not use it afterwards. After an error, Recover can be repeated. It first checks that the node
+// could start from its checkpoint, which is at index applied.
 //
 // The new id keeps the old nodes out: their logs may have other entries at the same indexes.
-func (r *Recovery) Recover(machine func(clusterID string) raft.FSM) (clusterID string, err error) {
-	if !r.checked {
-		return "", errors.New("the files of the node were not checked")
+func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.FSM) (clusterID string, err error) {
+	if _, err := r.store.Recover(applied); err != nil {
+		return "", err
 	}
 	clusterID = ulid.Make().String()
 	err = r.identity.change(func(rec *identityRecord) error {

@@ -22,10 +22,7 @@ func (n *testNode) recoverNode() (clusterID string) {
 			n.t.Error(err)
 		}
 	}()
-	if err := r.Settle(0); err != nil {
-		n.t.Fatal(err)
-	}
-	clusterID, err = r.Recover(func(string) raft.FSM { return newTestMachine() })
+	clusterID, err = r.Recover(0, func(string) raft.FSM { return newTestMachine() })
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/api"
 
@@ -32,7 +34,7 @@ type transferrer struct {
 	gate       *transferGate
 	log        *slog.Logger
 
-	transferring contextMutex
+	transferring *semaphore.Weighted      // held during a transfer
 	handover     atomic.Pointer[handover] // the last transfer to this node
 }
 
@@ -114,10 +116,10 @@ const drainTimeout = time.Second
 func (t *transferrer) transferLeadership(
 	ctx context.Context, candidates []raft.Server, reason string,
 ) (leader string, err error) {
-	if !t.transferring.lock(ctx) {
+	if t.transferring.Acquire(ctx, 1) != nil {
 		return "", fmt.Errorf("%w during another transfer of the leadership", fault.ErrTimeout)
 	}
-	defer t.transferring.unlock()
+	defer t.transferring.Release(1)
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -174,61 +176,37 @@ func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
 // finish. Otherwise Raft would report an entry as lost that the next leader may commit. An entry that is refused goes to the
 // next leader.
 type transferGate struct {
-	mu     sync.Mutex
-	shut   bool
-	inside int
-	empty  chan struct{} // closed when the last entry leaves the closed gate; nil if no transfer waits
+	closed atomic.Bool
+	inside *semaphore.Weighted // each entry holds 1
+}
+
+func newTransferGate() *transferGate {
+	return &transferGate{inside: semaphore.NewWeighted(math.MaxInt64)}
 }
 
 // enter reports whether an entry may pass. The caller must then call leave when the entry has a result.
 func (g *transferGate) enter() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.shut {
+	if !g.inside.TryAcquire(1) {
 		return false
 	}
-	g.inside++
+	if g.closed.Load() { // Before TryAcquire, the check could miss a concurrent close.
+		g.leave()
+		return false
+	}
 	return true
 }
 
-func (g *transferGate) leave() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.inside--
-	if g.inside == 0 && g.empty != nil {
-		close(g.empty)
-		g.empty = nil
-	}
-}
-
-func (g *transferGate) isClosed() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.shut
-}
+func (g *transferGate) leave() { g.inside.Release(1) }
 
 // close waits until no entry is inside, or ctx ends. The caller must open the gate again.
 func (g *transferGate) close(ctx context.Context) {
-	g.mu.Lock()
-	g.shut = true
-	if g.inside == 0 {
-		g.mu.Unlock()
-		return
-	}
-	empty := make(chan struct{})
-	g.empty = empty
-	g.mu.Unlock()
-	select {
-	case <-empty:
-	case <-ctx.Done():
+	g.closed.Store(true)
+	if g.inside.Acquire(ctx, math.MaxInt64) == nil {
+		g.inside.Release(math.MaxInt64)
 	}
 }
 
-func (g *transferGate) open() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.shut, g.empty = false, nil
-}
+func (g *transferGate) open() { g.closed.Store(false) }
 
 // callHandover tells a voter that the leader is about to transfer the leadership to it. The request is a [handover].
 const callHandover = "handover"

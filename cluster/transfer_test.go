@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -42,8 +44,8 @@ func TestTransferDoesNotWaitForEntriesThatRaftHasNotAccepted(t *testing.T) {
 func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := &transferrer{gate: &transferGate{}, transferring: make(contextMutex, 1)}
-		m.transferring <- struct{}{} // another transfer
+		m := &transferrer{gate: newTransferGate(), transferring: semaphore.NewWeighted(1)}
+		m.transferring.TryAcquire(1) // another transfer
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
@@ -58,7 +60,7 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 
 func TestTransferGateWaitsForEntriesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g transferGate
+		g := newTransferGate()
 		if !g.enter() {
 			t.Fatal("the gate is closed at the start")
 		}
@@ -83,7 +85,7 @@ func TestTransferGateWaitsForEntriesInFlight(t *testing.T) {
 
 func TestTransferGateStopsWaitingWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g transferGate
+		g := newTransferGate()
 		g.enter()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strconv"
 	"time"
+
+	"github.com/musterhq/muster/cluster"
 )
 
 // Validate returns an error if the configuration is invalid. The error names the flag of the command line.
@@ -50,8 +52,8 @@ func (c Config) Validate() error {
 			return err
 		}
 	}
-	if c.BootstrapExpect < 0 || c.BootstrapExpect > 9 {
-		return fmt.Errorf("--bootstrap-expect must be 1 to 9 voters, not %d", c.BootstrapExpect)
+	if c.BootstrapExpect < 0 || c.BootstrapExpect > cluster.MaxInitialVoters {
+		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d", cluster.MaxInitialVoters, c.BootstrapExpect)
 	}
 	if c.NonVoter && c.BootstrapExpect > 0 {
 		return errors.New("--nonvoter and --bootstrap-expect exclude each other: a read replica can't form a cluster")

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -67,27 +66,10 @@ func (e *ownEndpoints) update(nodes []cluster.Peer) {
 	e.resolved.Store(&resolved)
 }
 
-// resolve returns the IP addresses of a host:port, or nil if the name is unknown. An empty host stands for all interfaces.
-func resolve(address string) (endpoints []netip.AddrPort) {
-	host, portText, err := net.SplitHostPort(address)
-	if err != nil {
-		return nil
-	}
-	port, err := strconv.ParseUint(portText, 10, 16)
-	if err != nil {
-		return nil
-	}
-	if host == "" {
-		host = netip.IPv6Unspecified().String()
-	}
+// resolve returns the IP addresses of a host:port, or nil if the name is unknown.
+func resolve(address string) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // An IP address resolves to itself.
-	if err != nil {
-		return nil
-	}
-	for _, ip := range ips {
-		endpoints = append(endpoints, netip.AddrPortFrom(ip.Unmap(), uint16(port)))
-	}
+	endpoints, _ := cluster.Resolve(ctx, address)
 	return endpoints
 }

@@ -47,10 +47,7 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := r.Settle(applied); err != nil {
-		return "", err
-	}
-	clusterID, err = r.Recovery.Recover(func(clusterID string) raft.FSM {
+	clusterID, err = r.Recovery.Recover(applied, func(clusterID string) raft.FSM {
 		return fsm.NewMachine(store.NewState(), func() string { return clusterID })
 	})
 	if err != nil {

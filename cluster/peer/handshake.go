@@ -29,7 +29,7 @@ func (p *Port) handshake(conn net.Conn) {
 	}
 	if first[0] != raftPreamble {
 		_ = conn.SetReadDeadline(time.Time{})
-		p.calls.put(&replayConn{Conn: conn, read: bytes.NewReader(first[:])})
+		p.calls.put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn)})
 		return
 	}
 	clusterID, raftID, err := readPreamble(conn)
@@ -75,12 +75,7 @@ func readString(r io.Reader) (string, error) {
 // replayConn is a connection whose first bytes were already read.
 type replayConn struct {
 	net.Conn
-	read *bytes.Reader
+	all io.Reader // these bytes, and then the connection
 }
 
-func (c *replayConn) Read(b []byte) (int, error) {
-	if c.read.Len() > 0 {
-		return c.read.Read(b)
-	}
-	return c.Conn.Read(b)
-}
+func (c *replayConn) Read(b []byte) (int, error) { return c.all.Read(b) }
