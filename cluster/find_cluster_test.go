@@ -54,7 +54,7 @@ func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 				close(done)
 			}()
 			if c.answered > 0 {
-				time.AfterFunc(c.answered, func() { m.joiner.tried.Store(true) })
+				time.AfterFunc(c.answered, func() { m.joiner.failures.Store(new([]joinFailure)) })
 			}
 			time.Sleep(c.decides + joinWarningDelay - joinInterval)
 			if early := logs.lines(reason); len(early) > 0 {

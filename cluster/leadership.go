@@ -123,11 +123,11 @@ func (l *leadership) route() (r route, changed <-chan struct{}) {
 // Term returns the current Raft term.
 func (l *leadership) Term() uint64 { return l.raft.CurrentTerm() }
 
-// stateLeader is the [Member.State] of a leader.
+// stateLeader is the [Member.RaftState] of a leader.
 const stateLeader = "leader"
 
-// State returns this node's role in Raft: leader, follower, candidate or shutdown.
-func (l *leadership) State() string { return strings.ToLower(l.raft.State().String()) }
+// RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
+func (l *leadership) RaftState() string { return strings.ToLower(l.raft.State().String()) }
 
 // awaitReady sets readyTerm when a barrier has passed the state machine of a new leader. All entries of earlier terms are
 // applied then. The term is compared afterwards, because this node may have lost the leadership and won another term.

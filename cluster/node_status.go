@@ -55,7 +55,7 @@ func (m *Member) status() status {
 	lastTerm, _ := strconv.ParseUint(m.raft.Stats()["last_log_term"], 10, 64) // Raft has no method for it.
 	st := status{
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
-		State: m.State(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: lastTerm,
+		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: lastTerm,
 		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
 	}
 	if m.config.StateHash != nil {

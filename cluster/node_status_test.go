@@ -26,7 +26,7 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 					return fmt.Errorf("%s is shown as %+v", of.config.Name, n)
 				case n.Zone != "z-"+n.ID, n.Datacenter != "dc", n.Version != "v1", n.Meta["rack"] != "7", n.HTTP != "http://127.0.0.1:1":
 					return fmt.Errorf("%s has the metadata %+v", n.ID, n)
-				case n.Role != "voter", n.GossipState != "alive", n.State != of.State():
+				case n.Role != "voter", n.GossipState != "alive", n.State != of.RaftState():
 					return fmt.Errorf("%s has the state %+v", n.ID, n)
 				}
 			}

@@ -18,8 +18,8 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// State and TargetIndex return the fields of [api.Self].
-	State() string
+	// RaftState returns [api.Self.State], and TargetIndex returns [api.Self.TargetIndex].
+	RaftState() string
 	TargetIndex() uint64
 }
 
@@ -31,7 +31,7 @@ func (n *Node) Self(context.Context, Caller) api.Self {
 		ID:           n.Name(),
 		RaftID:       n.peers.RaftID(),
 		ClusterID:    state.ClusterID,
-		State:        n.config.Admin.State(),
+		State:        n.config.Admin.RaftState(),
 		AppliedIndex: state.Index,
 		StateHash:    state.Hash().String(),
 		Age:          registry.Duration(age),

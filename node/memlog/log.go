@@ -310,15 +310,15 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 		applied := member.Machine.Applied()
 		c.CommitIndex = max(c.CommitIndex, applied)
 		c.Nodes = append(c.Nodes, api.Node{
-			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: member.State(), Health: api.NodeHealthy,
+			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: member.RaftState(), Health: api.NodeHealthy,
 			AppliedIndex: applied,
 		})
 	}
 	return c
 }
 
-// State implements [node.Admin].
-func (m *Member) State() string {
+// RaftState implements [node.Admin].
+func (m *Member) RaftState() string {
 	if m.ReadyTerm() > 0 {
 		return "leader"
 	}
