@@ -2,15 +2,22 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
@@ -171,4 +178,39 @@ func TestWriteWithoutMajorityIsNotAcknowledged(t *testing.T) {
 		c.AwaitReady()
 	}
 	testcluster.RequireSameState(t, c)
+}
+
+// The power fails directly after a node has voted to form a cluster. The vote must survive, or the node could vote again.
+func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
+	disk, address := testcluster.NewDisk(t, 32), testcluster.FreeAddress(t)
+	p := testcluster.StartProcess(t, "--bootstrap-expect", "3", "--data-dir", filepath.Join(disk.Path, "data"), "--peer-addr", address)
+	other, err := peer.Open(t.Context(), peer.Config{
+		Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: "other", Log: slog.New(slog.DiscardHandler),
+		ClusterID: func() string { return "" }, Hear: func(_, _, _ string) {},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	requestVote := func(clusterID string) error {
+		var self api.Self
+		testutil.Eventually(t, time.Minute, func() (err error) {
+			self, err = testcluster.NodeStatus(t.Context(), p.HTTP)
+			return err
+		})
+		vote := fmt.Appendf(nil, `{"cluster_id":%q,"servers":[{"raft_id":"other"},{"raft_id":%q}]}`, clusterID, self.RaftID)
+		_, err := other.Call(t.Context(), peer.Address{HostPort: address}, "bootstrap/vote", vote)
+		return err
+	}
+
+	if err := requestVote("first"); err != nil {
+		t.Fatalf("the first request returned %v, want a vote", err)
+	}
+	disk.CutPower()
+	p.Kill()
+	disk.Restore()
+	p.Start()
+	if err := requestVote("second"); !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "voted to form cluster first") {
+		t.Errorf("the second request returned %v, want a conflict that names the first cluster", err)
+	}
 }
