@@ -75,7 +75,8 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 				}
 			}
 			testutil.Eventually(t, testTimeout, func() error { // Gossip spreads the new name.
-				if refusal := leader.membership.joinRefusal(Server{RaftID: "new", Name: ambiguous}); !strings.Contains(refusal, "has the name") {
+				refusal := fmt.Sprint(leader.membership.checkJoin(Server{RaftID: "new", Name: ambiguous}))
+				if !strings.Contains(refusal, "has the name") {
 					return fmt.Errorf("a new node with the name %q gets the answer %q", ambiguous, refusal)
 				}
 				if names := leader.NodeNames(); ambiguous == aName && (names[a.RaftID()] != a.RaftID() || names[b.RaftID()] != b.RaftID()) {
