@@ -48,7 +48,7 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 		{"the identity", "is damaged", true},
 		{"the peer port", "open the peer port", false},
 		{"the gossip port", "open the gossip port", false},
-		{"the advertised gossip address", "host:port", false},
+		{"the advertised gossip address", "missing port", false},
 		{"the log", "the log has no entries", false},
 	} {
 		t.Run(c.cause, func(t *testing.T) {
