@@ -77,7 +77,7 @@ type foreignFilter struct{ g *gossip }
 // NotifyAlive refuses a node of another cluster, and forgets what is known of it from before it had a cluster.
 func (f foreignFilter) NotifyAlive(node *memberlist.Node) error {
 	err := f.check(node)
-	if err != nil {
+	if err != nil && node.Name != f.g.raftID { // After a recovery, the old nodes still spread the former cluster of this one.
 		f.g.forget(node.Name)
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -205,4 +206,19 @@ func waitForAlive(t *testing.T, of []*gossip, want ...int) {
 			return nil
 		})
 	}
+}
+
+// After 'muster recover', the old nodes still spread that this node is a member of their cluster.
+func TestNodeDoesNotForgetItselfBecauseOfItsFormerCluster(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		n := w.startCluster(1).leader()
+		former := &memberlist.Node{Name: n.RaftID(), Meta: []byte(`{"c":"FORMER"}`)}
+		if err := (foreignFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errForeignCluster) {
+			t.Errorf("the old metadata was answered with %v, want errForeignCluster", err)
+		}
+		if self := n.Nodes(t.Context())[0]; self.GossipState != "alive" || self.HTTP == "" {
+			t.Errorf("the node shows itself as %q at %q, want alive with an address", self.GossipState, self.HTTP)
+		}
+	})
 }
