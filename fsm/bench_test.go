@@ -165,7 +165,7 @@ func remembering(tb testing.TB, n int) *Machine {
 	var records store.IdempotencyRecords
 	for i := range n {
 		records, _ = records.Add(
-			&store.IdempotencyRecord{Key: fmt.Sprintf("before-%024d", i), Effects: []store.Effect{store.EffectCreated}},
+			&store.IdempotencyRecord{Key: fmt.Sprintf("before-%024d", i), Effects: []store.Effect{{Created: true}}},
 		)
 	}
 	store.Set(&p, records)
@@ -185,7 +185,7 @@ func BenchmarkRestoreCommit(b *testing.B) {
 	entry := &logEntry{index: uint64(len(steps)), term: 1}
 	b.ReportAllocs()
 	for b.Loop() {
-		restored, _, err := readStaged(staged, entry, steps[len(steps)-1].data)
+		restored, err := readStaged(staged, entry, steps[len(steps)-1].data)
 		if err != nil || restored.Registry.Len() != n {
 			b.Fatal(err)
 		}

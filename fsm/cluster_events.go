@@ -69,7 +69,7 @@ func (c recordEvents) apply(t *txn) (Result, error) {
 
 func (t *txn) addEvents(events ...store.ClusterEvent) {
 	for i := range events {
-		events[i].Index, events[i].Term, events[i].Time = t.entry.index, t.entry.term, t.entry.proposedAt.UTC()
+		events[i].Index, events[i].Term, events[i].Time = t.entry.index, t.entry.term, t.entry.time().UTC()
 	}
 	store.Set(&t.state, t.state.Events().Add(events...))
 }

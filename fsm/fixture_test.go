@@ -346,3 +346,8 @@ func instancesOf(m *Machine) []registry.Instance {
 }
 
 func decodeEntry(data []byte) (*logEntry, error) { return operations().entry(&raft.Log{Data: data}) }
+
+func encodeEntry(version int, proposedAt time.Time, leader string, commands [][]byte) []byte {
+	e := logEntry{version: version, proposedAt: proposedAt.UnixNano(), leader: leader}
+	return e.encode(commands)
+}

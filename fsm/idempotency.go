@@ -31,7 +31,7 @@ func (t *txn) remember(w Write, results []operation.Result, err error) {
 		}
 	}
 	for _, result := range results {
-		record.Effects = append(record.Effects, store.EffectOf(result))
+		record.Effects = append(record.Effects, store.Effect{Created: result.Created, Changed: result.Changed})
 	}
 	records, forgotten := t.state.Idempotency().Add(record)
 	store.Set(&t.state, records)
@@ -59,7 +59,9 @@ func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	}
 	result := Result{Index: record.Index}
 	for i, op := range w.Operations {
-		result.Results = append(result.Results, record.Effects[i].Result(t.resultInstance(op, record.Index)))
+		result.Results = append(result.Results, operation.Result{
+			Instance: t.resultInstance(op, record.Index), Created: record.Effects[i].Created, Changed: record.Effects[i].Changed,
+		})
 	}
 	return result, nil
 }

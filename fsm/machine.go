@@ -194,7 +194,7 @@ func (m *Machine) newTxn() *txn {
 func (t *txn) apply(e *logEntry) []any {
 	t.entry = e
 	t.registry.SetIndex(e.index)
-	t.registry.SetTime(e.proposedAt)
+	t.registry.SetTime(e.time())
 	t.registry.SetMaintenanceRetention(e.retention)
 	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
 	responses := make([]any, len(e.operations))

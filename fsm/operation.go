@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -58,14 +57,8 @@ func operations() decoders {
 	}
 }
 
-// A log entry is a version in one byte, and fields in the protobuf wire format. A CRC32C stands in front. Fields with an
-// unknown number are skipped, but an operation of an unknown kind is an error.
-const (
-	entryProposedAt protowire.Number = 1 // nanoseconds since 1970, for the history
-	entryLeader     protowire.Number = 2 // the Raft ID of the node that proposed the entry
-	entryOperation  protowire.Number = 3 // one for each operation: its kind in one byte, and its encoding
-	entryRetention  protowire.Number = 4 // of maintenances in nanoseconds, by the setting of the leader
-)
+// entryOperation is the field of a log entry for each operation. It has the kind in one byte, and the encoded operation.
+const entryOperation = 3
 
 // command returns an encoded operation as a field of a log entry.
 func command(kind byte, encoded []byte) []byte {
@@ -78,28 +71,34 @@ func command(kind byte, encoded []byte) []byte {
 // differ from the other nodes'.
 var errUnreadable = errors.New("can't read a log entry")
 
-// logEntry is a decoded entry of the log.
+// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an unknown
+// number are skipped, but an operation of an unknown kind is an error.
 type logEntry struct {
 	index, term uint64
 	version     int
-	proposedAt  time.Time
-	leader      string
-	retention   time.Duration
+	proposedAt  int64         // in nanoseconds since 1970
+	leader      string        // the Raft ID of the node that proposed the entry
+	retention   time.Duration // of maintenances, by the setting of the leader
 	operations  []Operation
+}
+
+func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
+
+// header describes the fields before the operations.
+func (e *logEntry) header(c *codec.Coder) {
+	codec.Number(c, 1, "proposed_at", &e.proposedAt)
+	codec.Text(c, 2, "leader", &e.leader)
+	codec.Number(c, 4, "retention", &e.retention)
 }
 
 // EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
 func (m *Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
-	if m.retention != 0 {
-		commands = append(slices.Clip(commands), codec.AppendNumber(nil, entryRetention, m.retention))
-	}
-	return encodeEntry(version, time.Now(), leader, commands)
+	e := logEntry{version: version, proposedAt: time.Now().UnixNano(), leader: leader, retention: m.retention}
+	return e.encode(commands)
 }
 
-func encodeEntry(version int, proposedAt time.Time, leader string, commands [][]byte) []byte {
-	b := []byte{byte(version)}
-	b = codec.AppendNumber(b, entryProposedAt, proposedAt.UnixNano())
-	b = appendBytes(b, entryLeader, []byte(leader))
+func (e *logEntry) encode(commands [][]byte) []byte {
+	b := codec.Append([]byte{byte(e.version)}, e.header)
 	for _, c := range commands {
 		b = append(b, c...)
 	}
@@ -115,7 +114,7 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 		return nil, fmt.Errorf("%w: this program supports command versions up to %d only; start a newer muster on this node",
 			errUnreadable, CommandVersion)
 	}
-	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0]), proposedAt: time.Unix(0, 0)}
+	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0])}
 	if err := d.fields(b[1:], e); err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
@@ -124,23 +123,16 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 
 // fields adds the fields in b to an entry.
 func (d decoders) fields(b []byte, e *logEntry) error {
-	return codec.EachField(b, func(f codec.Field) error {
-		switch f.Number {
-		case entryProposedAt:
-			e.proposedAt = time.Unix(0, int64(f.Varint))
-		case entryRetention:
-			e.retention = time.Duration(f.Varint)
-		case entryLeader:
-			e.leader = string(f.Bytes)
-		case entryOperation:
-			if len(f.Bytes) == 0 || d[f.Bytes[0]] == nil {
-				return fmt.Errorf("an operation has the unknown kind %.1q", f.Bytes)
+	return codec.Decode(b, func(c *codec.Coder) {
+		e.header(c)
+		codec.DecodeEach(c, entryOperation, "operations", func(b []byte) error {
+			if len(b) == 0 || d[b[0]] == nil {
+				return fmt.Errorf("an operation has the unknown kind %.1q", b)
 			}
-			op, err := d[f.Bytes[0]](f.Bytes[1:])
+			op, err := d[b[0]](b[1:])
 			e.operations = append(e.operations, op)
 			return err
-		}
-		return nil
+		})
 	})
 }
 
@@ -163,59 +155,26 @@ type Result struct {
 	Index   uint64             // of the log entry at which the operation took effect
 	Results []operation.Result // of a write: one for each of its operations, in order
 
-	Restored            bool // a restore has replaced the state; all instances have the index
-	Instances, Services int  // in the restored state
+	Restored bool // a restore has replaced the state; all instances have the index
 }
 
-const (
-	resultIndex     protowire.Number = 1
-	resultOperation protowire.Number = 2 // one for each operation
-	resultInstances protowire.Number = 3
-	resultServices  protowire.Number = 4
-	resultRestored  protowire.Number = 5
-)
+func (r *Result) fields(c *codec.Coder) {
+	codec.Number(c, 1, "index", &r.Index)
+	codec.List(c, 2, "results", &r.Results, func(result *operation.Result) { codec.ResultFields(c, result) })
+	codec.Bool(c, 3, "restored", &r.Restored)
+}
 
 // EncodeResult encodes a [Result] for another node.
 func (m *Machine) EncodeResult(result any) []byte {
 	r, _ := result.(Result)
-	b := codec.AppendNumber(nil, resultIndex, r.Index)
-	for _, operation := range r.Results {
-		b = appendBytes(b, resultOperation, codec.AppendResult(nil, operation))
-	}
-	if r.Restored {
-		b = codec.AppendNumber(b, resultRestored, 1)
-		b = codec.AppendNumber(b, resultInstances, r.Instances)
-		b = codec.AppendNumber(b, resultServices, r.Services)
-	}
-	return b
+	return codec.Append(nil, r.fields)
 }
 
 // DecodeResult decodes what [Machine.EncodeResult] encoded.
 func (m *Machine) DecodeResult(data []byte) (any, error) {
 	var r Result
-	err := codec.EachField(data, func(f codec.Field) error {
-		switch f.Number {
-		case resultIndex:
-			r.Index = f.Varint
-		case resultOperation:
-			result, err := codec.DecodeResult(f.Bytes)
-			r.Results = append(r.Results, result)
-			return err
-		case resultInstances:
-			r.Instances = int(f.Varint)
-		case resultRestored:
-			r.Restored = f.Varint != 0
-		case resultServices:
-			r.Services = int(f.Varint)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := codec.Decode(data, r.fields); err != nil {
 		return nil, fmt.Errorf("decode the result of a command: %w", err)
 	}
 	return r, nil
-}
-
-func appendBytes(b []byte, number protowire.Number, value []byte) []byte {
-	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), value)
 }

@@ -17,7 +17,8 @@ import (
 func TestEntryRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := logEntry{
-			proposedAt: time.Unix(0, rapid.Int64().Draw(t, "time")),
+			proposedAt: rapid.Int64().Draw(t, "time"),
+			retention:  time.Duration(rapid.Int64().Draw(t, "retention")),
 			leader:     rapid.String().Draw(t, "leader"),
 			version:    1,
 		}
@@ -33,7 +34,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			want.operations = append(want.operations, w)
 			encoded = append(encoded, w.Command())
 		}
-		got, err := decodeEntry(encodeEntry(want.version, want.proposedAt, want.leader, encoded))
+		got, err := decodeEntry(want.encode(encoded))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +67,7 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 func TestResultRoundTrip(t *testing.T) {
 	m := newMachine()
 	outcome := mustApply(t, m, entryOf(3, writeOf(registerOp("orders", "i1", "1"), registerOp("orders", "i2", "1"))))[0].outcome
-	for _, want := range []any{outcome, Result{Index: 7}, Result{Index: 7, Restored: true, Instances: 3, Services: 2}} {
+	for _, want := range []any{outcome, Result{Index: 7}, Result{Index: 7, Restored: true}} {
 		got, err := m.DecodeResult(m.EncodeResult(want))
 		if err != nil {
 			t.Fatal(err)

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -34,13 +32,13 @@ const (
 	stepAbort  stepKind = 3 // discards the chunks
 )
 
-const (
-	stepFieldID     protowire.Number = 1
-	stepFieldKind   protowire.Number = 2
-	stepFieldNumber protowire.Number = 3
-	stepFieldData   protowire.Number = 4
-	stepFieldBy     protowire.Number = 5
-)
+func (s *restoreStep) fields(c *codec.Coder) {
+	codec.Text(c, 1, "id", &s.id)
+	codec.Number(c, 2, "kind", &s.kind)
+	codec.Number(c, 3, "number", &s.number)
+	codec.Bytes(c, 4, "data", &s.data)
+	codec.Sender(c, 5, "by", &s.by)
+}
 
 func (restoreStep) Keys() []string  { return nil }
 func (restoreStep) MinVersion() int { return 1 }
@@ -59,32 +57,12 @@ func (s restoreStep) Validate() error {
 	return nil
 }
 
-func (s restoreStep) Command() []byte {
-	b := appendBytes(nil, stepFieldID, []byte(s.id))
-	b = codec.AppendNumber(b, stepFieldKind, s.kind)
-	b = codec.AppendNumber(b, stepFieldNumber, s.number)
-	b = codec.AppendClient(b, stepFieldBy, s.by)
-	return command(kindRestoreStep, appendBytes(b, stepFieldData, s.data))
-}
+func (s restoreStep) Command() []byte { return command(kindRestoreStep, codec.Append(nil, s.fields)) }
 
 // decodeRestoreStep returns a step whose data is a part of b.
 func decodeRestoreStep(b []byte) (Operation, error) {
 	var s restoreStep
-	err := codec.EachField(b, func(f codec.Field) (err error) {
-		switch f.Number {
-		case stepFieldID:
-			s.id = string(f.Bytes)
-		case stepFieldKind:
-			s.kind = stepKind(f.Varint)
-		case stepFieldNumber:
-			s.number = f.Varint
-		case stepFieldData:
-			s.data = f.Bytes
-		case stepFieldBy:
-			s.by, err = codec.DecodeClient(f.Bytes)
-		}
-		return err
-	})
+	err := codec.Decode(b, s.fields)
 	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepAbort) {
 		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
 	}
@@ -103,14 +81,14 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	case s.kind == stepChunk:
 		staging, err = addChunk(staging, s)
 	case s.id == last.ID: // The step was repeated, because its result was lost.
-		return restoreResult(last), nil
+		return Result{Index: last.Index, Restored: true}, nil
 	case s.id != staging.ID():
 		err = errRestoreEnded(s.id)
 	case s.kind == stepAbort:
 		staging = staging.Discard()
 	default:
 		if err = s.commit(t); err == nil {
-			return restoreResult(t.state.Restore().LastResult()), nil
+			return Result{Restored: true}, nil
 		}
 		staging = staging.Discard()
 	}
@@ -148,14 +126,13 @@ func errRestoreEnded(id string) error {
 
 // commit replaces the state with the staged snapshot. After an error it has changed nothing.
 func (s restoreStep) commit(t *txn) error {
-	backup, services, err := readStaged(&t.state, t.entry, s.data)
+	backup, err := readStaged(&t.state, t.entry, s.data)
 	if err != nil {
 		return err
 	}
 	before, instances := t.state.Registry, backup.Registry.Len()
 	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
-	result := store.RestoreResult{ID: s.id, Index: t.entry.index, Instances: instances, Services: services}
-	store.Set(&t.state, t.state.Restore().Finish(result))
+	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
 	t.addEvents(store.ClusterEvent{
 		Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s %s", instances, s.by.UserAgent, s.by.Address),
@@ -164,7 +141,7 @@ func (s restoreStep) commit(t *txn) error {
 }
 
 // readStaged returns the state in the staged snapshot. All indexes in its registry are those of the entry.
-func readStaged(state *store.State, e *logEntry, checksum []byte) (_ store.State, services int, _ error) {
+func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
 	sum := sha256.New()
 	var readers []io.Reader
 	for _, chunk := range state.Restore().Chunks() {
@@ -172,12 +149,12 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (_ store.State
 		readers = append(readers, bytes.NewReader(chunk))
 	}
 	if !bytes.Equal(sum.Sum(nil), checksum) {
-		return store.State{}, 0, fmt.Errorf(
+		return store.State{}, fmt.Errorf(
 			"%w: the staged snapshot has another checksum than the one that was sent; nothing was changed, try again", fault.ErrConflict)
 	}
 	txn := catalog.NewState().Txn()
 	txn.FinishRestore(e.index)
-	txn.SetTime(e.proposedAt)
+	txn.SetTime(e.time())
 	loader := state.Loader()
 	loader.Registry.Visit = func(i *registry.Instance) {
 		i.CreateIndex, i.ModifyIndex, i.Incarnation = e.index, e.index, e.index
@@ -192,13 +169,9 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (_ store.State
 	}
 	backup, _, err := readSnapshot(io.MultiReader(readers...), loader)
 	if err != nil {
-		return backup, 0, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
+		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
 	txn.RestoreRetained(backup.Registry.Retained())
 	backup.Registry = txn.Commit()
-	return backup, len(loader.Registry.Services()), nil
-}
-
-func restoreResult(r store.RestoreResult) Result {
-	return Result{Index: r.Index, Restored: true, Instances: r.Instances, Services: r.Services}
+	return backup, nil
 }

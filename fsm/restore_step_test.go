@@ -67,7 +67,7 @@ func TestRestoreCommitStampsNewIndexes(t *testing.T) {
 			commit := c.index + uint64(len(steps)) - 1
 
 			r := apply(t, m, c.index, steps...)
-			if want := (Result{Index: commit, Restored: true, Instances: 25, Services: 3}); r.err != nil || !cmp.Equal(r.outcome, want) {
+			if want := (Result{Index: commit, Restored: true}); r.err != nil || !cmp.Equal(r.outcome, want) {
 				t.Fatalf("restored %+v with error %v, want %+v", r.outcome, r.err, want)
 			}
 			if diff := cmp.Diff(instancesOf(backup), instancesOf(m)); diff != "" {
@@ -234,7 +234,7 @@ func TestRepeatedRestoreStepsHaveNoEffect(t *testing.T) {
 			restored, index = r.outcome, index+1
 		}
 	}
-	if want := (Result{Index: index - 2, Restored: true, Instances: 20, Services: 2}); !cmp.Equal(restored, want) {
+	if want := (Result{Index: index - 2, Restored: true}); !cmp.Equal(restored, want) {
 		t.Errorf("the second answer is %+v, the first was %+v", restored, want)
 	}
 	if r := apply(t, m, index, restoreStep{id: "r", kind: stepAbort}); r.err != nil || !cmp.Equal(r.outcome, restored) {

@@ -100,7 +100,7 @@ func largeBackup(t *testing.T) []byte {
 func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 	t.Helper()
 	state := m.Catalog().State()
-	if err != nil || restored.Instances != 2000 || restored.Services != 1 || restored.Index != state.Service("orders").Index() {
+	if err != nil || state.Len() != 2000 || state.Service("orders").Len() != 2000 || restored.Index != state.Service("orders").Index() {
 		t.Errorf("restored %+v, error %v; the state is at %d; want 2000 instances of one service", restored, err, state.Index())
 	}
 	if state.Len() != 2000 {

@@ -3,8 +3,6 @@ package fsm
 import (
 	"fmt"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
@@ -79,41 +77,17 @@ func (w Write) apply(t *txn) (Result, error) {
 	return Result{Results: results}, err
 }
 
-const (
-	writeBy        protowire.Number = 1
-	writeOperation protowire.Number = 2 // one for each operation
-	writeKey       protowire.Number = 3
-	writeTerm      protowire.Number = 4
-)
-
-func (w Write) encode() []byte {
-	var operation []byte
-	b := codec.AppendClient(nil, writeBy, w.By)
-	for _, op := range w.Operations {
-		operation = codec.AppendOperation(operation[:0], op)
-		b = appendBytes(b, writeOperation, operation)
-	}
-	b = codec.AppendText(b, writeKey, w.Key)
-	return codec.AppendNumber(b, writeTerm, w.Term)
+func (w *Write) fields(c *codec.Coder) {
+	codec.Sender(c, 1, "by", &w.By)
+	codec.List(c, 2, "operations", &w.Operations, func(op *operation.Operation) { codec.OperationFields(c, op) })
+	codec.Text(c, 3, "key", &w.Key)
+	codec.Number(c, 4, "term", &w.Term)
 }
+
+func (w Write) encode() []byte { return codec.Append(nil, w.fields) }
 
 func decodeWrite(b []byte) (Operation, error) {
 	var w Write
-	err := codec.EachField(b, func(f codec.Field) (err error) {
-		switch f.Number {
-		case writeBy:
-			w.By, err = codec.DecodeClient(f.Bytes)
-			return err
-		case writeOperation:
-			op, err := codec.DecodeOperation(f.Bytes)
-			w.Operations = append(w.Operations, op)
-			return err
-		case writeKey:
-			w.Key = string(f.Bytes)
-		case writeTerm:
-			w.Term = f.Varint
-		}
-		return nil
-	})
+	err := codec.Decode(b, w.fields)
 	return w, err
 }

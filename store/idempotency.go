@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
 )
@@ -85,30 +82,8 @@ type IdempotencyRecord struct {
 // RequestHash is the first half of a SHA-256.
 type RequestHash [16]byte
 
-// Effect is a [operation.Result] without the instance.
-type Effect uint8
-
-// The bits of an Effect.
-const (
-	EffectCreated Effect = 1 << iota
-	EffectChanged
-)
-
-// EffectOf returns the effect in a result.
-func EffectOf(r operation.Result) (e Effect) {
-	if r.Created {
-		e |= EffectCreated
-	}
-	if r.Changed {
-		e |= EffectChanged
-	}
-	return e
-}
-
-// Result returns a result with this effect and an instance.
-func (e Effect) Result(i *registry.Instance) operation.Result {
-	return operation.Result{Instance: i, Created: e&EffectCreated != 0, Changed: e&EffectChanged != 0}
-}
+// Effect is the result of an operation without the instance.
+type Effect struct{ Created, Changed bool }
 
 // ErrorCode identifies an error of package registry. The numbers are stored, so they must not change.
 type ErrorCode uint64
@@ -137,52 +112,24 @@ func ErrorCodeOf(err error) ErrorCode {
 // Err returns the error with this code, or nil for 0.
 func (c ErrorCode) Err() error { return codedErrors[c] }
 
-const (
+func (r *IdempotencyRecord) fields(c *codec.Coder) {
 	// Field 1 is reserved for the identity of the client.
-	recordKey             protowire.Number = 2
-	recordRequest         protowire.Number = 3
-	recordIndex           protowire.Number = 4
-	recordError           protowire.Number = 5
-	recordFailedOperation protowire.Number = 6
-	recordEffect          protowire.Number = 7 // one for each operation, even if it is zero
-)
-
-// appendIdempotencyRecord appends an encoded record to b.
-func appendIdempotencyRecord(b []byte, r *IdempotencyRecord) []byte {
-	b = codec.AppendText(b, recordKey, r.Key)
-	b = codec.AppendText(b, recordRequest, string(r.Request[:]))
-	b = codec.AppendNumber(b, recordIndex, r.Index)
-	b = codec.AppendNumber(b, recordError, r.Error)
-	b = codec.AppendNumber(b, recordFailedOperation, r.FailedOperation)
-	for _, e := range r.Effects {
-		b = protowire.AppendVarint(protowire.AppendTag(b, recordEffect, protowire.VarintType), uint64(e))
-	}
-	return b
+	codec.Text(c, 2, "key", &r.Key)
+	codec.Array(c, 3, "request", r.Request[:])
+	codec.Number(c, 4, "index", &r.Index)
+	codec.Enum(c, 5, "error", &r.Error, ErrorCode(len(codedErrors)))
+	codec.Number(c, 6, "failed_operation", &r.FailedOperation)
+	codec.List(c, 7, "effects", &r.Effects, func(e *Effect) {
+		codec.Bool(c, 1, "created", &e.Created)
+		codec.Bool(c, 2, "changed", &e.Changed)
+	})
 }
 
-// decodeIdempotencyRecord decodes what [appendIdempotencyRecord] has appended.
+func appendIdempotencyRecord(b []byte, r *IdempotencyRecord) []byte { return codec.Append(b, r.fields) }
+
 func decodeIdempotencyRecord(b []byte) (*IdempotencyRecord, error) {
 	r := new(IdempotencyRecord)
-	err := codec.Decode(b, func(f codec.Field) error {
-		switch f.Number {
-		case recordKey:
-			return codec.DecodeText(f, "key", &r.Key)
-		case recordRequest:
-			if len(f.Bytes) != copy(r.Request[:], f.Bytes) || len(f.Bytes) != len(r.Request) {
-				return fmt.Errorf("request: the hash has %d bytes", len(f.Bytes))
-			}
-		case recordIndex:
-			return codec.DecodeNumber(f, "index", &r.Index)
-		case recordError:
-			return codec.DecodeEnum(f, "error", &r.Error, len(codedErrors))
-		case recordFailedOperation:
-			return codec.DecodeNumber(f, "failed_operation", &r.FailedOperation)
-		case recordEffect:
-			r.Effects = append(r.Effects, Effect(f.Varint))
-			return f.Check("effect", protowire.VarintType)
-		}
-		return nil
-	})
+	err := codec.Decode(b, r.fields)
 	if err == nil && r.Key == "" {
 		err = fmt.Errorf("%w: the key is missing", codec.ErrCorrupt)
 	}

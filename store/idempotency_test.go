@@ -22,7 +22,7 @@ func addRecords(r IdempotencyRecords, n int) IdempotencyRecords {
 }
 
 func newRecord(key string) *IdempotencyRecord {
-	return &IdempotencyRecord{Key: key, Index: 7, Effects: []Effect{EffectCreated | EffectChanged, 0}}
+	return &IdempotencyRecord{Key: key, Index: 7, Effects: []Effect{{Created: true, Changed: true}, {}}}
 }
 
 func recordKeys(r IdempotencyRecords) (keys []string) {
@@ -71,7 +71,7 @@ func TestIdempotencyRecordRoundTrip(t *testing.T) {
 		}
 		copy(want.Request[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "request"))
 		for range rapid.IntRange(0, 5).Draw(t, "operations") {
-			want.Effects = append(want.Effects, Effect(rapid.IntRange(0, 3).Draw(t, "effect")))
+			want.Effects = append(want.Effects, rapid.Make[Effect]().Draw(t, "effect"))
 		}
 		got, err := decodeIdempotencyRecord(appendIdempotencyRecord(nil, want))
 		if err != nil {

@@ -36,10 +36,8 @@ type RestoreStaging struct {
 
 // RestoreResult is the result of a completed restore.
 type RestoreResult struct {
-	ID        string `json:"id"`
-	Index     uint64 `json:"index"` // of the log entry that replaced the state
-	Instances int    `json:"instances"`
-	Services  int    `json:"services"`
+	ID    string `json:"id"`
+	Index uint64 `json:"index"` // of the log entry that replaced the state
 }
 
 // Restore returns the staged restore.
@@ -79,7 +77,7 @@ func (s RestoreStaging) Discard() RestoreStaging {
 func (RestoreStaging) Finish(r RestoreResult) RestoreStaging {
 	s := RestoreStaging{last: r}
 	if r != (RestoreResult{}) {
-		s.lastHash.AddBytes(fmt.Appendf(nil, "#restored\x00%d %d %d %s", r.Index, r.Instances, r.Services, r.ID))
+		s.lastHash.AddBytes(fmt.Appendf(nil, "#restored\x00%d %s", r.Index, r.ID))
 	}
 	return s
 }

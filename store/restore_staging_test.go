@@ -8,18 +8,16 @@ func TestHashOfRestoreStaging(t *testing.T) {
 	one := RestoreStaging{}.Add("a", []byte("one"))
 	hashes := map[string]string{}
 	for name, s := range map[string]RestoreStaging{
-		"empty":                   {},
-		"one chunk":               one,
-		"another restore":         RestoreStaging{}.Add("b", []byte("one")),
-		"another chunk":           RestoreStaging{}.Add("a", []byte("two")),
-		"two chunks":              one.Add("a", []byte("two")),
-		"another order":           RestoreStaging{}.Add("a", []byte("two")).Add("a", []byte("one")),
-		"the same chunk twice":    one.Add("a", []byte("one")),
-		"finished":                one.Finish(RestoreResult{ID: "a", Index: 1}),
-		"finished at 2":           one.Finish(RestoreResult{ID: "a", Index: 2}),
-		"finished with instances": one.Finish(RestoreResult{ID: "a", Index: 1, Instances: 1}),
-		"finished with services":  one.Finish(RestoreResult{ID: "a", Index: 1, Services: 1}),
-		"finished and a chunk":    one.Finish(RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")),
+		"empty":                {},
+		"one chunk":            one,
+		"another restore":      RestoreStaging{}.Add("b", []byte("one")),
+		"another chunk":        RestoreStaging{}.Add("a", []byte("two")),
+		"two chunks":           one.Add("a", []byte("two")),
+		"another order":        RestoreStaging{}.Add("a", []byte("two")).Add("a", []byte("one")),
+		"the same chunk twice": one.Add("a", []byte("one")),
+		"finished":             one.Finish(RestoreResult{ID: "a", Index: 1}),
+		"finished at 2":        one.Finish(RestoreResult{ID: "a", Index: 2}),
+		"finished and a chunk": one.Finish(RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")),
 	} {
 		hash := s.Hash().String()
 		if other, ok := hashes[hash]; ok {

@@ -17,7 +17,7 @@ func Digest(i *registry.Instance) string {
 	document := *i
 	document.Tags = sorted(i.Tags, strings.Compare)
 	document.Checks = sorted(i.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
-	sum := sha256.Sum256(appendDocument(nil, &document, false))
+	sum := sha256.Sum256(Append(nil, func(c *Coder) { documentFields(c, &document, false) }))
 	return hex.EncodeToString(sum[:16])
 }
 

@@ -319,7 +319,7 @@ func TestEveryInstanceFieldIsEncoded(t *testing.T) {
 		}
 		if diff := cmp.Diff(i, got); diff != "" {
 			t.Errorf(
-				"%s does not survive the encoding: it needs a field number, and a line in AppendInstance and in DecodeInstance (-want +got):\n%s",
+				"%s does not survive the encoding: it needs a line in instanceFields (-want +got):\n%s",
 				path,
 				diff,
 			)

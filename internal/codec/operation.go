@@ -10,222 +10,110 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// An operation is one field, whose number is the kind of the operation. An unknown kind is an error: a node that skipped an
-// operation would have another state than the others.
-const (
-	operationRegister protowire.Number = iota + 1
-	operationDeregister
-	operationReportHealth
-	operationSetMaintenance
-	operationExpireLease
-	operationReviveLease
-	operationDeregisterExpired
-	operationUpdateCheck
-)
-
-// All kinds of operations share these fields. Each kind uses some of them.
-const (
-	operationService     protowire.Number = 1
-	operationID          protowire.Number = 2
-	operationInstance    protowire.Number = 3
-	operationMatch       protowire.Number = 4 // of the precondition
-	operationAbsent      protowire.Number = 5 // of the precondition
-	operationCheck       protowire.Number = 6
-	operationReport      protowire.Number = 7
-	operationMaintenance protowire.Number = 8
-	operationIndex       protowire.Number = 9 // of the lease or of the registration
-	operationCause       protowire.Number = 10
-	operationPreserved   protowire.Number = 11
-	operationTimedOut    protowire.Number = 12
-
-	operationRegistrationID protowire.Number = 13
-	operationAgain          protowire.Number = 14
-)
-
-// operationFields has the fields of all kinds of operations.
-type operationFields struct {
-	service, id, check  string
-	registrationID      string
-	again               bool
-	instance            *registry.Instance
-	condition           operation.Precondition
-	report              registry.Report
-	maintenance         registry.Maintenance
-	index               uint64
-	cause               operation.Cause
-	preserved, timedOut bool
+// OperationFields describes an operation. It is one field, whose number is the kind of the operation. An unknown kind is an
+// error: a node that skipped an operation would have another state than the others.
+func OperationFields(c *Coder, op *operation.Operation) {
+	start := len(c.out)
+	c.ShareTexts()
+	operationKinds(c, op)
+	switch {
+	case !c.decoding && len(c.out) == start:
+		panic(fmt.Sprintf("codec: unknown operation %T", *op))
+	case c.at.number != 0:
+		c.fail(fmt.Errorf("byte %d: the operation has the unknown kind %d", c.at.start, c.at.number))
+	case *op == nil:
+		c.fail(errors.New("there is no operation"))
+	}
 }
 
-// AppendOperation appends an encoded operation to b.
-func AppendOperation(b []byte, op operation.Operation) []byte {
-	var kind protowire.Number
-	var o operationFields
-	lease := func(k protowire.Number, l operation.LeaseName, c operation.Cause) {
-		kind, o.index, o.cause = k, l.Index, c
-	}
-	switch op := op.(type) {
-	case operation.Register:
-		kind, o.instance, o.condition, o.again = operationRegister, &op.Instance, op.If, op.Again
-	case operation.Deregister:
-		kind, o.condition, o.registrationID = operationDeregister, op.If, op.RegistrationID
-	case operation.ReportHealth:
-		kind, o.check, o.report, o.registrationID = operationReportHealth, op.Check, op.Report, op.RegistrationID
-	case operation.SetMaintenance:
-		kind, o.maintenance = operationSetMaintenance, op.Maintenance
-	case operation.ExpireLease:
-		lease(operationExpireLease, op.LeaseName, op.Cause)
-	case operation.ReviveLease:
-		lease(operationReviveLease, op.LeaseName, op.Cause)
-	case operation.DeregisterExpired:
-		lease(operationDeregisterExpired, op.LeaseName, op.Cause)
-	case operation.UpdateCheck:
-		kind, o.index, o.check, o.report, o.cause = operationUpdateCheck, op.Incarnation, op.Check, op.Report, op.Cause
-		o.preserved, o.timedOut = op.Preserved, op.TimedOut
-	default:
-		panic(fmt.Sprintf("codec: unknown operation %T", op))
-	}
-	if kind != operationRegister { // The instance has both.
-		o.service, o.id = op.Target()
-	}
-	start := len(b)
-	return EndMessage(o.append(b), start, kind)
-}
-
-func (o *operationFields) append(b []byte) []byte {
-	b = AppendText(b, operationService, o.service)
-	b = AppendText(b, operationID, o.id)
-	if o.instance != nil {
-		start := len(b)
-		b = EndMessage(AppendInstance(b, o.instance), start, operationInstance)
-	}
-	b = AppendNumber(b, operationMatch, o.condition.Match)
-	b = appendBool(b, operationAbsent, o.condition.Absent)
-	b = AppendText(b, operationCheck, o.check)
-	b = appendReport(b, operationReport, o.report)
-	b = appendMaintenance(b, operationMaintenance, o.maintenance)
-	b = AppendNumber(b, operationIndex, o.index)
-	b = AppendCause(b, operationCause, o.cause)
-	b = appendBool(b, operationPreserved, o.preserved)
-	b = appendBool(b, operationTimedOut, o.timedOut)
-	b = AppendText(b, operationRegistrationID, o.registrationID)
-	return appendBool(b, operationAgain, o.again)
-}
-
-// DecodeOperation decodes what [AppendOperation] has appended.
-func DecodeOperation(b []byte) (operation.Operation, error) {
-	var op operation.Operation
-	err := Decode(b, func(f Field) error {
-		o := operationFields{instance: new(registry.Instance)}
-		if err := f.Message("operation", o.decode); err != nil {
-			return err
-		}
-		if op = o.operation(f.Number); op == nil {
-			return fmt.Errorf("byte %d: the operation has the unknown kind %d", f.offset, f.Number)
-		}
-		return nil
+// operationKinds lists the kinds of operations. A field has the same number in all of them.
+func operationKinds(c *Coder, op *operation.Operation) {
+	kind(c, 1, op, func(o operation.Register) operation.Register {
+		message(c, 3, "instance", func() { instanceFields(c, &o.Instance) })
+		Number(c, 4, "match", &o.If.Match)
+		Bool(c, 5, "absent", &o.If.Absent)
+		Bool(c, 14, "again", &o.Again)
+		return o
 	})
-	if err == nil && op == nil {
-		err = errors.New("there is no operation")
-	}
-	if err != nil {
-		return nil, corrupt(err)
-	}
-	return op, nil
-}
-
-func (o *operationFields) decode(f Field) error {
-	switch f.Number {
-	case operationService:
-		return DecodeText(f, "service", &o.service)
-	case operationID:
-		return DecodeText(f, "id", &o.id)
-	case operationInstance:
-		return f.Message("instance", instanceDecoder(o.instance))
-	case operationMatch:
-		return DecodeNumber(f, "match", &o.condition.Match)
-	case operationAbsent:
-		return f.bool("absent", &o.condition.Absent)
-	case operationCheck:
-		return DecodeText(f, "check", &o.check)
-	case operationReport:
-		return decodeReport(f, "report", &o.report)
-	case operationMaintenance:
-		return decodeMaintenance(f, &o.maintenance)
-	case operationIndex:
-		return DecodeNumber(f, "index", &o.index)
-	case operationCause:
-		return DecodeCause(f, &o.cause)
-	case operationPreserved:
-		return f.bool("preserved", &o.preserved)
-	case operationTimedOut:
-		return f.bool("timed_out", &o.timedOut)
-	case operationRegistrationID:
-		return DecodeText(f, "registration_id", &o.registrationID)
-	case operationAgain:
-		return f.bool("again", &o.again)
-	}
-	return nil
-}
-
-// operation returns the operation of a kind, or nil if the kind is unknown.
-func (o *operationFields) operation(kind protowire.Number) operation.Operation {
-	lease := operation.LeaseName{Service: o.service, ID: o.id, Index: o.index}
-	switch kind {
-	case operationRegister:
-		return operation.Register{Instance: *o.instance, If: o.condition, Again: o.again}
-	case operationDeregister:
-		return operation.Deregister{Service: o.service, ID: o.id, If: o.condition, RegistrationID: o.registrationID}
-	case operationReportHealth:
-		return operation.ReportHealth{Service: o.service, ID: o.id, Check: o.check, Report: o.report, RegistrationID: o.registrationID}
-	case operationSetMaintenance:
-		return operation.SetMaintenance{Service: o.service, ID: o.id, Maintenance: o.maintenance}
-	case operationExpireLease:
-		return operation.ExpireLease{LeaseName: lease, Cause: o.cause}
-	case operationReviveLease:
-		return operation.ReviveLease{LeaseName: lease, Cause: o.cause}
-	case operationDeregisterExpired:
-		return operation.DeregisterExpired{LeaseName: lease, Cause: o.cause}
-	case operationUpdateCheck:
-		return operation.UpdateCheck{
-			Service: o.service, ID: o.id, Incarnation: o.index, Check: o.check, Report: o.report,
-			Preserved: o.preserved, TimedOut: o.timedOut, Cause: o.cause,
-		}
-	}
-	return nil
-}
-
-const (
-	resultInstance protowire.Number = 1
-	resultCreated  protowire.Number = 2
-	resultChanged  protowire.Number = 3
-)
-
-// AppendResult appends the encoded result of an operation to b.
-func AppendResult(b []byte, r operation.Result) []byte {
-	if r.Instance != nil {
-		start := len(b)
-		b = EndMessage(AppendInstance(b, r.Instance), start, resultInstance)
-	}
-	b = appendBool(b, resultCreated, r.Created)
-	return appendBool(b, resultChanged, r.Changed)
-}
-
-// DecodeResult decodes what [AppendResult] has appended.
-func DecodeResult(b []byte) (operation.Result, error) {
-	var r operation.Result
-	err := Decode(b, func(f Field) error {
-		switch f.Number {
-		case resultInstance:
-			r.Instance = new(registry.Instance)
-			return f.Message("instance", instanceDecoder(r.Instance))
-		case resultCreated:
-			return f.bool("created", &r.Created)
-		case resultChanged:
-			return f.bool("changed", &r.Changed)
-		}
-		return nil
+	kind(c, 2, op, func(o operation.Deregister) operation.Deregister {
+		Text(c, 1, "service", &o.Service)
+		Text(c, 2, "id", &o.ID)
+		Number(c, 4, "match", &o.If.Match)
+		Bool(c, 5, "absent", &o.If.Absent)
+		Text(c, 13, "registration_id", &o.RegistrationID)
+		return o
 	})
-	return r, err
+	kind(c, 3, op, func(o operation.ReportHealth) operation.ReportHealth {
+		Text(c, 1, "service", &o.Service)
+		Text(c, 2, "id", &o.ID)
+		Text(c, 6, "check", &o.Check)
+		report(c, 7, "report", &o.Report)
+		Text(c, 13, "registration_id", &o.RegistrationID)
+		return o
+	})
+	kind(c, 4, op, func(o operation.SetMaintenance) operation.SetMaintenance {
+		Text(c, 1, "service", &o.Service)
+		Text(c, 2, "id", &o.ID)
+		maintenance(c, 8, "maintenance", &o.Maintenance)
+		return o
+	})
+	kind(c, 5, op, func(o operation.ExpireLease) operation.ExpireLease {
+		leaseFields(c, &o.LeaseName, &o.Cause)
+		return o
+	})
+	kind(c, 6, op, func(o operation.ReviveLease) operation.ReviveLease {
+		leaseFields(c, &o.LeaseName, &o.Cause)
+		return o
+	})
+	kind(c, 7, op, func(o operation.DeregisterExpired) operation.DeregisterExpired {
+		leaseFields(c, &o.LeaseName, &o.Cause)
+		return o
+	})
+	kind(c, 8, op, func(o operation.UpdateCheck) operation.UpdateCheck {
+		Text(c, 1, "service", &o.Service)
+		Text(c, 2, "id", &o.ID)
+		Text(c, 6, "check", &o.Check)
+		report(c, 7, "report", &o.Report)
+		Number(c, 9, "incarnation", &o.Incarnation)
+		Cause(c, 10, "cause", &o.Cause)
+		Bool(c, 11, "preserved", &o.Preserved)
+		Bool(c, 12, "timed_out", &o.TimedOut)
+		return o
+	})
+}
+
+// kind describes the operations of type T. The function fields gets and returns a copy, because a pointer would need an
+// allocation.
+func kind[T operation.Operation](c *Coder, number protowire.Number, op *operation.Operation, fields func(T) T) {
+	switch o, ok := (*op).(T); {
+	case !c.decoding && ok:
+		c.writeMessage(number, func() { fields(o) })
+	case c.reads(number, "operation", protowire.BytesType):
+		c.readMessage("operation", func() { o = fields(o) })
+		*op = o
+	}
+}
+
+func leaseFields(c *Coder, l *operation.LeaseName, cause *operation.Cause) {
+	Text(c, 1, "service", &l.Service)
+	Text(c, 2, "id", &l.ID)
+	Number(c, 9, "index", &l.Index)
+	Cause(c, 10, "cause", cause)
+}
+
+// ResultFields describes the result of an operation.
+func ResultFields(c *Coder, r *operation.Result) {
+	optional(c, 1, "instance", &r.Instance, func(i *registry.Instance) { instanceFields(c, i) })
+	Bool(c, 2, "created", &r.Created)
+	Bool(c, 3, "changed", &r.Changed)
+}
+
+// Cause describes a field with the cause of an operation.
+func Cause(c *Coder, number protowire.Number, name string, cause *operation.Cause) {
+	message(c, number, name, func() {
+		Text(c, 1, "evidence", &cause.Evidence)
+		texts(c, 2, "seen_by", &cause.SeenBy)
+	})
 }
 
 // Client tells who sent a request.
@@ -234,35 +122,11 @@ type Client struct {
 	UserAgent string // what the client says about itself
 }
 
-const (
-	clientAddress   protowire.Number = 1
-	clientUserAgent protowire.Number = 2
-)
-
-// AppendClient appends a client to b as a field with the given number, unless the client is zero.
-func AppendClient(b []byte, number protowire.Number, c Client) []byte {
-	if c == (Client{}) {
-		return b
-	}
-	start := len(b)
-	b = AppendText(b, clientAddress, c.Address)
-	return EndMessage(AppendText(b, clientUserAgent, c.UserAgent), start, number)
-}
-
-// DecodeClient decodes the value of the field that [AppendClient] has appended.
-func DecodeClient(b []byte) (Client, error) {
-	var c Client
-	err := Decode(b, c.DecodeField)
-	return c, err
-}
-
-// DecodeField decodes one field of a client, for [Field.Message].
-func (c *Client) DecodeField(f Field) error {
-	switch f.Number {
-	case clientAddress:
-		return DecodeText(f, "address", &c.Address)
-	case clientUserAgent:
-		return DecodeText(f, "user_agent", &c.UserAgent)
-	}
-	return nil
+// Sender describes a field with the client that requested an operation.
+func Sender(c *Coder, number protowire.Number, name string, client *Client) {
+	message(c, number, name, func() {
+		c.ShareTexts()
+		Text(c, 1, "address", &client.Address)
+		Text(c, 2, "user_agent", &client.UserAgent)
+	})
 }

@@ -2,6 +2,7 @@ package codec_test
 
 import (
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -58,7 +59,7 @@ func anyPrecondition() *rapid.Generator[operation.Precondition] {
 func TestOperationRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := anyOperation().Draw(t, "operation")
-		got, err := codec.DecodeOperation(codec.AppendOperation(nil, want))
+		got, err := decodeOperation(encodeOperation(want))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,8 +75,9 @@ func TestResultRoundTrip(t *testing.T) {
 			Instance: anyInstance().Draw(t, "instance"),
 			Created:  rapid.Bool().Draw(t, "created"), Changed: rapid.Bool().Draw(t, "changed"),
 		}
-		got, err := codec.DecodeResult(codec.AppendResult(nil, want))
-		if err != nil {
+		b := codec.Append(nil, func(c *codec.Coder) { codec.ResultFields(c, &want) })
+		var got operation.Result
+		if err := codec.Decode(b, func(c *codec.Coder) { codec.ResultFields(c, &got) }); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
@@ -96,7 +98,7 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 		{"one with a number for a name", []byte{2<<3 | 2, 2, 1 << 3, 1}, "operation: service: byte 3: the value has wire type 0"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			op, err := codec.DecodeOperation(test.bytes)
+			op, err := decodeOperation(test.bytes)
 			if !errors.Is(err, codec.ErrCorrupt) || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v and error %v, want an ErrCorrupt with %q", op, err, test.want)
 			}
@@ -105,13 +107,12 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 }
 
 func FuzzDecodeOperation(f *testing.F) {
-	f.Add(codec.AppendOperation(nil, operation.Register{Instance: *full(), If: operation.Precondition{Match: 7}}))
-	f.Add(codec.AppendOperation(nil, operation.Deregister{Service: "a", ID: "1", If: operation.Precondition{Absent: true}}))
-	f.Add(codec.AppendOperation(nil, operation.ReportHealth{Service: "a", ID: "1", Check: "http"}))
-	f.Add(codec.AppendOperation(nil, operation.SetMaintenance{Service: "a", ID: "1"}))
+	f.Add(encodeOperation(operation.Register{Instance: *full(), If: operation.Precondition{Match: 7}}))
+	f.Add(encodeOperation(operation.Deregister{Service: "a", ID: "1", If: operation.Precondition{Absent: true}}))
+	f.Add(encodeOperation(operation.ReportHealth{Service: "a", ID: "1", Check: "http"}))
+	f.Add(encodeOperation(operation.SetMaintenance{Service: "a", ID: "1"}))
 	f.Add(
-		codec.AppendOperation(
-			nil,
+		encodeOperation(
 			operation.ExpireLease{
 				LeaseName: operation.LeaseName{Service: "a", ID: "1", Index: 3},
 				Cause:     operation.Cause{SeenBy: []string{"n1"}},
@@ -119,14 +120,14 @@ func FuzzDecodeOperation(f *testing.F) {
 		),
 	)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		first, err := codec.DecodeOperation(b)
+		first, err := decodeOperation(b)
 		if err != nil {
 			if !errors.Is(err, codec.ErrCorrupt) {
 				t.Fatalf("not an ErrCorrupt: %v", err)
 			}
 			return
 		}
-		second, err := codec.DecodeOperation(codec.AppendOperation(nil, first))
+		second, err := decodeOperation(encodeOperation(first))
 		if err != nil {
 			t.Fatalf("what was decoded from %x: %v", b, err)
 		}
@@ -134,4 +135,31 @@ func FuzzDecodeOperation(f *testing.F) {
 			t.Fatalf("decoded, encoded and decoded again (-first +second):\n%s", diff)
 		}
 	})
+}
+
+// A new field of an operation must be encoded.
+func TestEveryOperationFieldIsEncoded(t *testing.T) {
+	for _, zero := range []operation.Operation{
+		operation.Register{}, operation.Deregister{}, operation.ReportHealth{}, operation.SetMaintenance{},
+		operation.ExpireLease{}, operation.ReviveLease{}, operation.DeregisterExpired{}, operation.UpdateCheck{},
+	} {
+		typ := reflect.TypeOf(zero)
+		for path, set := range settersOf(t, typ.Name(), typ) {
+			value := reflect.New(typ).Elem()
+			set(value)
+			want := value.Interface().(operation.Operation)
+			if got, err := decodeOperation(encodeOperation(want)); err != nil || !cmp.Equal(want, got) {
+				t.Errorf("%s: got %+v, %v; want %+v", path, got, err, want)
+			}
+		}
+	}
+}
+
+func encodeOperation(op operation.Operation) []byte {
+	return codec.Append(nil, func(c *codec.Coder) { codec.OperationFields(c, &op) })
+}
+
+func decodeOperation(b []byte) (op operation.Operation, err error) {
+	err = codec.Decode(b, func(c *codec.Coder) { codec.OperationFields(c, &op) })
+	return op, err
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -113,40 +111,13 @@ func (t *Txn) removeRetained(match func(*RetainedMaintenance) bool) {
 	})
 }
 
-const (
-	retainedService protowire.Number = 1
-	retainedID      protowire.Number = 2
-	retainedReason  protowire.Number = 3
-	retainedUntil   protowire.Number = 4
-)
-
-// appendRetained appends the encoded maintenance of a deregistered instance to b.
-func appendRetained(b []byte, m *RetainedMaintenance) []byte {
-	b = codec.AppendText(b, retainedService, m.Service)
-	b = codec.AppendText(b, retainedID, m.ID)
-	b = codec.AppendText(b, retainedReason, m.Reason)
-	return codec.AppendNumber(b, retainedUntil, m.Until)
-}
-
-// decodeRetained decodes what [appendRetained] has appended.
-func decodeRetained(b []byte) (*RetainedMaintenance, error) {
-	m := new(RetainedMaintenance)
-	err := codec.Decode(b, func(f codec.Field) error {
-		switch f.Number {
-		case retainedService:
-			return codec.DecodeText(f, "service", &m.Service)
-		case retainedID:
-			return codec.DecodeText(f, "id", &m.ID)
-		case retainedReason:
-			return codec.DecodeText(f, "reason", &m.Reason)
-		case retainedUntil:
-			return codec.DecodeNumber(f, "until", &m.Until)
-		}
-		return nil
-	})
-	return m, err
+func (m *RetainedMaintenance) fields(c *codec.Coder) {
+	codec.Text(c, 1, "service", &m.Service)
+	codec.Text(c, 2, "id", &m.ID)
+	codec.Text(c, 3, "reason", &m.Reason)
+	codec.Number(c, 4, "until", &m.Until)
 }
 
 func (m *RetainedMaintenance) hash() codec.Hash {
-	return sha256.Sum256(appendRetained([]byte("#maintenance\x00"), m))
+	return sha256.Sum256(codec.Append([]byte("#maintenance\x00"), m.fields))
 }

@@ -114,7 +114,7 @@ func (t maintenanceTable) Hash() codec.Hash { return t.hashes.maintenances }
 func (t maintenanceTable) Segments() iter.Seq[table.Segment] {
 	return table.OneSegment(func(yield func(key, value []byte) bool) {
 		for _, m := range t.retained {
-			if !yield(appendKey(nil, m.Service, m.ID), appendRetained(nil, m)) {
+			if !yield(appendKey(nil, m.Service, m.ID), codec.Append(nil, m.fields)) {
 				return
 			}
 		}
@@ -209,8 +209,8 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 	if len(l.retained) == MaxRetained || len(value) > 4*registry.MaxReasonBytes {
 		return errors.New("a retained maintenance is too large, or there are too many")
 	}
-	m, err := decodeRetained(value)
-	if err != nil {
+	m := new(RetainedMaintenance)
+	if err := codec.Decode(value, m.fields); err != nil {
 		return err
 	}
 	l.retained = append(l.retained, m)

@@ -177,7 +177,7 @@ func changeRestore(t *rapid.T, s store.RestoreStaging) store.RestoreStaging {
 	case 0:
 		return s.Discard()
 	case 1:
-		return s.Finish(store.RestoreResult{ID: s.ID(), Index: rapid.Uint64().Draw(t, "index"), Instances: len(s.Chunks()), Services: 1})
+		return s.Finish(store.RestoreResult{ID: s.ID(), Index: rapid.Uint64().Draw(t, "index")})
 	case 2:
 		return s.Add(rapid.StringMatching("[a-c]").Draw(t, "restore"), []byte("first"))
 	default:

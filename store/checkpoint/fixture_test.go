@@ -129,7 +129,7 @@ func addRecords(r store.IdempotencyRecords, n int) store.IdempotencyRecords {
 }
 
 func newRecord(key string) *store.IdempotencyRecord {
-	return &store.IdempotencyRecord{Key: key, Index: 7, Effects: []store.Effect{store.EffectCreated | store.EffectChanged, 0}}
+	return &store.IdempotencyRecord{Key: key, Index: 7, Effects: []store.Effect{{Created: true, Changed: true}, {}}}
 }
 
 func recordKeys(r store.IdempotencyRecords) (keys []string) {

@@ -10,8 +10,6 @@ import (
 	"iter"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -133,94 +131,33 @@ func (c *Cause) Equal(other *Cause) bool {
 		c.Evidence == other.Evidence && slices.Equal(c.SeenBy, other.SeenBy) && slices.Equal(c.Changes, other.Changes)
 }
 
-const (
-	transitionService protowire.Number = 1
-	transitionID      protowire.Number = 2
-	transitionIndex   protowire.Number = 3
-	transitionTime    protowire.Number = 4
-	transitionFrom    protowire.Number = 5
-	transitionTo      protowire.Number = 6
-	transitionRule    protowire.Number = 7
-	transitionTerm    protowire.Number = 8
-	transitionCheck   protowire.Number = 9
-	transitionCause   protowire.Number = 10
-	transitionBy      protowire.Number = 11
-	transitionChange  protowire.Number = 12 // one for each field
-
-	changeField protowire.Number = 1
-	changeOld   protowire.Number = 2
-	changeNew   protowire.Number = 3
-)
-
-// appendTransition appends an encoded transition to b.
-func appendTransition(b []byte, t *Transition) []byte {
-	b = codec.AppendText(b, transitionService, t.Service)
-	b = codec.AppendText(b, transitionID, t.ID)
-	b = codec.AppendNumber(b, transitionIndex, t.Index)
-	b = codec.AppendNumber(b, transitionTime, t.Time)
-	b = codec.AppendNumber(b, transitionFrom, t.From)
-	b = codec.AppendNumber(b, transitionTo, t.To)
-	b = codec.AppendNumber(b, transitionRule, t.Cause.Rule)
-	b = codec.AppendNumber(b, transitionTerm, t.Cause.Term)
-	b = codec.AppendText(b, transitionCheck, t.Cause.Check)
-	b = codec.AppendCause(b, transitionCause, t.Cause.Cause)
-	b = codec.AppendClient(b, transitionBy, t.Cause.By)
-	for _, change := range t.Cause.Changes {
-		start := len(b)
-		b = codec.AppendText(b, changeField, change.Field)
-		b = codec.AppendText(b, changeOld, change.Old)
-		b = codec.EndMessage(codec.AppendText(b, changeNew, change.New), start, transitionChange)
-	}
-	return b
+func (t *Transition) fields(c *codec.Coder) {
+	c.ShareTexts()
+	codec.Text(c, 1, "service", &t.Service)
+	codec.Text(c, 2, "id", &t.ID)
+	codec.Number(c, 3, "index", &t.Index)
+	codec.Number(c, 4, "time", &t.Time)
+	codec.Enum(c, 5, "from", &t.From, NumConditions)
+	codec.Enum(c, 6, "to", &t.To, NumConditions)
+	codec.Enum(c, 7, "rule", &t.Cause.Rule, NumRules)
+	codec.Number(c, 8, "term", &t.Cause.Term)
+	codec.Text(c, 9, "check", &t.Cause.Check)
+	codec.Cause(c, 10, "cause", &t.Cause.Cause)
+	codec.Sender(c, 11, "by", &t.Cause.By)
+	codec.List(c, 12, "changes", &t.Cause.Changes, func(change *FieldChange) {
+		codec.Text(c, 1, "field", &change.Field)
+		codec.Text(c, 2, "old", &change.Old)
+		codec.Text(c, 3, "new", &change.New)
+	})
 }
 
-// decodeTransition decodes what [appendTransition] has appended.
+func appendTransition(b []byte, t *Transition) []byte { return codec.Append(b, t.fields) }
+
 func decodeTransition(b []byte) (*Transition, error) {
 	t := &Transition{Cause: new(Cause)}
-	err := codec.Decode(b, func(f codec.Field) error {
-		switch f.Number {
-		case transitionService:
-			return codec.DecodeText(f, "service", &t.Service)
-		case transitionID:
-			return codec.DecodeText(f, "id", &t.ID)
-		case transitionIndex:
-			return codec.DecodeNumber(f, "index", &t.Index)
-		case transitionTime:
-			return codec.DecodeNumber(f, "time", &t.Time)
-		case transitionFrom:
-			return codec.DecodeEnum(f, "from", &t.From, int(NumConditions))
-		case transitionTo:
-			return codec.DecodeEnum(f, "to", &t.To, int(NumConditions))
-		case transitionRule:
-			return codec.DecodeEnum(f, "rule", &t.Cause.Rule, int(NumRules))
-		case transitionTerm:
-			return codec.DecodeNumber(f, "term", &t.Cause.Term)
-		case transitionCheck:
-			return codec.DecodeText(f, "check", &t.Cause.Check)
-		case transitionCause:
-			return codec.DecodeCause(f, &t.Cause.Cause)
-		case transitionBy:
-			return f.Message("by", t.Cause.By.DecodeField)
-		case transitionChange:
-			t.Cause.Changes = append(t.Cause.Changes, FieldChange{})
-			return f.Message("change", t.Cause.Changes[len(t.Cause.Changes)-1].decodeField)
-		}
-		return nil
-	})
+	err := codec.Decode(b, t.fields)
 	if err == nil && (t.Service == "" || t.ID == "" || t.Cause.Rule == 0) {
 		err = fmt.Errorf("%w: the instance or the rule is missing", codec.ErrCorrupt)
 	}
 	return t, err
-}
-
-func (c *FieldChange) decodeField(f codec.Field) error {
-	switch f.Number {
-	case changeField:
-		return codec.DecodeText(f, "field", &c.Field)
-	case changeOld:
-		return codec.DecodeText(f, "old", &c.Old)
-	case changeNew:
-		return codec.DecodeText(f, "new", &c.New)
-	}
-	return nil
 }
