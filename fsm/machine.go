@@ -25,7 +25,7 @@ type Machine struct {
 	clusterID func() string
 	decoders  decoders
 	catalog   *catalog.Catalog
-	observer  Observer
+	observers []Observer
 	retention time.Duration // of maintenances
 	loaded    uint64        // index of the checkpoint
 	failed    chan error
@@ -45,7 +45,7 @@ type Machine struct {
 // it.
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
-		clusterID: clusterID, catalog: catalog.New(state.Registry), observer: noObserver{}, loaded: state.Index,
+		clusterID: clusterID, catalog: catalog.New(state.Registry), loaded: state.Index,
 		decoders: operations(), failed: make(chan error, 1),
 	}
 	m.setState(&state)
@@ -88,13 +88,8 @@ type Observer interface {
 	Replaced(state *catalog.State)
 }
 
-type noObserver struct{}
-
-func (noObserver) Applied(iter.Seq[operation.Change]) {}
-func (noObserver) Replaced(*catalog.State)            {}
-
-// Observe sets the observer. Call it before Raft starts.
-func (m *Machine) Observe(o Observer) { m.observer = o }
+// Observe adds an observer. Call it before Raft starts.
+func (m *Machine) Observe(o Observer) { m.observers = append(m.observers, o) }
 
 // SetMaintenanceRetention sets how long the maintenance of a deregistered instance is retained while this node leads. The
 // log entries contain the value, so nodes with different settings have the same state. Call it before Raft starts.
@@ -171,7 +166,9 @@ func (m *Machine) replace(next *store.State) {
 	slices.Sort(services)
 	m.setState(next)
 	m.catalog.Publish(next.Registry, slices.Compact(services))
-	m.observer.Replaced(next.Registry)
+	for _, o := range m.observers {
+		o.Replaced(next.Registry)
+	}
 }
 
 // txn applies entries to a copy of the state, until it is published. It must be published, because the indexes in the
@@ -224,5 +221,7 @@ func (t *txn) publish() {
 	}
 	m.current.Store(&next)
 	m.catalog.Publish(next.Registry, t.registry.Changed())
-	m.observer.Applied(t.registry.ChangesFrom(0))
+	for _, o := range m.observers {
+		o.Applied(t.registry.ChangesFrom(0))
+	}
 }

@@ -4,14 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"iter"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
@@ -80,12 +78,12 @@ func New(c Config) *Node {
 	c.Peers.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
 	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
 
-	all := observers{lessor}
-	if c.Observer != nil {
-		all = append(all, c.Observer)
+	for _, o := range []fsm.Observer{lessor, c.Observer} {
+		if o != nil {
+			o.Replaced(n.state())
+			c.Machine.Observe(o)
+		}
 	}
-	all.Replaced(n.state())
-	c.Machine.Observe(all)
 	return n
 }
 
@@ -114,21 +112,4 @@ func (n *Node) state() *catalog.State { return n.machine.Catalog().State() }
 // invalid returns the error for a part of a request that breaks a rule.
 func invalid(field, format string, args ...any) error {
 	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
-}
-
-// observers passes the changes of the state to several observers.
-type observers []fsm.Observer
-
-// Applied implements [fsm.Observer].
-func (all observers) Applied(changes iter.Seq[operation.Change]) {
-	for _, o := range all {
-		o.Applied(changes)
-	}
-}
-
-// Replaced implements [fsm.Observer].
-func (all observers) Replaced(state *catalog.State) {
-	for _, o := range all {
-		o.Replaced(state)
-	}
 }
