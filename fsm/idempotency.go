@@ -52,10 +52,7 @@ func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	case record.Error != 0:
 		err := fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
 			record.Error.Err(), record.Key, record.Index)
-		if len(w.Operations) > 1 {
-			err = &operation.Error{Position: record.FailedOperation, Err: err}
-		}
-		return Result{Index: record.Index}, err
+		return Result{Index: record.Index}, operation.ErrorAt(record.FailedOperation, w.Operations, err)
 	}
 	result := Result{Index: record.Index}
 	for i, op := range w.Operations {

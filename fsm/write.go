@@ -49,12 +49,8 @@ func (w Write) Idempotent() bool { return w.Key != "" }
 // Validate validates the operations. If there are several, the error is an [operation.Error].
 func (w Write) Validate() error {
 	for n, op := range w.Operations {
-		err := op.Validate()
-		if err != nil && len(w.Operations) > 1 {
-			err = &operation.Error{Position: n, Err: err}
-		}
-		if err != nil {
-			return err
+		if err := op.Validate(); err != nil {
+			return operation.ErrorAt(n, w.Operations, err)
 		}
 	}
 	return nil

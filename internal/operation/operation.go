@@ -66,6 +66,15 @@ func (e *Error) Error() string { return fmt.Sprintf("operation %d: %v", e.Positi
 // Unwrap returns the error of the operation.
 func (e *Error) Unwrap() error { return e.Err }
 
+// ErrorAt returns the error of a write whose operation at a position has failed: an [Error] if there are several operations, or
+// else err itself.
+func ErrorAt(position int, ops []Operation, err error) error {
+	if len(ops) < 2 {
+		return err
+	}
+	return &Error{Position: position, Err: err}
+}
+
 func instanceNotFound(service, id string) error {
 	return fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, id, service)
 }

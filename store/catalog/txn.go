@@ -49,7 +49,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		old := t.Instance(service, id)
 		next, err := op.Next(old, registry.Revision{Index: index, Time: t.now})
 		if err != nil {
-			return nil, operationError(n, ops, err)
+			return nil, operation.ErrorAt(n, ops, err)
 		}
 		if old == nil && next != nil {
 			next.Maintenance = t.retainedFor(op)
@@ -94,18 +94,11 @@ func ValidateTargets(ops []operation.Operation) error {
 		service, id := op.Target()
 		if f, ok := first[target{service, id}]; ok {
 			reason := fmt.Sprintf("must have different targets, but operation %d changes instance %q of service %q too", f, id, service)
-			return operationError(n, ops, &registry.InvalidError{Field: "operations", Reason: reason})
+			return operation.ErrorAt(n, ops, &registry.InvalidError{Field: "operations", Reason: reason})
 		}
 		first[target{service, id}] = n
 	}
 	return nil
-}
-
-func operationError(n int, ops []operation.Operation, err error) error {
-	if len(ops) == 1 {
-		return err
-	}
-	return &operation.Error{Position: n, Err: err}
 }
 
 // SetIndex sets the index of the state, unless the index is lower. Call it for log entries that change no instance.
