@@ -160,15 +160,7 @@ func (s *snapshotStore) writeChecksum(id string) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.OpenFile(filepath.Join(folder, checksumName), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(b)
-	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	return datadir.Sync(folder)
+	return datadir.WriteFile(filepath.Join(folder, checksumName), b)
 }
 
 // newest returns the newest snapshot, or a zero value if there is none.
