@@ -325,14 +325,22 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	}
 
 	var restore store.RestoreStaging
-	for n := range 60 { // bbolt writes up to four neighbors of a new chunk again.
+	for n := range 40 {
 		restore = restore.Add("a", bytes.Repeat([]byte{byte(n)}, 100_000))
 	}
 	s := with(after, restore, store.IdempotencyRecords{}, history.History{})
 	all = pagesWritten(c, func() { save(t, c, s) })
-	s = with(s, restore.Add("a", make([]byte, 100_000)), store.IdempotencyRecords{}, history.History{})
-	if one := pagesWritten(c, func() { save(t, c, s) }); one > all/10 {
-		t.Errorf("pages written: %d for 60 chunks, %d for one more; want at most a tenth", all, one)
+
+	// bbolt writes the whole last leaf, and splits a leaf only at five keys. So two new chunks cost five and four chunks. One
+	// more would exceed the limit.
+	added := pagesWritten(c, func() {
+		for range 2 {
+			restore = restore.Add("a", make([]byte, 100_000))
+			save(t, c, with(s, restore, store.IdempotencyRecords{}, history.History{}))
+		}
+	})
+	if added > all/4 {
+		t.Errorf("pages written: %d for 40 chunks, %d for two more; want at most a quarter", all, added)
 	}
 }
 
