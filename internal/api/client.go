@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -155,9 +156,12 @@ func ParseAddress(address string) (*url.URL, error) {
 // roundTrip sends a request to a node and calls read with a successful response. It returns the headers of the
 // response unless another cluster sent it.
 func (c *Client) roundTrip(
-	node *url.URL, call request, r *http.Request, read func(*http.Response) error,
+	ctx context.Context, node *url.URL, call request, read func(*http.Response) error,
 ) (http.Header, error) {
-	ctx := r.Context()
+	r, err := call.httpRequest(ctx, node)
+	if err != nil {
+		return nil, err
+	}
 	r.Header.Set("User-Agent", c.userAgent)
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)

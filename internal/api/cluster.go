@@ -198,15 +198,9 @@ func GetDiagnosis() Call[Diagnosis] {
 // GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
 // or durations before now. Zero values set no limit.
 func GetClusterEvents(since, until string, limit uint) Call[ClusterEventList] {
-	query := url.Values{}
-	if until != "" {
-		query.Set(ParamUntil, until)
-	}
+	query := queryOf(map[string]string{ParamSince: since, ParamUntil: until})
 	if limit > 0 {
 		query.Set(ParamLimit, strconv.FormatUint(uint64(limit), 10))
-	}
-	if since != "" {
-		query.Set(ParamSince, since)
 	}
 	return Call[ClusterEventList]{request{method: http.MethodGet, path: PathEvents, query: query, timeout: localTimeout}}
 }

@@ -9,19 +9,16 @@ import (
 // Curl returns a curl command for a POSIX shell that sends the call to the first node of the client. The command
 // contains no token.
 func Curl[T any](c *Client, call Call[T]) (string, error) {
-	return call.curl(c.endpoints.first())
-}
-
-func (r request) curl(node *url.URL) (string, error) {
-	payload, err := r.encodeBody()
+	node := c.endpoints.first()
+	payload, err := call.encodeBody()
 	if err != nil {
 		return "", err
 	}
 	words := curl(node)
-	if r.method != http.MethodGet {
-		words = append(words, "-X", r.method)
+	if call.method != http.MethodGet {
+		words = append(words, "-X", call.method)
 	}
-	words = append(words, quote(r.url(node)))
+	words = append(words, quote(call.url(node)))
 	if payload != nil {
 		words = append(words, "-H", quote("Content-Type: "+TypeJSON), "-d", quote(string(payload)))
 	}
@@ -34,13 +31,13 @@ func CurlSaveSnapshot(c *Client, file string) string {
 	if file != "-" {
 		words = append(words, "-o", quote(file))
 	}
-	return strings.Join(append(words, quote(saveRequest().url(c.endpoints.first()))), " ")
+	return strings.Join(append(words, quote(c.endpoints.first().String()+PathSnapshot)), " ")
 }
 
 // CurlRestoreSnapshot returns the curl command for [RestoreSnapshot] from a file.
 func CurlRestoreSnapshot(c *Client, file string) string {
 	node := c.endpoints.first()
-	return strings.Join(append(curl(node), "--fail-with-body", "-T", quote(file), quote(restoreRequest().url(node))), " ")
+	return strings.Join(append(curl(node), "--fail-with-body", "-T", quote(file), quote(node.String()+PathSnapshot)), " ")
 }
 
 // CurlWatch returns the curl command for a watch from the start.

@@ -72,21 +72,12 @@ type Query struct {
 }
 
 func (q Query) values() url.Values {
-	v := url.Values{}
-	if q.Status != "" {
-		v.Set(ParamStatus, string(q.Status))
-	}
+	v := queryOf(map[string]string{ParamStatus: string(q.Status), ParamZone: q.Zone, ParamFilter: q.Filter})
 	for _, tag := range q.Tags {
 		v.Add(ParamTag, tag)
 	}
-	if q.Zone != "" {
-		v.Set(ParamZone, q.Zone)
-	}
 	for key, value := range q.Metadata {
 		v.Set(ParamMeta+key, value)
-	}
-	if q.Filter != "" {
-		v.Set(ParamFilter, q.Filter)
 	}
 	if q.Linearizable {
 		v.Set(ParamConsistency, Linearizable)

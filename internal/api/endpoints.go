@@ -129,7 +129,7 @@ func (e *endpoints) add(address string) *endpoint {
 	return n
 }
 
-// setDiscovered replaces the discovered endpoints.
+// setDiscovered replaces the discovered endpoints. It ignores addresses that are empty or invalid.
 func (e *endpoints) setDiscovered(addresses []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -183,9 +183,7 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 	}
 	var addresses []string
 	for _, node := range answer.Body.Nodes {
-		if node.HTTP != "" {
-			addresses = append(addresses, node.HTTP)
-		}
+		addresses = append(addresses, node.HTTP)
 	}
 	c.endpoints.setDiscovered(addresses)
 	return nil
@@ -199,16 +197,14 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		if c.refresher.used.Swap(false) && RefreshEndpoints(ctx, c) == nil {
 			c.refresher.used.Store(false) // The refresh itself was a call.
 		}
-		regular := time.NewTimer(refreshInterval/2 + rand.N(refreshInterval))
 		select {
-		case <-regular.C:
+		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):
 			delay, afterFailure = 0, minRefreshDelay
 		case <-c.refresher.failed:
 			delay = afterFailure + rand.N(afterFailure)
 			afterFailure = min(2*afterFailure, refreshInterval)
 		case <-ctx.Done():
 		}
-		regular.Stop()
 	}
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -198,9 +199,7 @@ func ParseProblem(status int, body []byte) *Problem {
 	p := new(Problem)
 	if err := json.Unmarshal(body, p); err == nil && p.Code != "" {
 		p.Status = status
-		if p.Title == "" {
-			p.Title = p.Code.Title()
-		}
+		p.Title = cmp.Or(p.Title, p.Code.Title())
 		return p
 	}
 	return &Problem{

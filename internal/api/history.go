@@ -1,6 +1,7 @@
 package api
 
 import (
+	"maps"
 	"strconv"
 	"time"
 )
@@ -63,13 +64,8 @@ type TransitionQuery struct {
 // GetTransitions returns the transitions of many instances.
 func GetTransitions(q TransitionQuery) Call[TransitionList] {
 	r := Query{Linearizable: q.Linearizable}.read(PathTransitions)
-	for name, value := range map[string]string{
-		ParamService: q.Service, ParamID: q.ID, ParamSince: q.Since, ParamUntil: q.Until,
-	} {
-		if value != "" {
-			r.query.Set(name, value)
-		}
-	}
+	selection := map[string]string{ParamService: q.Service, ParamID: q.ID, ParamSince: q.Since, ParamUntil: q.Until}
+	maps.Copy(r.query, queryOf(selection))
 	if q.Limit > 0 {
 		r.query.Set(ParamLimit, strconv.Itoa(q.Limit))
 	}

@@ -65,6 +65,9 @@ type request struct {
 	key     string // idempotency key; empty if the server does not remember the call
 	timeout time.Duration
 
+	snapshot     io.Reader // uploaded in place of body; can be nil
+	snapshotSize int64     // bytes
+
 	sessionRead bool // the response must not be older than what the session has seen
 	idempotent  bool // it is safe to repeat the call without a key, although it is not a read
 	aboutWatch  bool // the call is about a watch, which only one node knows
@@ -104,11 +107,7 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 	if err != nil {
 		return nil, err
 	}
-	var body io.Reader
-	if payload != nil {
-		body = bytes.NewReader(payload)
-	}
-	request, err := http.NewRequestWithContext(ctx, r.method, r.url(node), body)
+	request, err := http.NewRequestWithContext(ctx, r.method, r.url(node), bytes.NewReader(payload))
 	if err != nil {
 		return nil, err
 	}
@@ -116,10 +115,26 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 	if payload != nil {
 		request.Header.Set("Content-Type", TypeJSON)
 	}
+	if r.snapshot != nil {
+		request.Header.Set("Content-Type", TypeSnapshot)
+		request.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
+		request.Body, request.GetBody, request.ContentLength = io.NopCloser(r.snapshot), nil, r.snapshotSize
+	}
 	if r.key != "" {
 		request.Header.Set(HeaderIdempotencyKey, r.key)
 	}
 	return request, nil
+}
+
+// queryOf returns the parameters that are not empty.
+func queryOf(parameters map[string]string) url.Values {
+	query := url.Values{}
+	for name, value := range parameters {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	return query
 }
 
 // write returns a write to the replicated state. Its idempotency key ensures that it is applied once, even if several
@@ -138,10 +153,7 @@ func command(method, path string, body any) request {
 // validated returns a call that checks the body of successful responses. A proxy may send an error with status 200.
 // Without the check, the client would take it for an empty service or for renewed leases.
 func validated[T any](r request, valid func(T) bool) Call[T] {
-	r.validate = func(body any) bool {
-		b, ok := body.(T)
-		return ok && valid(b)
-	}
+	r.validate = func(body any) bool { return valid(body.(T)) }
 	return Call[T]{r}
 }
 
@@ -175,37 +187,32 @@ func indexOf(h http.Header) uint64 {
 func send[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
 	ctx, cancel := context.WithTimeout(ctx, call.timeout)
 	defer cancel()
+	return exchange[T](ctx, c, node, call)
+}
+
+// exchange is like send, but only ctx limits its time.
+func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
 	var response Response[T]
-	r, err := call.httpRequest(ctx, node)
-	if err != nil {
-		return response, err
-	}
-	header, err := c.roundTrip(node, call, r, func(answer *http.Response) (err error) {
-		response, err = readResponse[T](ctx, node, call, answer)
-		return err
+	header, err := c.roundTrip(ctx, node, call, func(answer *http.Response) error {
+		data, err := readBody(ctx, node, call, answer)
+		if err != nil {
+			return err
+		}
+		var body T
+		if len(data) > 0 {
+			err = json.Unmarshal(data, &body)
+		}
+		if err == nil && call.validate != nil && !call.validate(body) {
+			err = fmt.Errorf("unexpected content: %.80q", data)
+		}
+		if err != nil {
+			return withUnknownOutcome(call, fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
+		}
+		response.Body, response.Created = body, answer.StatusCode == http.StatusCreated
+		return nil
 	})
 	response.setHeader(header)
 	return response, err
-}
-
-// readResponse reads a successful response. The caller sets what the headers say.
-func readResponse[T any](ctx context.Context, node *url.URL, call request, from *http.Response) (Response[T], error) {
-	response := Response[T]{Created: from.StatusCode == http.StatusCreated}
-	body, err := readBody(ctx, node, call, from)
-	if err != nil {
-		return Response[T]{}, err
-	}
-	if len(body) > 0 {
-		err = json.Unmarshal(body, &response.Body)
-	}
-	if err == nil && call.validate != nil && !call.validate(response.Body) {
-		err = fmt.Errorf("unexpected content: %.80q", body)
-	}
-	if err != nil {
-		err = fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err)
-		return Response[T]{}, withUnknownOutcome(call, err)
-	}
-	return response, nil
 }
 
 // readError converts a failed response into an error.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -86,9 +87,7 @@ func (c *Client) Reset(index uint64) {
 
 // adopt makes the first cluster that answers the client's cluster. The caller must hold s.mu.
 func (s *session) adopt(cluster string) {
-	if s.writeCluster == "" {
-		s.writeCluster = cluster
-	}
+	s.writeCluster = cmp.Or(s.writeCluster, cluster)
 	if s.enabled && s.cluster == "" {
 		s.cluster = cluster
 	}
@@ -148,13 +147,6 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 	}
 	s.adopt(actual)
 	return nil
-}
-
-// isForeign reports whether a cluster is not the one that the client reads from.
-func (s *session) isForeign(cluster string) (expected string, foreign bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.cluster, cluster != "" && s.cluster != "" && s.cluster != cluster
 }
 
 // answered records a response of a node that works.

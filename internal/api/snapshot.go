@@ -12,30 +12,17 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-func saveRequest() request {
-	return request{method: http.MethodGet, path: PathSnapshot, timeout: leaderTimeout}
-}
-
-func restoreRequest() request {
-	return request{method: http.MethodPut, path: PathSnapshot, timeout: restoreTimeout}
-}
-
 // SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another node only if the
 // first one does not answer at all. A transfer without progress for idleTimeout fails.
 //
 // The caller must verify the checksums of the snapshot, because the connection can end early without an error.
 func SaveSnapshot(ctx context.Context, c *Client, idleTimeout time.Duration, save func(snapshot io.Reader) error) error {
-	call := saveRequest()
+	call := request{method: http.MethodGet, path: PathSnapshot, accept: TypeSnapshot, timeout: leaderTimeout}
 	var saveErr error
 	err := c.tryNodes(ctx, call, func(node *url.URL) error {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
 		defer idle.stop()
-		r, err := call.httpRequest(ctx, node)
-		if err != nil {
-			return err
-		}
-		r.Header.Set("Accept", TypeSnapshot)
-		_, err = c.roundTrip(node, call, r, func(response *http.Response) error {
+		_, err := c.roundTrip(ctx, node, call, func(response *http.Response) error {
 			saveErr = save(&observedReader{response.Body, func(err error) error {
 				idle.reset(idleTimeout)
 				if err != nil && !errors.Is(err, io.EOF) {
@@ -55,30 +42,19 @@ func SaveSnapshot(ctx context.Context, c *Client, idleTimeout time.Duration, sav
 func RestoreSnapshot(
 	ctx context.Context, c *Client, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
 ) (Response[RestoreResponse], error) {
-	call := restoreRequest()
+	call := request{method: http.MethodPut, path: PathSnapshot, snapshotSize: size, timeout: restoreTimeout}
 	var response Response[RestoreResponse]
-	err := c.tryNodes(ctx, call, func(node *url.URL) error {
+	err := c.tryNodes(ctx, call, func(node *url.URL) (err error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
-		r, err := call.httpRequest(ctx, node)
-		if err != nil {
-			return err
-		}
-		r.Header.Set("Content-Type", TypeSnapshot)
-		r.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
-		r.ContentLength = size
-		r.Body = io.NopCloser(&observedReader{io.NewSectionReader(snapshot, 0, size), func(err error) error {
+		call.snapshot = &observedReader{io.NewSectionReader(snapshot, 0, size), func(err error) error {
 			idle.reset(idleTimeout)
 			if err != nil {
 				idle.reset(call.timeout) // The upload is complete; the restore begins.
 			}
 			return err
-		}})
-		header, err := c.roundTrip(node, call, r, func(answer *http.Response) (err error) {
-			response, err = readResponse[RestoreResponse](ctx, node, call, answer)
-			return err
-		})
-		response.setHeader(header)
+		}}
+		response, err = exchange[RestoreResponse](ctx, c, node, call)
 		return err
 	})
 	return response, err

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -56,7 +57,8 @@ type Position struct {
 
 // request returns the call that continues a watch after a position.
 func (w WatchRequest) request(after Position) request {
-	query := w.Query.values()
+	query := queryOf(map[string]string{ParamCaller: w.Caller, ParamAck: w.Ack, ParamCluster: after.Cluster})
+	maps.Copy(query, w.Query.values())
 	for _, service := range w.Services {
 		query.Add(ParamService, service)
 	}
@@ -66,18 +68,9 @@ func (w WatchRequest) request(after Position) request {
 	if after.Known {
 		query.Set(ParamIndex, strconv.FormatUint(after.Index, 10))
 	}
-	if w.Caller != "" {
-		query.Set(ParamCaller, w.Caller)
-	}
-	if w.Ack != "" {
-		query.Set(ParamAck, w.Ack)
-	}
-	if after.Cluster != "" {
-		query.Set(ParamCluster, after.Cluster)
-		if w.MinIndex > 0 {
-			query.Set(ParamMinIndex, strconv.FormatUint(w.MinIndex, 10))
-			query.Set(ParamWait, sessionWait.String())
-		}
+	if after.Cluster != "" && w.MinIndex > 0 {
+		query.Set(ParamMinIndex, strconv.FormatUint(w.MinIndex, 10))
+		query.Set(ParamWait, sessionWait.String())
 	}
 	return request{method: http.MethodGet, path: PathWatch, query: query, accept: TypeNDJSON, timeout: localTimeout}
 }
@@ -168,11 +161,7 @@ func (w *Watcher) read(ctx context.Context, handle func(Event) error) error {
 	node, call := w.node.url, w.Request.request(w.At)
 	ctx, idle := newIdleTimer(ctx, call.timeout)
 	defer idle.stop()
-	r, err := call.httpRequest(ctx, node)
-	if err != nil {
-		return err
-	}
-	_, err = w.client.roundTrip(node, call, r, func(response *http.Response) error {
+	_, err := w.client.roundTrip(ctx, node, call, func(response *http.Response) error {
 		idle.reset(watchIdleTimeout)
 		if w.At.Cluster == "" {
 			w.At.Cluster = response.Header.Get(HeaderCluster)
@@ -201,7 +190,7 @@ func (w *Watcher) handleLine(node *url.URL, line []byte, handle func(Event) erro
 		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", node, line)
 	}
 	// The session may have moved to another cluster since the watch started.
-	if expected, foreign := w.client.session.isForeign(w.At.Cluster); foreign {
+	if expected, _ := w.client.LastSeen(); expected != "" && w.At.Cluster != "" && w.At.Cluster != expected {
 		return &clusterMismatchError{node: node.String(), actual: w.At.Cluster, expected: expected}
 	}
 	if err := handle(e); err != nil {

@@ -2,7 +2,6 @@ package api
 
 import (
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -151,10 +150,7 @@ func Deregister(service, id string, drain time.Duration) Call[DeregisterResponse
 // DeregisterOwn is like [Deregister], but fails with [CodeSuperseded] if the instance has another registration ID.
 func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[DeregisterResponse] {
 	call := write(http.MethodDelete, PathInstance(service, id), nil)
-	call.query = url.Values{}
-	if registrationID != "" {
-		call.query.Set(ParamRegistrationID, registrationID)
-	}
+	call.query = queryOf(map[string]string{ParamRegistrationID: registrationID})
 	if drain != 0 {
 		call.query.Set(ParamDrain, drain.String())
 		call.timeout += drain
@@ -201,21 +197,8 @@ type registration struct {
 }
 
 type checkRegistration struct {
-	Name          string             `json:"name,omitempty"`
-	Type          registry.CheckType `json:"type"`
-	Port          int                `json:"port,omitempty"`
-	Interval      registry.Duration  `json:"interval,omitempty"`
-	Timeout       registry.Duration  `json:"timeout,omitempty"`
-	Rise          int                `json:"rise,omitempty"`
-	Fall          int                `json:"fall,omitempty"`
-	Path          string             `json:"path,omitempty"`
-	Method        string             `json:"method,omitempty"`
-	Headers       map[string]string  `json:"headers,omitempty"`
-	ExpectStatus  int                `json:"expect_status,omitempty"`
-	ExpectBody    string             `json:"expect_body,omitempty"`
-	GRPCService   string             `json:"grpc_service,omitempty"`
-	TLS           bool               `json:"tls,omitempty"`
-	TLSSkipVerify bool               `json:"tls_skip_verify,omitempty"`
+	registry.Check
+	Status registry.Status `json:"status,omitempty"` // always empty; hides the status of Check
 }
 
 func registrationOf(i registry.Instance) registration {
@@ -224,12 +207,8 @@ func registrationOf(i registry.Instance) registration {
 		Zone: i.Zone, Weight: i.Weight, Tags: i.Tags, Metadata: i.Metadata, Lease: i.Lease,
 	}
 	for _, c := range i.Checks {
-		r.Checks = append(r.Checks, checkRegistration{
-			Name: c.Name, Type: c.Type, Port: c.Port,
-			Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall,
-			Path: c.Path, Method: c.Method, Headers: c.Headers, ExpectStatus: c.ExpectStatus, ExpectBody: c.ExpectBody,
-			GRPCService: c.GRPCService, TLS: c.TLS, TLSSkipVerify: c.TLSSkipVerify,
-		})
+		c.Output, c.Preserved, c.ChangedAt = "", false, 0
+		r.Checks = append(r.Checks, checkRegistration{Check: c})
 	}
 	return r
 }

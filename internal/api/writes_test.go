@@ -48,6 +48,24 @@ func TestRegistrationContainsAllFieldsOfClients(t *testing.T) {
 	}
 }
 
+func TestRegistrationOmitsResultsOfChecks(t *testing.T) {
+	var withResult, want registry.Check
+	fill(reflect.ValueOf(&withResult).Elem(), nil)
+	fill(reflect.ValueOf(&want).Elem(), ownedByRegistry)
+
+	body, err := json.Marshal(registrationOf(registry.Instance{Checks: []registry.Check{withResult}}).Checks[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got registry.Check
+	if err := json.Unmarshal(body, &got); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("check (-want +got):\n%s", diff)
+	}
+}
+
 // fill sets every field, so that the test fails if a new field is missing in the registration.
 func fill(v reflect.Value, except []string) {
 	switch v.Kind() {
