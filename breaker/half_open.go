@@ -40,10 +40,7 @@ func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
 	defer b.unlockAndNotify()
 	now := b.now()
 	g := b.advance(now)
-	if g != p.generation {
-		return false
-	}
-	if _, running := g.probes[p.probe]; !running {
+	if _, running := g.probes[p.probe]; !running { // Probes of different generations have different IDs.
 		return false
 	}
 	delete(g.probes, p.probe)

@@ -88,17 +88,11 @@ func (p *Permit) Done(err error) (counted bool) {
 // Fail reports that the call has failed, and why. If the breaker opens, its errors contain the cause. The
 // result is that of [Permit.Report].
 func (p *Permit) Fail(cause error) (counted bool) {
-	if p.breaker == nil {
-		return false
-	}
-	return p.breaker.record(p, Failure, cause)
+	return p.breaker != nil && p.breaker.record(p, Failure, cause)
 }
 
 // Report reports how the call has ended, or [Neutral] if it was not made. It returns false if the outcome
 // came too late to count: the breaker has changed its state since Allow, or the permit has expired.
 func (p *Permit) Report(o Outcome) (counted bool) {
-	if p.breaker == nil {
-		return false
-	}
-	return p.breaker.record(p, o, nil)
+	return p.breaker != nil && p.breaker.record(p, o, nil)
 }
