@@ -76,11 +76,8 @@ func (p *pool) pick(key string, tried *Tried, now time.Duration, stream bool) *e
 	if p.picker == nil {
 		return nil
 	}
-	if e := p.picker.pick(key, tried, now, stream); e != nil || tried.Len() == 0 {
-		return e
-	}
-	for range maxPicks - 1 {
-		if e := p.picker.pick(key, tried, now, stream); e != nil {
+	for range maxPicks {
+		if e := p.picker.pick(key, tried, now, stream); e != nil || tried.Len() == 0 {
 			return e
 		}
 	}

@@ -95,7 +95,7 @@ func (s *Service) newCall(e *endpoint, q *Query, now time.Duration, permit *brea
 		e.waitingSince.Store(int64(now))
 	}
 	if s.strategy.countsTotal {
-		s.inFlight.begin(!q.Stream)
+		s.inFlight.value.begin(!q.Stream)
 	}
 	return c
 }
@@ -116,7 +116,7 @@ func (c *Call) ResponseStarted(o Outcome) {
 	if s.strategy.countsInFlight && p > ended {
 		e.inFlight.responded()
 		if s.strategy.countsTotal {
-			s.inFlight.responded()
+			s.inFlight.value.responded()
 		}
 	}
 	if s.usesResults {
@@ -138,7 +138,7 @@ func (c *Call) done(o *Outcome) {
 	if s.strategy.countsInFlight {
 		e.inFlight.end(p > ended)
 		if s.strategy.countsTotal {
-			s.inFlight.end(p > ended)
+			s.inFlight.value.end(p > ended)
 		}
 	}
 	switch {

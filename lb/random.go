@@ -18,10 +18,7 @@ func newRandom(_ *Service, se *session, _ poolKey, endpoints []*endpoint) picker
 }
 
 func (r *random) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	if e := r.endpoints[below(uint32(len(r.endpoints)), rand.Uint64())]; !tried.Has(e.id) {
-		return e
-	}
-	return nil
+	return r.endpoints[below(uint32(len(r.endpoints)), rand.Uint64())].unlessIn(tried)
 }
 
 // weightedRandom is random during a slow start.
@@ -31,10 +28,7 @@ type weightedRandom struct {
 }
 
 func (r *weightedRandom) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	if e := r.endpoints[r.table.draw(rand.Uint64())]; !tried.Has(e.id) {
-		return e
-	}
-	return nil
+	return r.endpoints[r.table.draw(rand.Uint64())].unlessIn(tried)
 }
 
 // below maps the upper half of a random number to the range from 0 to n-1, without a division.
@@ -57,7 +51,8 @@ func newSampler(count, length int) sampler {
 	return s
 }
 
-// next returns index n of a sample, for n from 1, and the random number for the next one.
+// next returns index n of a sample, for n from 1, and the random number for the next one. The strategies repeat the loop
+// around it: with an iterator, comparing sixteen endpoints took a tenth longer.
 func (s *sampler) next(first uint32, n int, random uint64) (uint32, uint64) {
 	random *= 0xD1342543DE82EF95 // a multiplicative congruential generator
 	index := first + 1 + uint32(n-1)*s.part + below(s.part, random)

@@ -20,7 +20,7 @@ type rendezvousHashing struct {
 const maxKeyLoad = 1.25
 
 func newRendezvous(s *Service, _ *session, _ poolKey, endpoints []*endpoint) picker {
-	r := &rendezvousHashing{endpoints: endpoints, hashes: make([]uint64, len(endpoints)), total: &s.inFlight.inFlight}
+	r := &rendezvousHashing{endpoints: endpoints, hashes: make([]uint64, len(endpoints)), total: &s.inFlight.value}
 	for i, e := range endpoints {
 		r.hashes[i] = rendezvous.Hash(e.id)
 	}

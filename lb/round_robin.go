@@ -5,13 +5,14 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"sort"
+	"sync/atomic"
 	"time"
 )
 
 // rotation is the position of round robin in a pool. It is kept while the endpoints change. Each pool has its own
 // rotation: calls in one pool must not move the position in another.
 type rotation struct {
-	turn paddedCounter
+	turn padded[atomic.Int64]
 	last *roundRobin // guarded by Service.mu
 }
 
@@ -19,7 +20,7 @@ func (se *session) rotation(pool poolKey) *rotation {
 	r := se.rotations[pool]
 	if r == nil {
 		r = &rotation{}
-		r.turn.Store(rand.Int64()) // Clients that start together must not all begin with the same instance.
+		r.turn.value.Store(rand.Int64()) // Clients that start together must not all begin with the same instance.
 		se.rotations[pool] = r
 	}
 	return r
@@ -27,7 +28,7 @@ func (se *session) rotation(pool poolKey) *rotation {
 
 // roundRobin chooses endpoints in turn, in the order of their IDs. It ignores weights.
 type roundRobin struct {
-	turn      *paddedCounter
+	turn      *atomic.Int64
 	offset    uint32 // added to the turn
 	endpoints []*endpoint
 }
@@ -35,13 +36,13 @@ type roundRobin struct {
 func newRoundRobin(_ *Service, se *session, pool poolKey, endpoints []*endpoint) picker {
 	r := se.rotation(pool)
 	if se.slowStart {
-		return &weighted{turn: &r.turn, ranges: newRanges(endpoints, (*endpoint).slowStartFactor)}
+		return &weighted{turn: &r.turn.value, ranges: newRanges(endpoints, (*endpoint).slowStartFactor)}
 	}
-	next := &roundRobin{turn: &r.turn, endpoints: endpoints}
+	next := &roundRobin{turn: &r.turn.value, endpoints: endpoints}
 	if r.last != nil {
 		// Continue after the last endpoint. If the endpoints change often, starting anywhere else would prefer some of
 		// them.
-		turn := r.turn.Load()
+		turn := r.turn.value.Load()
 		last := r.last.at(turn).id
 		first := sort.Search(len(endpoints), func(i int) bool { return endpoints[i].id > last })
 		n := uint32(len(endpoints))
@@ -56,31 +57,25 @@ func (r *roundRobin) at(turn int64) *endpoint {
 }
 
 func (r *roundRobin) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	if e := r.at(r.turn.Add(1)); !tried.Has(e.id) {
-		return e
-	}
-	return nil
+	return r.at(r.turn.Add(1)).unlessIn(tried)
 }
 
 // weighted is a smooth weighted round robin. Each endpoint has a range of the 64-bit integers, in proportion to its
 // weight. Each call moves on by the golden ratio of all integers. This sequence spreads evenly over the ranges, however
 // short it is.
 type weighted struct {
-	turn   *paddedCounter
+	turn   *atomic.Int64
 	ranges ranges
 }
 
 const goldenRatio = 0x9E3779B97F4A7C15 // of 2^64
 
 func newWeighted(_ *Service, se *session, pool poolKey, endpoints []*endpoint) picker {
-	return &weighted{turn: &se.rotation(pool).turn, ranges: newRanges(endpoints, (*endpoint).weight)}
+	return &weighted{turn: &se.rotation(pool).turn.value, ranges: newRanges(endpoints, (*endpoint).weight)}
 }
 
 func (w *weighted) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	if e := w.ranges.find(uint64(w.turn.Add(1)) * goldenRatio); !tried.Has(e.id) {
-		return e
-	}
-	return nil
+	return w.ranges.find(uint64(w.turn.Add(1)) * goldenRatio).unlessIn(tried)
 }
 
 // ranges divides the 64-bit integers among endpoints. An index finds the range of an integer in constant time on

@@ -16,9 +16,6 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
-const pollInterval = time.Second
-
 // Service is the handle of one service of a [Balancer]. Its methods are safe for concurrent use.
 type Service struct {
 	balancer    *Balancer
@@ -31,23 +28,17 @@ type Service struct {
 	used       atomic.Bool                // since the last idle check
 	wake       chan struct{}              // wakes the maintenance loop
 	permits    sync.Pool                  // of *breaker.Permit
-	inFlight   paddedInFlight             // calls of the whole service, if the strategy needs them
+	inFlight   padded[inFlight]           // calls of the whole service, if the strategy needs them
 
 	mu      sync.Mutex
 	session *session // nil if the service is not watched
 }
 
-// paddedCounter is a counter with cache-line padding: frequent changes do not slow down reads of the fields beside it.
-type paddedCounter struct {
-	_ [64]byte
-	atomic.Int64
-	_ [56]byte
-}
-
-type paddedInFlight struct {
-	_ [64]byte
-	inFlight
-	_ [56]byte
+// padded has cache-line padding around a value: its frequent changes do not slow down reads of the fields beside it.
+type padded[T any] struct {
+	_     [64]byte
+	value T
+	_     [56]byte
 }
 
 // session is the state of a service from its first use until it is idle. It is guarded by Service.mu.
@@ -136,32 +127,15 @@ func (s *Service) endSession(se *session) {
 
 // follow applies the changes that the source reports, until the session ends.
 func (s *Service) follow(se *session) {
-	_, watches := s.balancer.source.(Watcher)
 	for se.ctx.Err() == nil {
-		if watches {
-			for snapshot, err := range Watch(se.ctx, s.balancer.source, s.name) {
-				if err != nil {
-					s.sourceFailed(se, err)
-				} else {
-					s.updateMembers(se, snapshot.Instances, (*registry.Instance).Discoverable, nil)
-				}
+		for snapshot, err := range Watch(se.ctx, s.balancer.source, s.name) {
+			if err == nil || isEmpty(err) {
+				s.updateMembers(se, snapshot.Instances, err)
+			} else {
+				s.sourceFailed(se, err)
 			}
-		} else {
-			s.poll(se)
 		}
 		pause.For(se.ctx, pollInterval)
-	}
-}
-
-func (s *Service) poll(se *session) {
-	instances, err := s.balancer.source.Discover(se.ctx, s.name)
-	switch {
-	case err == nil:
-		s.updateMembers(se, instances, func(*registry.Instance) bool { return true }, nil)
-	case errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
-		s.updateMembers(se, nil, nil, err)
-	default:
-		s.sourceFailed(se, err)
 	}
 }
 
@@ -180,9 +154,7 @@ func (s *Service) sourceFailed(se *session, err error) {
 
 // updateMembers replaces the instances of the service. If there are none, calls fail with emptyErr or an error that
 // describes why.
-func (s *Service) updateMembers(
-	se *session, instances []registry.Instance, isHealthy func(*registry.Instance) bool, emptyErr error,
-) {
+func (s *Service) updateMembers(se *session, instances []registry.Instance, emptyErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.session != se {
@@ -204,7 +176,7 @@ func (s *Service) updateMembers(
 		e.instance.Store(i)
 		endpoints[id] = e
 		wasHealthy := e.healthy
-		e.healthy, e.member = isHealthy(i) && (filter == nil || filter.Match(i)), false
+		e.healthy, e.member = i.Discoverable() && (filter == nil || filter.Match(i)), false
 		if !e.healthy {
 			continue
 		}

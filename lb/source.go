@@ -5,7 +5,9 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"time"
 
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,7 +21,8 @@ type Source interface {
 // Watcher is an optional interface of a [Source]. The balancer then watches the source instead of polling it.
 //
 // Watch yields the current instances of a service in every status, and again after each change, until ctx ends. An
-// error between snapshots means that the last snapshot may be out of date. The watch continues after it.
+// error between snapshots means that the last snapshot may be out of date, unless it says that there are no instances; see
+// [Source]. The watch continues after it.
 //
 // The balancer uses a snapshot before it asks for the next one. So a request for the next snapshot confirms the last
 // one. If a consumer has several watches of a service, all of them must confirm.
@@ -27,12 +30,22 @@ type Watcher interface {
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 }
 
-// Watch watches a service of a source that is a [Watcher]. An instance can be called only if both the snapshot and
-// Discover have it. So a source can embed another one and override only Discover, for example to leave out instances.
-// If Discover does not know the instances, those of the snapshot are used.
+// pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
+const pollInterval = time.Second
+
+// Watch watches a service of a source. A source that is no [Watcher] is polled every second. Errors mean the same as those
+// of a [Source].
+//
+// An instance of a Watcher can be called only if both the snapshot and Discover have it. So a source can embed another one
+// and override only Discover, for example to leave out instances. If Discover does not know the instances, those of the
+// snapshot are used.
 func Watch(ctx context.Context, source Source, service string) iter.Seq2[registry.Snapshot, error] {
+	watcher, ok := source.(Watcher)
+	if !ok {
+		return poll(ctx, source, service)
+	}
 	return func(yield func(registry.Snapshot, error) bool) {
-		for snapshot, err := range source.(Watcher).Watch(ctx, service) {
+		for snapshot, err := range watcher.Watch(ctx, service) {
 			if err == nil {
 				snapshot.Instances = discovered(ctx, source, service, snapshot.Instances)
 			}
@@ -43,11 +56,37 @@ func Watch(ctx context.Context, source Source, service string) iter.Seq2[registr
 	}
 }
 
+func poll(ctx context.Context, source Source, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		for {
+			snapshot := registry.Snapshot{Service: service}
+			instances, err := source.Discover(ctx, service)
+			for _, i := range instances {
+				snapshot.Instances = append(snapshot.Instances, asHealthy(i))
+			}
+			if !yield(snapshot, err) || !pause.For(ctx, pollInterval) {
+				return
+			}
+		}
+	}
+}
+
+// isEmpty reports whether the error of a source means that no instance can be called.
+func isEmpty(err error) bool {
+	return errors.Is(err, registry.ErrServiceNotFound) || errors.Is(err, registry.ErrNoHealthyInstances)
+}
+
+// asHealthy sets the status of an instance that Discover has returned. Custom sources may omit it.
+func asHealthy(i registry.Instance) registry.Instance {
+	i.Status, i.Maintenance = registry.Healthy, registry.Maintenance{}
+	return i
+}
+
 // discovered returns the instances of a snapshot, and those that can be called as Discover describes them. Instances
 // that Discover leaves out get an unknown status.
 func discovered(ctx context.Context, source Source, service string, snapshot []registry.Instance) []registry.Instance {
 	list, err := source.Discover(ctx, service)
-	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) && !errors.Is(err, registry.ErrNoHealthyInstances) {
+	if err != nil && !isEmpty(err) {
 		return snapshot
 	}
 	callable := make(map[string]*registry.Instance, len(list))
@@ -61,8 +100,7 @@ func discovered(ctx context.Context, source Source, service string, snapshot []r
 			continue
 		}
 		if c := callable[endpointID(i)]; c != nil {
-			*i = *c
-			i.Status, i.Maintenance = registry.Healthy, registry.Maintenance{} // Custom sources may omit the status.
+			*i = asHealthy(*c)
 		} else {
 			i.Status = registry.Unknown
 		}

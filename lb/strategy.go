@@ -26,6 +26,14 @@ type picker interface {
 	pick(key string, tried *Tried, now time.Duration, stream bool) *endpoint
 }
 
+// unlessIn returns the endpoint, or nil if it was tried.
+func (e *endpoint) unlessIn(tried *Tried) *endpoint {
+	if tried != nil && tried.has(e.id) {
+		return nil
+	}
+	return e
+}
+
 func strategies() []strategy {
 	return []strategy{
 		{name: "adaptive", countsInFlight: true, measures: true, decayTime: time.Second, choices: 5, newPicker: newAdaptive},
