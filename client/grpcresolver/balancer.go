@@ -62,7 +62,7 @@ func (balancerBuilder) ParseConfig(text json.RawMessage) (serviceconfig.LoadBala
 // Build implements [balancer.Builder]. A pick_first balancer of gRPC manages the connection to each instance.
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
 	b := &clientBalancer{ClientConn: cc, calls: sync.Pool{New: newPickedCall}}
-	b.conns = endpointsharding.NewBalancer(b, opts, balancer.Get(pickfirst.Name).Build, endpointsharding.Options{})
+	b.Balancer = endpointsharding.NewBalancer(b, opts, balancer.Get(pickfirst.Name).Build, endpointsharding.Options{})
 	return b
 }
 
@@ -81,8 +81,8 @@ var errOtherResolver = errors.New("addresses are not from the muster resolver: i
 // clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of the connections: it
 // passes on the resolver's updates, and creates pickers for the ready connections.
 type clientBalancer struct {
-	balancer.ClientConn // for the balancers of the connections, except for UpdateState
-	conns               balancer.Balancer
+	balancer.ClientConn           // for the balancers of the connections, except for UpdateState
+	balancer.Balancer             // of the connections
 	calls               sync.Pool // of *pickedCall
 	streams             streamMethods
 	updatePending       atomic.Bool // whether a delayed publish is scheduled
@@ -90,7 +90,7 @@ type clientBalancer struct {
 	mu           sync.Mutex // guards the fields below
 	closed       bool
 	strategy     string
-	balancer     *lb.Balancer // nil until the resolver has sent instances
+	lb           *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	source       *connSource
 	serviceName  string
@@ -142,7 +142,7 @@ func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error
 		defer b.mu.Unlock()
 		b.resolving = false
 	}()
-	return b.conns.UpdateClientConnState(balancer.ClientConnState{
+	return b.Balancer.UpdateClientConnState(balancer.ClientConnState{
 		ResolverState: pickfirst.EnableHealthListener(s.ResolverState), // for healthCheckConfig in the service config
 	})
 }
@@ -151,8 +151,8 @@ func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error
 func (b *clientBalancer) beginUpdate(strategy string, state *resolverState, emptyErr error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if state.options != nil && (b.balancer == nil || b.strategy != strategy) {
-		source := newConnSource(state.service)
+	if state.options != nil && (b.lb == nil || b.strategy != strategy) {
+		source := newConnSource()
 		var opts []lb.Option
 		if strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
 			opts = append(opts, lb.WithEjection(lb.Ejection{}))
@@ -163,7 +163,7 @@ func (b *clientBalancer) beginUpdate(strategy string, state *resolverState, empt
 			return err
 		}
 		b.closeBalancer()
-		b.strategy, b.balancer, b.service, b.source, b.members = strategy, next, next.Service(state.service), source, nil
+		b.strategy, b.lb, b.service, b.source, b.members = strategy, next, next.Service(state.service), source, nil
 		b.serviceName, b.recorder = state.service, state.options.recorder
 	}
 	b.emptyErr, b.resolving = emptyErr, true
@@ -172,9 +172,9 @@ func (b *clientBalancer) beginUpdate(strategy string, state *resolverState, empt
 
 // closeBalancer closes the [lb.Balancer]. The caller must hold b.mu.
 func (b *clientBalancer) closeBalancer() {
-	if b.balancer != nil {
+	if b.lb != nil {
 		close(b.source.closed)
-		_ = b.balancer.Close()
+		_ = b.lb.Close()
 	}
 }
 
@@ -207,7 +207,7 @@ func (b *clientBalancer) publish() {
 	if b.picker != nil {
 		b.picker.final.Store(false)
 	}
-	if b.balancer != nil {
+	if b.lb != nil {
 		b.updateMembers()
 	}
 	s := b.state.State // Unless it is ready, its picker lets calls wait or fail.
@@ -255,42 +255,30 @@ func (b *clientBalancer) updateMembers() {
 	}
 }
 
-// ResolverError implements [balancer.Balancer].
-func (b *clientBalancer) ResolverError(err error) { b.conns.ResolverError(err) }
-
-// UpdateSubConnState implements [balancer.Balancer]. gRPC does not call it any more.
-func (b *clientBalancer) UpdateSubConnState(balancer.SubConn, balancer.SubConnState) {}
-
-// ExitIdle implements [balancer.Balancer].
-func (b *clientBalancer) ExitIdle() { b.conns.ExitIdle() }
-
 // Close implements [balancer.Balancer].
 func (b *clientBalancer) Close() {
-	b.conns.Close()
+	b.Balancer.Close()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
 	b.closeBalancer()
 }
 
-// connSource is the source of the [lb.Balancer]. Instances without a ready connection are unhealthy.
+// connSource is the source of the [lb.Balancer]. Instances without a ready connection are unhealthy. The balancer has only
+// one watch, which runs until the balancer is closed.
 type connSource struct {
-	closed chan struct{}
-
-	mu       sync.Mutex
-	snapshot registry.Snapshot
-	changed  chan struct{} // closed when there is a new snapshot
-	used     chan struct{} // closed when the balancer uses the snapshot
+	closed    chan struct{}
+	snapshots chan registry.Snapshot
+	used      chan struct{} // the balancer uses the last snapshot
+	watched   bool          // whether the watch was started
 }
 
-func newConnSource(service string) *connSource {
-	return &connSource{
-		closed: make(chan struct{}), changed: make(chan struct{}), used: make(chan struct{}),
-		snapshot: registry.Snapshot{Service: service},
-	}
+func newConnSource() *connSource {
+	return &connSource{closed: make(chan struct{}), snapshots: make(chan registry.Snapshot, 1), used: make(chan struct{}, 1)}
 }
 
-// update replaces the instances. It returns when calls use them, or when the source is closed.
+// update replaces the instances. It returns when calls use them, or when the source is closed. It is not safe for
+// concurrent use.
 func (s *connSource) update(members []member, service *lb.Service) {
 	instances := make([]registry.Instance, 0, len(members))
 	for _, m := range members {
@@ -300,20 +288,18 @@ func (s *connSource) update(members []member, service *lb.Service) {
 		}
 		instances = append(instances, i)
 	}
-	s.mu.Lock()
-	close(s.changed)
-	s.snapshot.Index++
-	s.snapshot.Instances = instances
-	s.changed, s.used = make(chan struct{}), make(chan struct{})
-	used, first := s.used, s.snapshot.Index == 1
-	s.mu.Unlock()
-	if first { // The first call starts the watch, and calls of gRPC must not wait for it.
+	select {
+	case s.snapshots <- registry.Snapshot{Instances: instances}:
+	case <-s.closed:
+	}
+	if !s.watched { // The first call starts the watch, and calls of gRPC must not wait for it.
+		s.watched = true
 		if call, err := service.Acquire(context.Background(), lb.Query{}); err == nil {
 			call.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
 	select {
-	case <-used:
+	case <-s.used:
 	case <-s.closed:
 	}
 }
@@ -327,17 +313,14 @@ func (s *connSource) Discover(context.Context, string) ([]registry.Instance, err
 func (s *connSource) Watch(ctx context.Context, _ string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
 		for {
-			s.mu.Lock()
-			snapshot, changed, used := s.snapshot, s.changed, s.used
-			s.mu.Unlock()
-			if !yield(snapshot, nil) {
-				return
-			}
-			close(used) // The balancer has only one watch, which sees each snapshot once.
 			select {
 			case <-ctx.Done():
 				return
-			case <-changed:
+			case snapshot := <-s.snapshots:
+				if !yield(snapshot, nil) {
+					return
+				}
+				s.used <- struct{}{}
 			}
 		}
 	}

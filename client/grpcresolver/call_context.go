@@ -23,11 +23,8 @@ type callOptions struct {
 type callOptionsKey struct{}
 
 func callOptionsOf(ctx context.Context) callOptions {
-	o, _ := ctx.Value(callOptionsKey{}).(*callOptions) // A pointer, so that reading it allocates nothing.
-	if o == nil {
-		return callOptions{}
-	}
-	return *o
+	o, _ := ctx.Value(callOptionsKey{}).(callOptions)
+	return o
 }
 
 // WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
@@ -35,7 +32,7 @@ func callOptionsOf(ctx context.Context) callOptions {
 func WithKey(ctx context.Context, key string) context.Context {
 	o := callOptionsOf(ctx)
 	o.key = key
-	return context.WithValue(ctx, callOptionsKey{}, &o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
 // WithZone returns a context whose calls prefer a zone, in place of that of [lb.WithZone]. To exclude the other zones, use
@@ -43,7 +40,7 @@ func WithKey(ctx context.Context, key string) context.Context {
 func WithZone(ctx context.Context, zone string) context.Context {
 	o := callOptionsOf(ctx)
 	o.zone = zone
-	return context.WithValue(ctx, callOptionsKey{}, &o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
 // WithFilter returns a context whose calls go only to instances that match an expression, such as `"canary" in tags`. It
@@ -53,7 +50,7 @@ func WithZone(ctx context.Context, zone string) context.Context {
 func WithFilter(ctx context.Context, expression string) context.Context {
 	o := callOptionsOf(ctx)
 	o.filter = expression
-	return context.WithValue(ctx, callOptionsKey{}, &o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
 // WithStream returns a context whose calls wait for events, such as long polls. Like streams, they are not measured, and
@@ -61,7 +58,7 @@ func WithFilter(ctx context.Context, expression string) context.Context {
 func WithStream(ctx context.Context) context.Context {
 	o := callOptionsOf(ctx)
 	o.stream = true
-	return context.WithValue(ctx, callOptionsKey{}, &o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
 // Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as with
@@ -83,7 +80,7 @@ func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.C
 			o.instance = opt.instance
 		}
 	}
-	return context.WithValue(ctx, callOptionsKey{}, &o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
 // UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not tell balancers which

@@ -89,44 +89,24 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		*o.instance = *call.Instance()
 	}
 	deadline, _ := info.Ctx.Deadline()
-	if query.Stream {
-		stream := &pickedStream{call: call, start: time.Now(), deadline: deadline, connDone: result.Done}
-		result.Done = stream.end
-		return result, nil
-	}
 	c := p.balancer.calls.Get().(*pickedCall)
 	c.call, c.deadline, c.connDone, c.pool = call, deadline, result.Done, &p.balancer.calls
+	if query.Stream {
+		c.streamStart = time.Now()
+	}
 	result.Done = c.done
 	return result, nil
-}
-
-// pickedStream is a running stream.
-type pickedStream struct {
-	call     lb.Call
-	start    time.Time
-	deadline time.Time               // of the caller; can be zero
-	connDone func(balancer.DoneInfo) // of the connection's picker; can be nil
-}
-
-func (s *pickedStream) end(info balancer.DoneInfo) {
-	o := outcome(&info, s.deadline)
-	if o.Result != lb.Success && time.Since(s.start) >= lb.FairTime {
-		o.Result = lb.Neutral // All streams of a server break when it restarts. That says nothing about new ones.
-	}
-	s.call.Done(o)
-	if s.connDone != nil {
-		s.connDone(info)
-	}
 }
 
 // pickedCall is a running call. It is reused together with its done function, which would otherwise be two allocations
 // for each call. gRPC calls done only once.
 type pickedCall struct {
-	call     lb.Call
-	deadline time.Time               // of the caller; can be zero
-	connDone func(balancer.DoneInfo) // of the connection's picker; can be nil
-	pool     *sync.Pool              // nil after the call has ended
-	done     func(balancer.DoneInfo)
+	call        lb.Call
+	streamStart time.Time               // zero unless the call is a stream
+	deadline    time.Time               // of the caller; can be zero
+	connDone    func(balancer.DoneInfo) // of the connection's picker; can be nil
+	pool        *sync.Pool              // nil after the call has ended
+	done        func(balancer.DoneInfo)
 }
 
 func newPickedCall() any {
@@ -140,8 +120,12 @@ func (c *pickedCall) end(info balancer.DoneInfo) {
 	if pool == nil {
 		return
 	}
-	c.call.Done(outcome(&info, c.deadline))
-	c.call, c.connDone, c.pool = lb.Call{}, nil, nil
+	o := outcome(&info, c.deadline)
+	if o.Result != lb.Success && !c.streamStart.IsZero() && time.Since(c.streamStart) >= lb.FairTime {
+		o.Result = lb.Neutral // All streams of a server break when it restarts. That says nothing about new ones.
+	}
+	c.call.Done(o)
+	c.call, c.streamStart, c.connDone, c.pool = lb.Call{}, time.Time{}, nil, nil
 	pool.Put(c)
 	if connDone != nil {
 		connDone(info)

@@ -83,7 +83,7 @@ func startBalancer(
 	tb.Helper()
 	var list []registry.Instance
 	for n := range instances {
-		list = append(list, registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n})
+		list = append(list, registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy})
 	}
 	cc := &fakeClientConn{}
 	b := builder.Build(cc, balancer.BuildOptions{})
@@ -163,7 +163,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 
 // TestConnSourceUpdate makes two instances ready in turn. Each change must be in use when update returns.
 func TestConnSourceUpdate(t *testing.T) {
-	source := newConnSource("payments")
+	source := newConnSource()
 	b, err := lb.New("round-robin", source)
 	if err != nil {
 		t.Fatal(err)

@@ -1,11 +1,13 @@
 package grpcresolver
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -147,9 +149,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 	if config.Err != nil {
 		return nil, config.Err
 	}
-	r := &serviceResolver{source: b.source, options: b.options, service: service, cc: cc, config: config}
 	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel = cancel
+	r := &serviceResolver{builder: b, service: service, cc: cc, config: config, cancel: cancel}
 	r.running.Go(func() { r.run(ctx) })
 	return r, nil
 }
@@ -168,8 +169,7 @@ func withoutPort(endpoint string) string {
 
 // serviceResolver watches one service for one gRPC client.
 type serviceResolver struct {
-	source  lb.Source
-	options *options
+	*builder
 	service string
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
@@ -187,56 +187,37 @@ func (r *serviceResolver) Close() {
 // ResolveNow implements [resolver.Resolver]. It does nothing, because the resolver watches the service.
 func (r *serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}
 
-// pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
-const pollInterval = time.Second
+// restartDelay is the pause before a watch is restarted.
+const restartDelay = time.Second
 
 func (r *serviceResolver) run(ctx context.Context) {
-	_, watches := r.source.(lb.Watcher)
 	for ctx.Err() == nil {
-		if watches {
-			for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
-				if err != nil {
-					r.sourceFailed(ctx, err)
-				} else {
-					r.updateFromSnapshot(snapshot)
-				}
+		for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
+			switch {
+			case err == nil:
+				r.update(r.healthy(snapshot.Instances))
+			case errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
+				r.update(nil, err)
+			case !r.known && ctx.Err() == nil: // Later, the last instances stay in use.
+				r.cc.ReportError(fmt.Errorf("the instances of service %q are not known yet: %w", r.service, err))
 			}
-		} else {
-			r.poll(ctx)
 		}
-		pause.For(ctx, pollInterval)
+		pause.For(ctx, restartDelay)
 	}
 }
 
-func (r *serviceResolver) updateFromSnapshot(snapshot registry.Snapshot) {
-	healthy := make([]registry.Instance, 0, len(snapshot.Instances))
-	for i := range snapshot.Instances {
-		if snapshot.Instances[i].Discoverable() {
-			healthy = append(healthy, snapshot.Instances[i])
-		}
-	}
-	var emptyErr error
-	switch {
-	case len(snapshot.Instances) == 0:
-		emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, r.service)
+// healthy returns the instances that can be called, or why there are none.
+func (r *serviceResolver) healthy(all []registry.Instance) ([]registry.Instance, error) {
+	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
+	switch _, watched := r.source.(lb.Watcher); {
+	case len(all) == 0 && !watched: // A source that is polled leaves out the unhealthy instances.
+		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, r.service)
+	case len(all) == 0:
+		return nil, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, r.service)
 	case len(healthy) == 0:
-		emptyErr = registry.NoHealthyInstances(r.service, len(snapshot.Instances), &snapshot.Instances[0])
+		return nil, registry.NoHealthyInstances(r.service, len(all), &all[0])
 	}
-	r.update(healthy, emptyErr)
-}
-
-func (r *serviceResolver) poll(ctx context.Context) {
-	instances, err := r.source.Discover(ctx, r.service)
-	switch {
-	case errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
-		r.update(nil, err)
-	case err != nil:
-		r.sourceFailed(ctx, err)
-	case len(instances) == 0:
-		r.update(nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, r.service))
-	default:
-		r.update(instances, nil)
-	}
+	return healthy, nil
 }
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.
@@ -261,13 +242,6 @@ func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) 
 	})
 }
 
-// sourceFailed lets calls fail only while no instances are known. Later, the last instances stay in use.
-func (r *serviceResolver) sourceFailed(ctx context.Context, err error) {
-	if !r.known && ctx.Err() == nil {
-		r.cc.ReportError(fmt.Errorf("the instances of service %q are not known yet: %w", r.service, err))
-	}
-}
-
 // endpoints returns gRPC's endpoints with the instances as attributes. Of several instances with the same address, only
 // the first one is used: gRPC would merge them into one endpoint.
 func endpoints(instances []registry.Instance) []resolver.Endpoint {
@@ -279,10 +253,7 @@ func endpoints(instances []registry.Instance) []resolver.Endpoint {
 			continue
 		}
 		seen[address] = true
-		i.Status, i.Maintenance = registry.Healthy, registry.Maintenance{} // Custom sources may omit the status and the ID.
-		if i.ID == "" {
-			i.ID = address
-		}
+		i.ID = cmp.Or(i.ID, address) // Custom sources may omit the ID.
 		list = append(list, resolver.Endpoint{
 			Addresses:  []resolver.Address{{Addr: address}},
 			Attributes: attributes.New(instanceKey{}, &i),
