@@ -17,27 +17,8 @@ type poolSource struct {
 	pools *pools
 }
 
-// newPoolSource returns a source that is an [lb.Watcher] if the given source is one.
-func newPoolSource(source lb.Source, p *pools) lb.Source {
-	s := poolSource{source, p}
-	if _, ok := source.(lb.Watcher); ok {
-		return watchedPoolSource{s}
-	}
-	return s
-}
-
-func (s poolSource) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
-	instances, err := s.Source.Discover(ctx, service)
-	if err == nil {
-		s.pools.update(service, instances, false)
-	}
-	return instances, err
-}
-
-type watchedPoolSource struct{ poolSource }
-
 // Discover returns an error, because the snapshots of Watch already have what the source returns.
-func (s watchedPoolSource) Discover(context.Context, string) ([]registry.Instance, error) {
+func (s poolSource) Discover(context.Context, string) ([]registry.Instance, error) {
 	return nil, errors.ErrUnsupported
 }
 
@@ -53,7 +34,7 @@ const maxDrainTime = 5 * time.Second
 // A watch confirms a snapshot when it asks for the next one, and all watches of a consumer must confirm. So after a
 // removal, Watch continues with a new watch and keeps the old one open, without asking for more, until the requests are
 // done.
-func (s watchedPoolSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+func (s poolSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
 		defer s.pools.update(service, nil, false)
 		var draining sync.WaitGroup
@@ -89,7 +70,7 @@ type watchSession struct {
 	markCurrent func()
 }
 
-func (s watchedPoolSource) startWatch(ctx context.Context, service string) *watchSession {
+func (s poolSource) startWatch(ctx context.Context, service string) *watchSession {
 	w := &watchSession{current: make(chan struct{})}
 	w.markCurrent = sync.OnceFunc(func() { close(w.current) })
 	w.next, w.stop = iter.Pull2(lb.Watch(ctx, s.Source, service))

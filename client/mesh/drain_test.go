@@ -75,7 +75,7 @@ func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				var watching sync.WaitGroup
 				watching.Go(func() {
-					for snapshot := range newPoolSource(source, pools).(lb.Watcher).Watch(ctx, "payments") {
+					for snapshot := range (poolSource{source, pools}).Watch(ctx, "payments") {
 						known.Store(int64(len(snapshot.Instances)))
 					}
 				})
@@ -161,6 +161,7 @@ func TestRollingRestartLosesNoPost(t *testing.T) {
 func TestHTTP2RestartWithoutDrainLosesNoPost(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		if p.major == 2 {
+			t.Parallel() // Each shutdown waits for up to a second after its GOAWAY.
 			testRollingRestart(t, p, func(s *testService, server *testServer, _ *confirmingSource) {
 				// An unused connection that was opened during the shutdown can delay it until the instance is deregistered.
 				if err := server.shutDown(t); err != nil {
@@ -188,11 +189,13 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	for n := range servers {
 		servers[n] = s.start(h, p)
 	}
-	end := time.Now().Add(time.Second)
+	var finished atomic.Bool
 	var calls sync.WaitGroup
+	defer calls.Wait()
+	defer finished.Store(true) // also after t.Fatal
 	made := int64(0)
 	calls.Go(func() {
-		for ; time.Now().Before(end); made++ {
+		for ; !finished.Load(); made++ {
 			time.Sleep(3 * time.Millisecond)
 			calls.Go(func() {
 				start := time.Now()
@@ -209,12 +212,14 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 		}
 	})
 	restarts := 0
-	for ; time.Now().Before(end); restarts++ {
+	// However long a restart takes, all servers are replaced, and one of the new ones, too.
+	for end := time.Now().Add(time.Second); restarts <= len(servers) || time.Now().Before(end); restarts++ {
 		old := servers[restarts%len(servers)]
 		servers[restarts%len(servers)] = s.start(h, p)
 		stop(s, old, source)
 		time.Sleep(50 * time.Millisecond)
 	}
+	finished.Store(true)
 	calls.Wait()
 	for _, server := range servers {
 		server.kill()

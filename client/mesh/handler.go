@@ -38,10 +38,7 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 	if err := errors.Join(err1, err2); err != nil {
 		otel.Handle(err) // Broken metrics must not stop the server.
 	}
-	return &handler{
-		next: h, tracer: o.tracers.Tracer(scope), propagator: o.propagator,
-		duration: duration, active: active, load: &serverLoad{},
-	}
+	return &handler{next: h, tracer: o.tracers.Tracer(scope), propagator: o.propagator, duration: duration, active: active}
 }
 
 type handler struct {
@@ -50,7 +47,7 @@ type handler struct {
 	propagator propagation.TextMapPropagator
 	duration   metric.Float64Histogram
 	active     metric.Int64UpDownCounter
-	load       *serverLoad
+	load       serverLoad
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -60,7 +57,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, span := h.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindServer),
 		trace.WithTimestamp(start), trace.WithAttributes(attrs...))
 	r = r.WithContext(ctx)
-	rw := &responseWriter{ResponseWriter: w, load: h.load}
+	rw := &responseWriter{ResponseWriter: w, load: &h.load}
 	longPoll := time.AfterFunc(h.load.begin(), func() { rw.endLoad(true) })
 	defer longPoll.Stop()
 	h.countActive(r, 1)

@@ -336,6 +336,15 @@ func (b *streamBody) Close() error {
 	return nil
 }
 
+// endpoints calls f for each known instance.
+func (t *Transport) endpoints(f func(service string, e *lb.Endpoint)) {
+	for s := range t.calledServices {
+		for _, e := range s.balancer.Endpoints() {
+			f(s.name, &e)
+		}
+	}
+}
+
 // inFlight returns the number of calls in flight to the service payments.
 func inFlight(t *Transport) (n int) {
 	t.endpoints(func(_ string, e *lb.Endpoint) { n += e.InFlight })

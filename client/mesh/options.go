@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net/http"
@@ -39,15 +40,9 @@ func newOptions(opts []Option) options {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if o.base == nil {
-		o.base = defaultBase()
-	}
-	if o.tracers == nil {
-		o.tracers = otel.GetTracerProvider()
-	}
-	if o.meters == nil {
-		o.meters = otel.GetMeterProvider()
-	}
+	o.base = cmp.Or(o.base, defaultBase())
+	o.tracers = cmp.Or(o.tracers, otel.GetTracerProvider())
+	o.meters = cmp.Or(o.meters, otel.GetMeterProvider())
 	if o.propagator == nil {
 		o.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	}

@@ -59,7 +59,7 @@ func outcomeOf(r *http.Response) lb.Outcome {
 // resultOfBody returns what the end of a response body says about the instance. All streams of a server break when it
 // restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
-	if t.request.Context().Err() != nil || time.Since(t.span.start) >= lb.FairTime {
+	if t.request.Context().Err() != nil || time.Since(t.start) >= lb.FairTime {
 		return lb.Neutral
 	}
 	return lb.ServerError

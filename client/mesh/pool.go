@@ -21,7 +21,10 @@ type endpoint struct {
 	port             int
 }
 
-func endpointOf(i *registry.Instance) endpoint { return endpoint{i.Service, i.Address, i.Port} }
+// endpointOf takes the name that was called, because a custom source may omit the service of an instance or return another.
+func endpointOf(service string, i *registry.Instance) endpoint {
+	return endpoint{service, i.Address, i.Port}
+}
 
 // pool holds the connections to one instance. Its transport dials the instance for every host. So the URL, the Host
 // header and the TLS server name can be those of the service.
@@ -123,12 +126,12 @@ func (p *pools) acquire(e endpoint) *pool {
 }
 
 // update removes the pools of a service whose instances are not in the list any more. It returns the channels of
-// [pool.remove]. If the service is watched, [pools.acquire] refuses instances that are not in the last list.
+// [pool.remove]. While the service is watched, [pools.acquire] refuses instances that are not in the last list.
 func (p *pools) update(service string, instances []registry.Instance, watched bool) (idle []<-chan struct{}) {
 	known := make(map[endpoint]bool, len(instances))
 	for n := range instances {
-		if i := &instances[n]; !watched || i.Discoverable() {
-			known[endpointOf(i)] = true
+		if i := &instances[n]; i.Discoverable() {
+			known[endpointOf(service, i)] = true
 		}
 	}
 	p.mu.Lock()

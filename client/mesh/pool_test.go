@@ -50,20 +50,43 @@ func TestRunningCallSurvivesRemoval(t *testing.T) {
 	checkResponse(t, r, nil, 200, "begin end")
 }
 
+// addressSource can only be polled, and returns nothing but addresses.
+type addressSource struct{ registry *registry.Registry }
+
+func (s addressSource) Discover(_ context.Context, service string) (addresses []registry.Instance, _ error) {
+	instances, _ := s.registry.Discover(service)
+	for _, i := range instances {
+		addresses = append(addresses, registry.Instance{Address: i.Address, Port: i.Port})
+	}
+	return addresses, nil
+}
+
+func TestPoolOfPolledInstanceWithoutServiceIsClosed(t *testing.T) {
+	inVirtualTime(t, "removed", func(t *testing.T, s *testService, p *protocol) {
+		base := s.serveInMemory(p, func(http.ResponseWriter, *http.Request) {})
+		tr := NewTransport(addressSource{s.registry}, WithBase(base))
+		defer tr.Close()
+		r, err := (&http.Client{Transport: tr}).Get(p.url())
+		checkResponse(t, r, err, 200, "")
+		s.deregister("p1")
+		waitForNoPools(t, tr)
+	})
+}
+
 func TestRemovedInstanceHasNoPool(t *testing.T) {
 	p := newPools(defaultBase())
 	one := registry.Instance{Service: "payments", Address: "10.0.0.1", Port: 1, Status: registry.Healthy}
 	two := one
 	two.Address = "10.0.0.2"
 	p.update("payments", []registry.Instance{one}, true)
-	if p.acquire(endpointOf(&two)) != nil {
+	if p.acquire(endpointOf("payments", &two)) != nil {
 		t.Error("an unknown instance has a pool")
 	}
-	if p.acquire(endpointOf(&one)) == nil {
+	if p.acquire(endpointOf("payments", &one)) == nil {
 		t.Error("a known instance has no pool")
 	}
 	p.update("payments", nil, false)
-	if p.acquire(endpointOf(&two)) == nil {
+	if p.acquire(endpointOf("payments", &two)) == nil {
 		t.Error("an instance was refused after the end of the watch")
 	}
 }

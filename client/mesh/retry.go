@@ -200,7 +200,7 @@ func isRetryable(r *http.Response) bool {
 func (c *call) spendBudget() bool {
 	ok := c.service.budget.spend()
 	if !ok {
-		c.transport.telemetry.budgetExhausted(c.ctx, c.service.name)
+		increment(c.ctx, c.transport.telemetry.exhausted, c.service.name)
 	}
 	return ok
 }
@@ -208,7 +208,7 @@ func (c *call) spendBudget() bool {
 // startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
 func (c *call) startTry(pick func() (lb.Call, error)) (*try, error) {
 	if !c.service.throttle.admit() {
-		c.transport.telemetry.throttled(c.ctx, c.service.name)
+		increment(c.ctx, c.transport.telemetry.throttles, c.service.name)
 		return nil, c.service.throttle.err()
 	}
 	t, err := c.newTry(pick)

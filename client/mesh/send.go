@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/musterhq/muster/lb"
 )
 
@@ -32,7 +34,8 @@ type try struct {
 	request *http.Request // a copy: the caller may change its request while a hedged try is still running
 	body    *tryBody      // nil without a request body
 	sending *sendTracker  // nil if the request may be sent more than once
-	span    span
+	span    trace.Span
+	start   time.Time
 	cancel  context.CancelCauseFunc
 	lost    atomic.Bool // another try of a hedged call responded first
 	overdue bool        // it has used its share of the deadline; only the goroutine of the call uses this
@@ -50,7 +53,7 @@ func (c *call) newTry(pick func() (lb.Call, error)) (*try, error) {
 		if t.picked, err = pick(); err != nil {
 			return nil, err
 		}
-		if t.pool = c.transport.pools.acquire(endpointOf(t.picked.Instance())); t.pool == nil {
+		if t.pool = c.transport.pools.acquire(endpointOf(c.service.name, t.picked.Instance())); t.pool == nil {
 			t.picked.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
@@ -111,17 +114,14 @@ func (t *try) send() result {
 		t.call.service.throttle.accepted()
 	}
 	if l := t.call.service.latencies; l != nil && o.Result == lb.Success {
-		l.add(time.Since(t.span.start))
+		l.add(time.Since(t.start))
 	}
-	switch body := response.Body.(type) {
-	case io.ReadWriteCloser: // An upgraded connection can be written after the last Read.
-		response.Body = &upgradedBody{body, t}
-	default:
-		if body == http.NoBody {
-			t.end(nil, lb.Neutral)
-		} else {
-			response.Body = &responseBody{body, t}
-		}
+	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // An upgraded connection can be written after the last Read.
+		response.Body = &upgradedBody{conn, t}
+	} else if response.Body == http.NoBody {
+		t.end(nil, lb.Neutral)
+	} else {
+		response.Body = &responseBody{response.Body, t}
 	}
 	return result{try: t, response: response, sent: true}
 }

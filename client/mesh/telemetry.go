@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"errors"
+	"iter"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -47,7 +48,7 @@ type telemetry struct {
 	ejections, panics, breakerStateChanges metric.Int64Counter
 }
 
-func newTelemetry(o *options, endpoints func(func(service string, e *lb.Endpoint))) (*telemetry, error) {
+func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 	meter := o.meters.Meter(scope)
 	var errs []error
 	counter := func(name, unit, description string) metric.Int64Counter {
@@ -72,15 +73,14 @@ func newTelemetry(o *options, endpoints func(func(service string, e *lb.Endpoint
 		metric.WithDescription("Known instances by state."))
 	errs = append(errs, err)
 	registration, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
-		type series struct {
-			service string
-			state   lb.State
-		}
-		n := map[series]int64{}
-		endpoints(func(service string, e *lb.Endpoint) { n[series{service, e.State}]++ })
-		for s, count := range n {
-			attrs := metric.WithAttributes(serviceKey.String(s.service), stateKey.String(string(s.state)))
-			o.ObserveInt64(gauge, count, attrs)
+		for s := range services {
+			counts := map[lb.State]int64{}
+			for _, e := range s.balancer.Endpoints() {
+				counts[e.State]++
+			}
+			for state, count := range counts {
+				o.ObserveInt64(gauge, count, metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state))))
+			}
 		}
 		return nil
 	}, gauge)
@@ -94,24 +94,16 @@ func newTelemetry(o *options, endpoints func(func(service string, e *lb.Endpoint
 
 func (t *telemetry) close() { _ = t.unregister() }
 
-func increment(ctx context.Context, c metric.Int64Counter, attrs ...attribute.KeyValue) {
+func increment(ctx context.Context, c metric.Int64Counter, service string, attrs ...attribute.KeyValue) {
 	if c.Enabled(ctx) {
-		c.Add(ctx, 1, metric.WithAttributes(attrs...))
+		c.Add(ctx, 1, metric.WithAttributes(append(attrs, serviceKey.String(service))...))
 	}
-}
-
-func (t *telemetry) budgetExhausted(ctx context.Context, service string) {
-	increment(ctx, t.exhausted, serviceKey.String(service))
-}
-
-func (t *telemetry) throttled(ctx context.Context, service string) {
-	increment(ctx, t.throttles, serviceKey.String(service))
 }
 
 // picked records an attempt to choose an instance.
 func (t *telemetry) picked(ctx context.Context, service string, err error) {
 	if err == nil {
-		increment(ctx, t.picks, serviceKey.String(service))
+		increment(ctx, t.picks, service)
 		return
 	}
 	failure := errorType(0, err)
@@ -124,13 +116,13 @@ func (t *telemetry) picked(ctx context.Context, service string, err error) {
 		failure = "no_healthy_instances"
 	case errors.Is(err, breaker.ErrOpen):
 		failure = "breaker_open"
-		increment(ctx, t.rejected, serviceKey.String(service))
+		increment(ctx, t.rejected, service)
 	}
-	increment(ctx, t.picks, serviceKey.String(service), semconv.ErrorTypeKey.String(failure))
+	increment(ctx, t.picks, service, semconv.ErrorTypeKey.String(failure))
 }
 
 func (t *telemetry) balancerChanged(e lb.Event) {
-	ctx, service := context.Background(), serviceKey.String(e.Service)
+	ctx, service := context.Background(), e.Service
 	switch e.Kind {
 	case lb.EventEjected:
 		increment(ctx, t.ejections, service, reasonKey.String(e.Reason))
@@ -152,12 +144,6 @@ func (t *telemetry) inject(ctx context.Context, r *http.Request) {
 	t.propagator.Inject(ctx, propagation.HeaderCarrier(r.Header))
 }
 
-// span is the span of a try.
-type span struct {
-	trace.Span
-	start time.Time
-}
-
 // startSpan sets the attributes at the start, so that samplers can use them.
 func (t *telemetry) startSpan(ctx context.Context, try *try) context.Context {
 	r, i := try.call.req, try.picked.Instance()
@@ -168,9 +154,9 @@ func (t *telemetry) startSpan(ctx context.Context, try *try) context.Context {
 	if try.call.tries > 0 {
 		attrs = append(attrs, semconv.HTTPRequestResendCount(try.call.tries))
 	}
-	try.span.start = time.Now()
-	ctx, try.span.Span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient),
-		trace.WithTimestamp(try.span.start), trace.WithAttributes(attrs...))
+	try.start = time.Now()
+	ctx, try.span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient),
+		trace.WithTimestamp(try.start), trace.WithAttributes(attrs...))
 	return ctx
 }
 
@@ -186,7 +172,7 @@ func (t *telemetry) endSpan(try *try, err error) {
 		if try.status != 0 {
 			attrs = append(attrs, semconv.NetworkProtocolVersion(try.protocol))
 		}
-		t.duration.Record(ctx, now.Sub(try.span.start).Seconds(), metric.WithAttributes(attrs...))
+		t.duration.Record(ctx, now.Sub(try.start).Seconds(), metric.WithAttributes(attrs...))
 	}
 	if try.span.IsRecording() {
 		try.span.SetAttributes(appendResult(nil, try.status, failure)...)

@@ -52,10 +52,7 @@ func (t *throttle) rejected(status string) {
 	t.window.add(windowCounts{rejected: 1})
 }
 
-// err returns an [ErrThrottled] that names the last rejection.
+// err returns an [ErrThrottled] that names the last rejection. There is one if admit has returned false.
 func (t *throttle) err() error {
-	if status := t.last.Load(); status != nil {
-		return fmt.Errorf("%w; the last response was %s", ErrThrottled, *status)
-	}
-	return ErrThrottled
+	return fmt.Errorf("%w; the last response was %s", ErrThrottled, *t.last.Load())
 }

@@ -99,14 +99,14 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	t := &Transport{options: o, names: names{source: source}, pools: newPools(o.newBase(o.tryTimeout)), direct: o.newBase(0)}
 	t.recorder, _ = source.(traffic.Recorder)
 	var err error
-	if t.telemetry, err = newTelemetry(&o, t.endpoints); err != nil {
+	if t.telemetry, err = newTelemetry(&o, t.calledServices); err != nil {
 		return nil, err
 	}
 	balancing := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(t.telemetry.balancerChanged)}
 	if o.strategy != lb.Strategies()[0] { // The others do not avoid an instance that responds with errors, however many.
 		balancing = append(balancing, lb.WithEjection(lb.Ejection{}))
 	}
-	t.balancer, err = lb.New(o.strategy, newPoolSource(source, t.pools), append(balancing, o.balancing...)...)
+	t.balancer, err = lb.New(o.strategy, poolSource{source, t.pools}, append(balancing, o.balancing...)...)
 	if err != nil {
 		t.telemetry.close()
 		return nil, fmt.Errorf("mesh: %w", err)
@@ -157,8 +157,7 @@ func (c *call) runAndRecord(recorder traffic.Recorder) (*http.Response, error) {
 	if c.options.stream || isStream(c.req) {
 		latency = traffic.NotMeasured
 	}
-	failed := err != nil || response.StatusCode >= 500 || response.StatusCode == http.StatusTooManyRequests
-	recorder.RecordCall(c.service.name, latency, failed)
+	recorder.RecordCall(c.service.name, latency, err != nil || isFailure(response.StatusCode))
 	return response, err
 }
 
@@ -199,14 +198,9 @@ func (t *Transport) service(name string) *service {
 	return actual.(*service)
 }
 
-// endpoints calls f for each known instance.
-func (t *Transport) endpoints(f func(service string, e *lb.Endpoint)) {
-	for name, s := range t.services.Range {
-		known := s.(*service).balancer.Endpoints()
-		for i := range known {
-			f(name.(string), &known[i])
-		}
-	}
+// calledServices yields the services that were called so far.
+func (t *Transport) calledServices(yield func(*service) bool) {
+	t.services.Range(func(_, s any) bool { return yield(s.(*service)) })
 }
 
 type instanceKey struct{}
