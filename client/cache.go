@@ -50,19 +50,19 @@ func (d *serviceData) discover() ([]registry.Instance, error) {
 // update returns the state after a change.
 func (d *serviceData) update(change event) *serviceData {
 	replaced := map[string]bool{}
-	for _, id := range change.removed {
+	for _, id := range change.Removed {
 		replaced[id] = true
 	}
-	for _, i := range change.upserted {
+	for _, i := range change.Upserted {
 		replaced[i.ID] = true
 	}
-	instances := slices.Clone(change.upserted)
+	instances := slices.Clone(change.Upserted)
 	for n := range d.snapshot.Instances {
 		if i := &d.snapshot.Instances[n]; !replaced[i.ID] {
 			instances = append(instances, i)
 		}
 	}
-	return newServiceData(d.snapshot.Service, change.index, instances)
+	return newServiceData(d.snapshot.Service, change.Index, instances)
 }
 
 // copySnapshot returns a snapshot that the caller may change.
@@ -268,18 +268,18 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 	age := time.Duration(0)
 	changed := map[string]bool{}
 	for _, e := range events {
-		changed[e.service] = true
-		s := sub.services[e.service]
+		changed[e.Service] = true
+		s := sub.services[e.Service]
 		switch {
 		case e.kind == api.EventReset:
 			reset = true
 			c.invalidate(sub.names)
 		case e.kind == api.EventBookmark:
-			age = e.age
+			age = time.Duration(e.Age)
 		case s == nil || index <= s.version.index:
 			// The cache already has this state from a direct read.
 		case e.kind == api.EventSnapshot || s.data == nil:
-			s.setData(newServiceData(s.name, e.index, e.upserted))
+			s.setData(newServiceData(s.name, e.Index, e.Upserted))
 		default:
 			s.setData(s.data.update(e))
 		}

@@ -92,7 +92,7 @@ func TestReplacedSubscriptionChangesNothing(t *testing.T) {
 	if old.ctx.Err() == nil {
 		t.Error("the replaced subscription was not canceled")
 	}
-	late := []event{{kind: api.EventSnapshot, service: "payments", index: 3}}
+	late := []event{{kind: api.EventSnapshot, Delta: api.Delta{Service: "payments", Index: 3}}}
 	if _, err := cache.apply(old, 3, "C1", late); !errors.Is(err, errReplaced) || e.data != nil || e.streamed {
 		t.Errorf("%v; known: %v, covered: %v, want errReplaced and no data", err, e.data, e.streamed)
 	}
@@ -112,7 +112,7 @@ func TestOlderEventsAreIgnored(t *testing.T) {
 	cache.store(orders, newServiceData("orders", 5, nil), version{index: 5, cluster: "C1"})
 	cache.resubscribe(t.Context())
 	defer cache.currentSubscription().cancel()
-	past := []event{{kind: api.EventDelta, service: "payments", index: 7, removed: []string{"p1"}}}
+	past := []event{{kind: api.EventDelta, Delta: api.Delta{Service: "payments", Index: 7, Removed: []string{"p1"}}}}
 	if _, err := cache.apply(cache.currentSubscription(), 7, "C1", past); err != nil {
 		t.Fatal(err)
 	}

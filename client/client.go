@@ -138,9 +138,7 @@ func (c Config) withDefaults() Config {
 	c.Name = cmp.Or(c.Name, defaultName())
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.Linger = cmp.Or(c.Linger, DefaultLinger)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return c
 }
 
@@ -162,8 +160,8 @@ type Client struct {
 	callCounter   traffic.Counter
 	newCallee     chan struct{} // a service was called for the first time
 
-	closed  <-chan struct{}
-	stop    context.CancelFunc
+	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
+	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 }
 
@@ -186,8 +184,8 @@ func New(config Config) (*Client, error) {
 		registrations: newRegistrations(calls, rand.Text(), config.Logger),
 		newCallee:     make(chan struct{}, 1),
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	c.closed, c.stop = ctx.Done(), stop
+	ctx, stop := context.WithCancelCause(context.Background())
+	c.ctx, c.stop = ctx, stop
 	if config.CacheFile != "" {
 		c.loadCacheFile()
 		c.running.Go(func() { c.saveCacheFile(ctx) })
@@ -200,15 +198,6 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-func (c *Client) isClosed() bool {
-	select {
-	case <-c.closed:
-		return true
-	default:
-		return false
-	}
-}
-
 // Close stops all watches and heartbeats and waits until no goroutine of the client is left. Watches end with
 // [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for that.
 //
@@ -217,7 +206,7 @@ func (c *Client) isClosed() bool {
 func (c *Client) Close() error {
 	c.registrations.close()
 	c.endWatch()
-	c.stop()
+	c.stop(ErrClosed)
 	c.running.Wait()
 	c.calls.Close()
 	return nil

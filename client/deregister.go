@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -97,19 +98,14 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 // on its way could register the instance again after the deregistration.
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
-		var a *attempt
 		r.group.mu.Lock()
-		for len(r.uncertain) > 0 && a == nil {
-			if r.uncertain[0].decided { // by another target
-				r.uncertain = r.uncertain[1:]
-				continue
-			}
-			a = r.uncertain[0]
-		}
-		r.group.mu.Unlock()
-		if a == nil {
+		r.uncertain = slices.DeleteFunc(r.uncertain, func(a *attempt) bool { return a.decided }) // by another target
+		if len(r.uncertain) == 0 {
+			r.group.mu.Unlock()
 			return nil
 		}
+		a := r.uncertain[0]
+		r.group.mu.Unlock()
 		if err := r.group.try(ctx, a, deregisterTimeout); err != nil && !isRefused(err) {
 			return err
 		}

@@ -24,11 +24,8 @@ const refreshTimeout = time.Second
 // [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of the instances,
 // which are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
-	if !registry.ValidName(service) {
-		return nil, invalidName(service)
-	}
-	if c.isClosed() {
-		return nil, ErrClosed
+	if err := c.checkRead(service); err != nil {
+		return nil, err
 	}
 	cluster, written := c.calls.LastWrite()
 	s, cached := c.cache.use(service)
@@ -110,11 +107,8 @@ func Any() ReadOption { return func(q *readOptions) { q.Status = api.StatusAny }
 // DiscoverWith returns the instances that the options select, by default those of [Client.Discover]. It always asks a
 // node. The result is never older than what the client has already seen.
 func (c *Client) DiscoverWith(ctx context.Context, service string, options ...ReadOption) ([]registry.Instance, error) {
-	if !registry.ValidName(service) {
-		return nil, invalidName(service)
-	}
-	if c.isClosed() {
-		return nil, ErrClosed
+	if err := c.checkRead(service); err != nil {
+		return nil, err
 	}
 	var q readOptions
 	for _, option := range options {
@@ -142,6 +136,10 @@ func valuesOf(instances []*registry.Instance) []registry.Instance {
 	return values
 }
 
-func invalidName(service string) error {
-	return fmt.Errorf("%w: %q is not a valid service name", registry.ErrInvalid, service)
+// checkRead returns an error if the name of a service is invalid or the client is closed.
+func (c *Client) checkRead(service string) error {
+	if !registry.ValidName(service) {
+		return fmt.Errorf("%w: %q is not a valid service name", registry.ErrInvalid, service)
+	}
+	return context.Cause(c.ctx)
 }

@@ -220,9 +220,7 @@ func (g *registrations) setDocument(name api.InstanceName, document registry.Ins
 		return nil, nil
 	}
 	r.document, r.version, r.retryAt = document, g.nextVersion(), time.Time{}
-	if r.outdated == nil {
-		r.outdated = errNewDocument
-	}
+	r.outdated = cmp.Or(r.outdated, errNewDocument)
 	g.startHeartbeats(r)
 	notify(r.loop.wake)
 	return r, nil

@@ -14,10 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-const (
-	// maxStreamAge is how old the state of the stream's node may be before the client looks for a better node.
-	maxStreamAge = 10 * time.Second
-)
+// maxStreamAge is how old the state of the stream's node may be before the client looks for a better node.
+const maxStreamAge = 10 * time.Second
 
 var (
 	// errReplaced ends the stream of a subscription that was replaced by another one.
@@ -79,19 +77,15 @@ func (c *Client) checkHistory(sub *subscription) {
 
 // handleEvent collects the events of an index and applies them when all have arrived.
 func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) error {
-	if e.Event == api.EventHello {
-		var hello api.Hello
-		if err := json.Unmarshal(e.Data, &hello); err != nil {
-			return fmt.Errorf("invalid event %s: %w", e.Event, err)
-		}
-		c.cache.mu.Lock()
-		defer c.cache.mu.Unlock()
-		sub.node, sub.watch = w.Node(), hello.Watch
-		return nil
-	}
 	decoded, err := decodeEvent(e)
 	if err != nil {
 		return fmt.Errorf("invalid event %s: %w", e.Event, err)
+	}
+	if e.Event == api.EventHello {
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		sub.node, sub.watch = w.Node(), decoded.Watch
+		return nil
 	}
 	sub.pending = append(sub.pending, decoded)
 	if e.ID == nil {
@@ -108,7 +102,7 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 		c.calls.Reset(*e.ID)
 	}
 	c.calls.Observe(w.At.Cluster, *e.ID)
-	if decoded.age > maxStreamAge {
+	if time.Duration(decoded.Age) > maxStreamAge {
 		return c.findNewerState(sub)
 	}
 	return nil
@@ -124,39 +118,27 @@ func (c *Client) findNewerState(sub *subscription) error {
 	return nil
 }
 
-// event is a decoded [api.Event].
+// event is a decoded [api.Event]. Its kind decides which fields are set.
 type event struct {
-	kind     api.EventType
-	service  string
-	index    uint64 // of the service
-	upserted []*registry.Instance
-	removed  []string
-	age      time.Duration // of a bookmark
+	kind api.EventType
+	api.Hello
+	api.Delta
+	Instances []*registry.Instance `json:"instances"` // of a snapshot
+	Age       registry.Duration    `json:"age"`       // of a bookmark
 }
 
-func decodeEvent(e api.Event) (event, error) {
-	decoded := event{kind: e.Event}
-	var err error
+func decodeEvent(e api.Event) (decoded event, err error) {
+	decoded.kind = e.Event
 	switch e.Event {
+	case api.EventHello, api.EventBookmark:
+		err = json.Unmarshal(e.Data, &decoded)
 	case api.EventSnapshot, api.EventDelta:
-		var d struct {
-			api.Delta
-			Instances []*registry.Instance `json:"instances"` // of a snapshot
-		}
-		err = json.Unmarshal(e.Data, &d)
-		decoded.service, decoded.index, decoded.removed = d.Service, d.Index, d.Removed
-		decoded.upserted = slices.Concat(d.Upserted, d.Instances)
-		if err == nil && d.Service == "" {
+		if err = json.Unmarshal(e.Data, &decoded); err == nil && decoded.Service == "" {
 			err = errors.New("the service is missing")
 		}
-	case api.EventBookmark:
-		var b api.Bookmark
-		err = json.Unmarshal(e.Data, &b)
-		if b.Age != nil {
-			decoded.age = time.Duration(*b.Age)
-		}
 	}
-	if err == nil && slices.Contains(decoded.upserted, nil) {
+	decoded.Upserted = append(decoded.Upserted, decoded.Instances...)
+	if err == nil && slices.Contains(decoded.Upserted, nil) {
 		err = errors.New("an instance is null")
 	}
 	return decoded, err

@@ -25,8 +25,8 @@ import (
 // acknowledges a change when the consumer asks for the next one, so a drain waits until the consumer has handled it.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
-		if !registry.ValidName(service) {
-			yield(registry.Snapshot{}, invalidName(service))
+		if err := c.checkRead(service); err != nil {
+			yield(registry.Snapshot{}, err)
 			return
 		}
 		w, err := c.cache.addWatcher(service)
@@ -40,7 +40,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			if ctx.Err() != nil {
 				return
 			}
-			if c.isClosed() {
+			if c.ctx.Err() != nil {
 				yield(registry.Snapshot{}, ErrClosed)
 				return
 			}
@@ -53,7 +53,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			select {
 			case <-w.wake:
 			case <-ctx.Done():
-			case <-c.closed:
+			case <-c.ctx.Done():
 			}
 		}
 	}
