@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -122,22 +121,4 @@ func (d *directory) callJSON(ctx context.Context, raftID, name string, request, 
 		return err
 	}
 	return json.Unmarshal(b, answer)
-}
-
-// askAll asks nodes at the same time, and returns the answers that came without an error.
-func askAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T {
-	answers := make(map[ID]T, len(nodes))
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range nodes {
-		calls.Go(func() {
-			if answer, err := ask(id); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[id] = answer
-			}
-		})
-	}
-	calls.Wait()
-	return answers
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/pause"
@@ -163,17 +165,17 @@ func (m *Member) LeaderName() string {
 
 // watchLeadership runs the tasks of the leader while this node is the leader, and logs changes, until ctx ends.
 func (m *Member) watchLeadership(ctx context.Context) {
-	var tasks leaderTasks
-	defer tasks.stop()
+	stopTasks := func() {}
+	defer func() { stopTasks() }()
 	unreachable := unreachablePeers{}
 	for {
 		select {
 		case leading := <-m.leadership.changes:
-			m.stopLeading(&tasks)
+			m.stopLeading(stopTasks)
 			clear(unreachable)
 			if leading {
 				m.contacts.begin(m.raft.CurrentTerm())
-				tasks.start(ctx, m.leadership.awaitReady, m.pilot.run, m.membership.updateAddresses, m.eventRecorder.run)
+				stopTasks = concurrent.Start(ctx, m.leadership.awaitReady, m.pilot.run, m.membership.updateAddresses, m.eventRecorder.run)
 			}
 		case o := <-m.leadership.observations:
 			if previous, leader := m.leadership.update(); leader != previous {
@@ -190,9 +192,9 @@ func (m *Member) watchLeadership(ctx context.Context) {
 
 // stopLeading resets readyTerm before it stops the tasks, because that may take time, and again after it, because awaitReady
 // may have set it meanwhile.
-func (m *Member) stopLeading(tasks *leaderTasks) {
+func (m *Member) stopLeading(stopTasks func()) {
 	m.leadership.readyTerm.Store(0)
-	tasks.stop()
+	stopTasks()
 	m.leadership.readyTerm.Store(0)
 	m.pilot.health.Store(nil)
 }
@@ -208,28 +210,6 @@ func (m *Member) logLeader(previous, leader raft.ServerID) {
 		log.Info("this node is the leader")
 	default:
 		log.Info("this node follows the leader", "leader", m.directory.nameOf(string(leader)))
-	}
-}
-
-// leaderTasks are the goroutines that work for the cluster while this node is the leader. It is used by one goroutine.
-type leaderTasks struct {
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-}
-
-func (t *leaderTasks) start(ctx context.Context, tasks ...func(context.Context)) {
-	ctx, t.cancel = context.WithCancel(ctx)
-	for _, task := range tasks {
-		t.running.Go(func() { task(ctx) })
-	}
-}
-
-// stop waits until all tasks have ended. It can be called without any.
-func (t *leaderTasks) stop() {
-	if t.cancel != nil {
-		t.cancel()
-		t.running.Wait()
-		t.cancel = nil
 	}
 }
 

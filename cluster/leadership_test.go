@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
@@ -164,14 +166,13 @@ func TestFormerLeaderIsNotReady(t *testing.T) {
 	t.Parallel()
 	m := &Member{leadership: newLeadership(nil), pilot: &pilot{}}
 	m.leadership.readyTerm.Store(7)
-	var tasks leaderTasks
 	var meanwhile uint64
-	tasks.start(t.Context(), func(ctx context.Context) {
+	stopTasks := concurrent.Start(t.Context(), func(ctx context.Context) {
 		<-ctx.Done()
 		meanwhile = m.leadership.readyTerm.Load()
 		m.leadership.readyTerm.Store(7)
 	})
-	m.stopLeading(&tasks)
+	m.stopLeading(stopTasks)
 	if afterwards := m.leadership.readyTerm.Load(); meanwhile != 0 || afterwards != 0 {
 		t.Errorf("ready in term %d during the stop, and in term %d after it, want 0 and 0", meanwhile, afterwards)
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 
@@ -91,7 +93,7 @@ func (d *directory) fetchStatuses(ctx context.Context, servers []raft.Server) ma
 	for i, s := range servers {
 		ids[i] = s.ID
 	}
-	return askAll(ids, func(id raft.ServerID) (status, error) { return d.fetchStatus(ctx, string(id)) })
+	return concurrent.AskAll(ids, func(id raft.ServerID) (status, error) { return d.fetchStatus(ctx, string(id)) })
 }
 
 // nodesTimeout is how long [Member.Nodes] waits for the status of a node.

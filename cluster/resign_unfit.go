@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -109,7 +111,7 @@ func (r *resigner) fitVoters(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout)
 	defer cancel()
 	voters := slices.DeleteFunc(r.cluster.Voters(), func(id string) bool { return id == r.cluster.RaftID() })
-	fit := askAll(voters, func(id string) ([]byte, error) { return r.cluster.Call(ctx, id, callFit, nil) })
+	fit := concurrent.AskAll(voters, func(id string) ([]byte, error) { return r.cluster.Call(ctx, id, callFit, nil) })
 	return slices.Sorted(maps.Keys(fit))
 }
 

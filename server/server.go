@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"golang.org/x/sync/singleflight"
 
 	"github.com/hashicorp/memberlist"
@@ -43,8 +45,8 @@ type Server struct {
 	evaluator    *check.Evaluator
 	http         *http.Server
 
-	storage group // goroutines that run until all others have stopped, to write the last state
-	workers group // all others
+	stopStorage func() // of the goroutines that run until all others have stopped, to write the last state
+	stopWorkers func() // of all others
 
 	syncProbe      singleflight.Group // see measureSync
 	lastCorruption time.Time          // when the state that this node has replaced was found to be corrupted
@@ -70,7 +72,7 @@ func start(ctx context.Context, c Config, sockets sockets) (*Server, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{config: c.withDefaults(), failed: make(chan error, 1)}
+	s := &Server{config: c.withDefaults(), stopStorage: func() {}, stopWorkers: func() {}, failed: make(chan error, 1)}
 	if err := s.start(ctx, sockets); err != nil {
 		return nil, errors.Join(err, s.close(ctx))
 	}
@@ -91,7 +93,6 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if s.disk, err = diskspace.NewMonitor(s.config.DataDir, s.config.DiskReserve, s.config.Logger); err != nil {
 		return err
 	}
-	s.storage.start(s.disk.Run)
 	listener, err := sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("open the HTTP port: %w", err)
@@ -112,10 +113,6 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if err := s.checkClusterID(state.ClusterID); err != nil {
 		return err
 	}
-	s.storage.start(func(ctx context.Context) {
-		s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint))
-	})
-	s.storage.start(s.watchFailures)
 
 	// The parts that answer other nodes and follow the state. They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
@@ -131,21 +128,22 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 
-	// Raft and everything that needs a cluster.
+	// Raft and the API.
 	if err := s.member.Start(); err != nil {
 		return err
 	}
-	s.storage.start(s.recordRun)
-	s.workers.start(s.node.Run)
-	s.workers.start(s.checker.Run)
-	s.workers.start(func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) })
-
-	// The API.
 	s.http, err = http.New(http.Config{Node: s.node, Logger: s.config.Logger, Metrics: s.config.Metrics})
 	if err != nil {
 		return err
 	}
-	s.workers.start(func(context.Context) { s.fail("serve HTTP", s.http.Serve(s.listener)) })
+	background := context.Background()
+	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures, s.recordRun,
+		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
+	)
+	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run,
+		func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) },
+		func(context.Context) { s.fail("serve HTTP", s.http.Serve(s.listener)) },
+	)
 	return nil
 }
 
@@ -171,11 +169,11 @@ func (s *Server) close(ctx context.Context) error {
 	if s.http != nil {
 		check("stop the HTTP server", s.http.Shutdown(ctx))
 	}
-	s.workers.stop()
+	s.stopWorkers()
 	if s.prober != nil {
 		s.prober.Close()
 	}
-	s.storage.stop() // Entries that are applied later are still in the Raft log.
+	s.stopStorage() // Entries that are applied later are still in the Raft log.
 	if s.member != nil {
 		check("leave the cluster", s.member.Close(ctx))
 	}
@@ -250,22 +248,3 @@ func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transpor
 
 // unfit returns the reason why this node should not be the leader, or nil.
 func (s *Server) unfit() error { return cmp.Or(s.machine.Healthy(), s.disk.Err()) }
-
-// group is a set of goroutines that stop together.
-type group struct {
-	cancel  []context.CancelFunc
-	running sync.WaitGroup
-}
-
-func (g *group) start(f func(ctx context.Context)) {
-	ctx, cancel := context.WithCancel(context.Background())
-	g.cancel = append(g.cancel, cancel)
-	g.running.Go(func() { f(ctx) })
-}
-
-func (g *group) stop() {
-	for _, cancel := range g.cancel {
-		cancel()
-	}
-	g.running.Wait()
-}

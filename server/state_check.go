@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,9 +10,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
@@ -88,32 +90,25 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 	defer cancel()
 	voters := c.cluster.Voters()
 	check := &stateCheck{index: index, time: time.Now(), own: own, voters: len(voters), nodes: map[codec.Hash][]string{}}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range voters {
-		calls.Go(func() {
-			hash, known := own, true
-			if id != c.cluster.RaftID() {
-				hash, known = c.ask(ctx, id, index)
-			}
-			if known {
-				mu.Lock()
-				defer mu.Unlock()
-				check.nodes[hash] = append(check.nodes[hash], id)
-			}
-		})
+	hashes := concurrent.AskAll(voters, func(id string) (codec.Hash, error) {
+		if id == c.cluster.RaftID() {
+			return own, nil
+		}
+		return c.ask(ctx, id, index)
+	})
+	for id, hash := range hashes {
+		check.nodes[hash] = append(check.nodes[hash], id)
 	}
-	calls.Wait()
 	return check
 }
 
 // ask returns the hash of another node's state at an index. The node may not know it.
-func (c *stateChecker) ask(ctx context.Context, id string, index uint64) (hash codec.Hash, known bool) {
+func (c *stateChecker) ask(ctx context.Context, id string, index uint64) (hash codec.Hash, err error) {
 	answer, err := c.cluster.Call(ctx, id, callStateHash, binary.BigEndian.AppendUint64(nil, index))
 	if err != nil || len(answer) != 1+len(hash) || answer[0] != stateHashVersion {
-		return hash, false
+		return hash, cmp.Or(err, errors.New("the node has no hash that can be compared"))
 	}
-	return codec.Hash(answer[1:]), true
+	return codec.Hash(answer[1:]), nil
 }
 
 // answer answers [callStateHash]. The answer is empty if this node does not know the hash.

@@ -10,8 +10,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
@@ -149,9 +150,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 	if config.Err != nil {
 		return nil, config.Err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r := &serviceResolver{builder: b, service: service, cc: cc, config: config, cancel: cancel}
-	r.running.Go(func() { r.run(ctx) })
+	r := &serviceResolver{builder: b, service: service, cc: cc, config: config}
+	r.stop = concurrent.Start(context.Background(), r.run)
 	return r, nil
 }
 
@@ -174,15 +174,11 @@ type serviceResolver struct {
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
 	known   bool // whether gRPC has got the instances
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	stop    func()
 }
 
 // Close implements [resolver.Resolver].
-func (r *serviceResolver) Close() {
-	r.cancel()
-	r.running.Wait()
-}
+func (r *serviceResolver) Close() { r.stop() }
 
 // ResolveNow implements [resolver.Resolver]. It does nothing, because the resolver watches the service.
 func (r *serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}

@@ -14,6 +14,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/cluster"
+
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/muster/demo"
@@ -22,8 +26,7 @@ import (
 )
 
 const (
-	maxDevNodes = 9  // voters of a new cluster
-	portStep    = 10 // between the ports of two nodes
+	portStep = 10 // between the ports of two nodes
 
 	// devReadyTimeout limits how long the nodes may take to elect a leader. About one second is normal.
 	devReadyTimeout = 30 * time.Second
@@ -65,8 +68,8 @@ node uses three consecutive ports, for HTTP, Raft and gossip. The ports of the n
 }
 
 func (d *devCommand) validate() error {
-	if d.nodes < 1 || d.nodes > maxDevNodes {
-		return usagef("--nodes must be 1 to %d, not %d", maxDevNodes, d.nodes)
+	if d.nodes < 1 || d.nodes > cluster.MaxInitialVoters {
+		return usagef("--nodes must be 1 to %d, not %d", cluster.MaxInitialVoters, d.nodes)
 	}
 	if last := d.httpPort + (d.nodes-1)*portStep + 2; d.httpPort < 0 || last > 65535 {
 		return usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535", d.httpPort, last)
@@ -223,11 +226,9 @@ func (p *program) restart(ctx context.Context, n *devNode) error {
 
 // waitForFailure waits until a node fails, or returns nil when ctx ends. It restarts a node whose state is corrupted.
 func (p *program) waitForFailure(ctx context.Context, nodes []*devNode) error {
-	ctx, cancel := context.WithCancel(ctx)
-	failures := make(chan error, len(nodes))
-	var waiting sync.WaitGroup
+	waiting, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
-		waiting.Go(func() {
+		waiting.Go(func() error {
 			for {
 				select {
 				case err := <-n.Failed():
@@ -235,23 +236,15 @@ func (p *program) waitForFailure(ctx context.Context, nodes []*devNode) error {
 						err = p.restart(ctx, n)
 					}
 					if err != nil {
-						failures <- &nodeError{nodeName(i), err}
-						return
+						return ignoreIfDone(ctx, &nodeError{nodeName(i), err})
 					}
 				case <-ctx.Done():
-					return
+					return nil
 				}
 			}
 		})
 	}
-	defer waiting.Wait()
-	defer cancel()
-	select {
-	case err := <-failures:
-		return err
-	case <-ctx.Done():
-		return nil
-	}
+	return waiting.Wait()
 }
 
 // closeNodes closes all nodes at the same time. Otherwise the last one would wait for a node that can become the leader.

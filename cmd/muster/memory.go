@@ -5,9 +5,11 @@ import (
 	"errors"
 	"log/slog"
 	"runtime/metrics"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/metric"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
@@ -56,17 +58,11 @@ func usedMemory() uint64 {
 
 // start measures the memory regularly until stop is called.
 func (m *memoryMonitor) start() (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
+	return concurrent.Start(context.Background(), func(ctx context.Context) {
 		for pause.For(ctx, memoryInterval) {
 			m.update()
 		}
 	})
-	return func() {
-		cancel()
-		running.Wait()
-	}
 }
 
 func (m *memoryMonitor) update() {
@@ -84,17 +80,12 @@ func (m *memoryMonitor) update() {
 
 func (m *memoryMonitor) register(registry *prometheus.Registry) error {
 	gauge := func(name, help string, value func() float64) error {
-		return registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
+		return registry.Register(metric.Gauge(name, help, nil, value))
 	}
 	return errors.Join(
 		gauge("muster_memory_limit_bytes", "Memory that the Go runtime may use.", func() float64 { return float64(m.limit) }),
 		gauge("muster_memory_used_bytes", "Memory in use at the last garbage collection.",
 			func() float64 { return float64(m.used()) }),
-		gauge("muster_memory_low", "1 if this node has too little memory.", func() float64 {
-			if m.low.Load() {
-				return 1
-			}
-			return 0
-		}),
+		gauge("muster_memory_low", "1 if this node has too little memory.", func() float64 { return metric.Bool(m.low.Load()) }),
 	)
 }

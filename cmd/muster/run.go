@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
@@ -184,12 +186,9 @@ func (p *program) keepListed(
 		p.warn(err)
 		return nil
 	}
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	if watchPort {
-		watching.Go(func() { reportPort(ctx, r.Registration, &instance) })
+		stop := concurrent.Start(ctx, func(ctx context.Context) { reportPort(ctx, r.Registration, &instance) })
+		defer stop()
 	}
 	r.reportProblems(ctx)
 	if status := r.Status(); status.State == client.Superseded {

@@ -82,9 +82,6 @@ If root starts the node and the data directory belongs to another user, the node
       --http-addr 10.0.0.1:7300 --peer-addr 10.0.0.1:7301 --gossip-addr 10.0.0.1:7302`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if c.DataDir == "" {
-				return usagef("--data-dir is missing: the directory for the log and the state of the node")
-			}
 			if c.ID == "" {
 				host, err := os.Hostname()
 				if err != nil {

@@ -9,8 +9,9 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
@@ -112,10 +113,9 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 	if !ok {
 		return closed, cancel
 	}
-	var polling sync.WaitGroup
-	polling.Go(func() {
+	return closed, concurrent.Start(closed, func(ctx context.Context) {
 		defer cancel()
-		for pause.For(closed, 500*time.Millisecond) {
+		for pause.For(ctx, 500*time.Millisecond) {
 			// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
 			files := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
 			if _, err := unix.Poll(files, 0); err == nil && files[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
@@ -123,10 +123,6 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 			}
 		}
 	})
-	return closed, func() {
-		cancel()
-		polling.Wait()
-	}
 }
 
 // watchTable prints a watch as a growing table: first a row for each instance, then one for each change. It keeps the last

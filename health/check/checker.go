@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/musterhq/muster/health/probe"
 )
 
@@ -62,10 +64,8 @@ func NewChecker(c Config) *Checker {
 
 // Run runs the checks until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { c.watchPeers(ctx) })
-	running.Go(func() { c.sendReports(ctx) })
+	stop := concurrent.Start(ctx, c.watchPeers, c.sendReports)
+	defer stop()
 	c.Scheduler.Run(ctx)
 }
 
@@ -75,20 +75,7 @@ func (c *Checker) callAll(
 ) map[string][]byte {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers := map[string][]byte{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range nodes {
-		calls.Go(func() {
-			if answer, err := c.config.Cluster.Call(ctx, id, name, request); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[id] = answer
-			}
-		})
-	}
-	calls.Wait()
-	return answers
+	return concurrent.AskAll(nodes, func(id string) ([]byte, error) { return c.config.Cluster.Call(ctx, id, name, request) })
 }
 
 // Outcomes returns how many runs had an outcome.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -138,22 +140,15 @@ func askAll[T any](ctx context.Context, m *Monitor, call, service string, local 
 		return answer, err
 	}
 
-	answers := map[string]T{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for raftID, name := range m.cluster.NodeNames() {
-		calls.Go(func() {
-			answer, err := ask(raftID)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				missing = append(missing, name)
-			} else {
-				answers[name] = answer
-			}
-		})
+	names, answers := m.cluster.NodeNames(), map[string]T{}
+	byID := concurrent.AskAll(slices.Collect(maps.Keys(names)), ask)
+	for raftID, name := range names {
+		if answer, ok := byID[raftID]; ok {
+			answers[name] = answer
+		} else {
+			missing = append(missing, name)
+		}
 	}
-	calls.Wait()
 	slices.Sort(missing)
 	return answers, missing
 }

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/fsm"
@@ -30,7 +32,6 @@ import (
 // Log is the log of one cluster. All methods of a log and its members are safe for concurrent use.
 type Log struct {
 	clusterID string
-	running   sync.WaitGroup
 
 	mu      sync.Mutex // also protects the members
 	entries []*raft.Log
@@ -45,8 +46,7 @@ func New(clusterID string) *Log { return &Log{clusterID: clusterID, term: 1} }
 // Join starts a node that has applied the whole log. The first node is the leader. The URL is where the caller serves the API of
 // the node. Options can change the configuration, for example to wrap [node.Config.Log] with a fault.
 func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
-	ctx, stop := context.WithCancel(context.Background())
-	m := &Member{log: l, name: name, url: url, stop: stop}
+	m := &Member{log: l, name: name, url: url}
 	m.Machine = fsm.NewMachine(store.NewState(), m.ClusterID)
 	config := node.Config{
 		Name: name, Machine: m.Machine, Log: m, Peers: m, Admin: m, SaveUpload: saveUpload, Logger: slog.New(slog.DiscardHandler),
@@ -62,7 +62,7 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 		l.leader = m
 	}
 	m.catchUp()
-	l.running.Go(func() { m.Node.Run(ctx) })
+	m.stop = concurrent.Start(context.Background(), m.Node.Run)
 	return m
 }
 
@@ -84,7 +84,6 @@ func (l *Log) Close() {
 		m.Node.BeginShutdown()
 		m.stop()
 	}
-	l.running.Wait()
 }
 
 func (l *Log) all() []*Member {
@@ -132,7 +131,7 @@ type Member struct {
 
 	log       *Log
 	name, url string
-	stop      context.CancelFunc
+	stop      func()
 	handlers  sync.Map // by name of the call
 
 	applied  int       // number of entries
