@@ -51,10 +51,19 @@ func New(c Config) (*Server, error) {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Metrics = cmp.Or(c.Metrics, prometheus.NewRegistry())
-	handler, err := newHandler(c)
+	metrics, err := newMetrics(c.Metrics)
 	if err != nil {
 		return nil, err
 	}
+	handler := &handler{
+		node:    c.Node,
+		log:     c.Logger,
+		origins: nethttp.NewCrossOriginProtection(),
+		metrics: metrics,
+		// If one metric fails, show the others.
+		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
+	}
+	handler.router = handler.newRouter()
 	return &Server{
 		handler: handler,
 		http: &nethttp.Server{
@@ -105,23 +114,6 @@ type handler struct {
 	origins        *nethttp.CrossOriginProtection
 	metrics        *metrics
 	metricsHandler nethttp.Handler
-}
-
-func newHandler(c Config) (*handler, error) {
-	metrics, err := newMetrics(c.Metrics)
-	if err != nil {
-		return nil, err
-	}
-	h := &handler{
-		node:    c.Node,
-		log:     c.Logger,
-		origins: nethttp.NewCrossOriginProtection(),
-		metrics: metrics,
-		// If one metric fails, show the others.
-		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
-	}
-	h.router = h.newRouter()
-	return h, nil
 }
 
 // ServeHTTP answers a request.
