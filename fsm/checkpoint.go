@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/store"
@@ -37,7 +36,7 @@ func (m *Machine) RunCheckpoints(ctx context.Context, c Checkpoint) error {
 		start := time.Now()
 		if state := m.State(); state.Index != saved && m.Healthy() == nil {
 			if err := c.Save(state); err != nil {
-				return fmt.Errorf("write the checkpoint: %w", err)
+				return err
 			}
 			saved = state.Index
 		}
