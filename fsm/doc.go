@@ -2,12 +2,11 @@
 // result.
 //
 //   - operation.go: what a log entry contains, the list of operations, and their result
-//   - write.go, restore_step.go, cluster_events.go: the operations
+//   - write.go, restore.go, cluster_events.go: the operations
 //   - machine.go: how entries are applied and published
 //   - idempotency.go, history.go: what the state remembers of past writes
 //   - state_hash.go: the hashes with which nodes compare their states
-//   - snapshot.go, checkpoint.go: how the state gets to disk and to other nodes
-//   - backup.go, restore.go: how an operator saves, inspects and restores a snapshot
+//   - snapshot.go, checkpoint.go: how the state gets to disk, to other nodes and into a backup
 //
 // To apply an entry, the machine uses no clock, no random numbers and no map order. Whatever is not determined by the state
 // stands in the entry. The package does not use the network; package cluster commits the entries.

@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +12,9 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are staged
@@ -137,4 +141,167 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 			fault.ErrTimeout, stepPatience)
 	}
 	return Result{}, failure
+}
+
+const kindRestoreStep = 'R'
+
+// restoreStep is an operation of a restore.
+type restoreStep struct {
+	id     string // of the restore
+	kind   stepKind
+	number uint64 // of a chunk, from 0
+	data   []byte // of a chunk; for a commit, the SHA-256 of the whole snapshot
+	by     codec.Client
+}
+
+type stepKind uint64
+
+const (
+	stepChunk  stepKind = 1 // stages a chunk; chunk 0 begins a restore and aborts an unfinished one
+	stepCommit stepKind = 2 // replaces the state
+	stepAbort  stepKind = 3 // discards the chunks
+)
+
+func (s *restoreStep) fields(c *codec.Coder) {
+	codec.Text(c, 1, "id", &s.id)
+	codec.Number(c, 2, "kind", &s.kind)
+	codec.Number(c, 3, "number", &s.number)
+	codec.Bytes(c, 4, "data", &s.data)
+	codec.Sender(c, 5, "by", &s.by)
+}
+
+func (restoreStep) Keys() []string  { return nil }
+func (restoreStep) MinVersion() int { return 1 }
+
+// Idempotent returns false: a repeated step has no effect, but it fails if another restore has begun. [Restore] repeats steps
+// itself, so that it knows when the outcome is unknown.
+func (restoreStep) Idempotent() bool { return false }
+
+func (s restoreStep) Validate() error {
+	if !registry.ValidName(s.id) { // It is a part of the keys in the table.
+		return fmt.Errorf("%w: the ID %q of a restore", registry.ErrInvalid, s.id)
+	}
+	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
+		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
+	}
+	return nil
+}
+
+func (s restoreStep) Command() []byte { return command(kindRestoreStep, codec.Append(nil, s.fields)) }
+
+// decodeRestoreStep returns a step whose data is a part of b.
+func decodeRestoreStep(b []byte) (Operation, error) {
+	var s restoreStep
+	err := codec.Decode(b, s.fields)
+	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepAbort) {
+		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
+	}
+	return s, err
+}
+
+// commitsRestore reports whether an operation may replace the state.
+func commitsRestore(op Operation) bool {
+	s, ok := op.(restoreStep)
+	return ok && s.kind == stepCommit
+}
+
+func (s restoreStep) apply(t *txn) (_ Result, err error) {
+	staging := t.state.Restore()
+	switch last := staging.LastResult(); {
+	case s.kind == stepChunk:
+		staging, err = addChunk(staging, s)
+	case s.id == last.ID: // The step was repeated, because its result was lost.
+		return Result{Index: last.Index, Restored: true}, nil
+	case s.id != staging.ID():
+		err = errRestoreEnded(s.id)
+	case s.kind == stepAbort:
+		staging = staging.Discard()
+	default:
+		if err = s.commit(t); err == nil {
+			return Result{Restored: true}, nil
+		}
+		staging = staging.Discard()
+	}
+	store.Set(&t.state, staging)
+	return Result{}, err
+}
+
+// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again.
+func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
+	if err := s.Validate(); err != nil { // A snapshot could not hold such a chunk.
+		return staging, err
+	}
+	next := uint64(len(staging.Chunks()))
+	switch {
+	case s.id == staging.LastResult().ID:
+		return staging, fmt.Errorf("%w: restore %s is finished", fault.ErrConflict, s.id)
+	case s.id != staging.ID() && s.number > 0:
+		return staging, errRestoreEnded(s.id)
+	case s.id != staging.ID():
+	case s.number < next && bytes.Equal(s.data, staging.Chunks()[s.number]):
+		return staging, nil
+	case s.number != next:
+		return staging, fmt.Errorf("%w: got chunk %d instead of chunk %d", fault.ErrConflict, s.number, next)
+	case !staging.HasRoom(s.data):
+		return staging, fmt.Errorf("%w: a snapshot must not have more than %d bytes and %d chunks",
+			registry.ErrInvalid, MaxSnapshotSize, store.MaxStagedChunks)
+	}
+	return staging.Add(s.id, bytes.Clone(s.data)), nil // Raft may reuse the memory of the entry.
+}
+
+func errRestoreEnded(id string) error {
+	return fmt.Errorf("%w: restore %s is not in progress any more: it was aborted, or another restore has begun",
+		fault.ErrConflict, id)
+}
+
+// commit replaces the state with the staged snapshot. After an error it has changed nothing.
+func (s restoreStep) commit(t *txn) error {
+	backup, err := readStaged(&t.state, t.entry, s.data)
+	if err != nil {
+		return err
+	}
+	before, instances := t.state.Registry, backup.Registry.Len()
+	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
+	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
+	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
+	t.addEvents(store.ClusterEvent{
+		Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s %s", instances, s.by.UserAgent, s.by.Address),
+	})
+	return nil
+}
+
+// readStaged returns the state in the staged snapshot. All indexes in its registry are those of the entry.
+func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
+	sum := sha256.New()
+	var readers []io.Reader
+	for _, chunk := range state.Restore().Chunks() {
+		sum.Write(chunk) // never returns an error
+		readers = append(readers, bytes.NewReader(chunk))
+	}
+	if !bytes.Equal(sum.Sum(nil), checksum) {
+		return store.State{}, fmt.Errorf(
+			"%w: the staged snapshot has another checksum than the one that was sent; nothing was changed, try again", fault.ErrConflict)
+	}
+	txn := catalog.NewState().Txn()
+	txn.FinishRestore(e.index)
+	txn.SetTime(e.time())
+	loader := state.Loader()
+	loader.Registry.Visit = func(i *registry.Instance) {
+		i.CreateIndex, i.ModifyIndex, i.Incarnation = e.index, e.index, e.index
+		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
+		if i.Lease != nil {
+			i.LeaseIndex = e.index
+		}
+		for n := range i.Checks {
+			i.Checks[n].Preserved = false // The health checks decide it again.
+		}
+		txn.Restore(i)
+	}
+	backup, _, err := readSnapshot(io.MultiReader(readers...), loader)
+	if err != nil {
+		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
+	}
+	txn.RestoreRetained(backup.Registry.Retained())
+	backup.Registry = txn.Commit()
+	return backup, nil
 }

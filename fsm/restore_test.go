@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,12 +19,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
+	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/checkpoint"
 )
 
@@ -446,6 +449,335 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 		wantConsistent(t, m)
 		if diff := cmp.Diff(want, m.State().Registry.Retained()); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
+		}
+	}
+}
+
+func TestRestoreGivesSameStateOnAllNodes(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		log := drawRestores(t)
+		whole := newMachine()
+		whole.ApplyBatch(log)
+		wantConsistent(t, whole)
+		want := stateBytes(t, whole)
+
+		batches := newMachine()
+		applyInBatches(t, batches, log)
+		if !bytes.Equal(stateBytes(t, batches), want) {
+			t.Fatal("in other batches: another state")
+		}
+
+		at := rapid.IntRange(0, len(log)).Draw(t, "stop after")
+		stopped := newMachine()
+		stopped.ApplyBatch(log[:at])
+		restarted := NewMachine(throughFile(t, stopped.State()), stopped.clusterID)
+		applyInBatches(t, restarted, log)
+		if !bytes.Equal(stateBytes(t, restarted), want) || restarted.State().Hash() != whole.State().Hash() {
+			t.Fatal("replayed over a checkpoint: another state")
+		}
+
+		installed := newMachine()
+		installed.ApplyBatch(drawLog(t)[:1]) // whatever it held before
+		if err := installed.Restore(io.NopCloser(bytes.NewReader(stateBytes(t, stopped)))); err != nil {
+			t.Fatal(err)
+		}
+		wantConsistent(t, installed)
+		applyInBatches(t, installed, log[at:])
+		if !bytes.Equal(stateBytes(t, installed), want) {
+			t.Fatal("after a Raft snapshot in the middle: another state")
+		}
+	})
+}
+
+func TestRestoreCommitStampsNewIndexes(t *testing.T) {
+	for name, c := range map[string]struct{ backupFrom, index uint64 }{
+		"into a cluster that is ahead":  {1, 1000},
+		"into a cluster that is behind": {1_000_000, 40},
+	} {
+		t.Run(name, func(t *testing.T) {
+			backup := populated(t, c.backupFrom, 25)
+			m := newMachine()
+			mustApply(t, m, entryOf(c.index-2, writeOf(registerOp("service-00000", "i0", "another"), registerOp("gone", "i0", "1"))))
+			steps := stepsOf("r", backupOf(t, backup), 900)
+			commit := c.index + uint64(len(steps)) - 1
+
+			r := apply(t, m, c.index, steps...)
+			if want := (Result{Index: commit, Restored: true}); r.err != nil || !cmp.Equal(r.outcome, want) {
+				t.Fatalf("restored %+v with error %v, want %+v", r.outcome, r.err, want)
+			}
+			if diff := cmp.Diff(instancesOf(backup), instancesOf(m)); diff != "" {
+				t.Errorf("the instances (-backup +restored):\n%s", diff)
+			}
+			state := m.Catalog().State()
+			if state.Index() != commit {
+				t.Errorf("the state is at %d, want %d", state.Index(), commit)
+			}
+			for service := range state.Services() {
+				for i := range service.Instances() {
+					if i.CreateIndex != commit || i.ModifyIndex != commit || i.Incarnation != commit || service.Index() != commit {
+						t.Fatalf("instance %+v of a service at %d; all should be at %d", i, service.Index(), commit)
+					}
+				}
+			}
+			if m.State().ClusterID != "test-cluster" {
+				t.Error("the cluster has another id")
+			}
+			wantConsistent(t, m)
+			mustApply(t, m, entryOf(commit+1, writeOf(registerOp("service-00000", "i0", "after"))))
+			wantConsistent(t, m)
+		})
+	}
+}
+
+func TestReadersSeeTheOldStateUntilTheCommit(t *testing.T) {
+	m := newMachine()
+	mustApply(t, m, entryOf(1, writeOf(registerOp("gone", "i0", "1"), registerOp("service-00000", "i0", "old"))))
+	gone, kept, fresh := m.Catalog().
+		Subscribe("gone"),
+		m.Catalog().
+			Subscribe("service-00000"),
+		m.Catalog().
+			Subscribe("service-00001")
+	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 500)
+	apply(t, m, 2, steps[:len(steps)-1]...)
+	for name, s := range map[string]*catalog.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
+		select {
+		case <-s.C():
+			t.Errorf("the watcher of what will be %s was woken by a chunk", name)
+		default:
+		}
+	}
+	if hash, ok := m.HashAt(m.Applied()); !ok || hash != m.State().Hash() {
+		t.Errorf("the hash after the last chunk is %s, %t; want that of the state", hash, ok)
+	}
+	if before := m.Catalog().State(); before.Len() != 2 || before.Service("gone") == nil {
+		t.Fatalf("before the commit readers see %d instances; want the 2 old ones", before.Len())
+	}
+
+	apply(t, m, 100, steps[len(steps)-1])
+	for name, s := range map[string]*catalog.Subscription{"gone": gone, "kept": kept, "fresh": fresh} {
+		select {
+		case <-s.C():
+		default:
+			t.Errorf("the watcher of what is %s was not woken", name)
+		}
+	}
+	if after := m.Catalog().State(); after.Len() != 20 || after.Service("gone") != nil {
+		t.Errorf("after the commit readers see %d instances; want the 20 restored ones", after.Len())
+	}
+}
+
+func TestWritesBeforeCommitInOneBatchArePublished(t *testing.T) {
+	m := newMachine()
+	watcher := m.Catalog().Subscribe("short-lived")
+	steps := stepsOf("r", backupOf(t, newMachine()), 1<<10)
+	if len(steps) != 2 {
+		t.Fatalf("an empty snapshot has %d steps; want 2", len(steps))
+	}
+	m.ApplyBatch([]*raft.Log{
+		stepEntry(1, steps[0]),
+		entryOf(2, writeOf(registerOp("short-lived", "i0", "1"))),
+		stepEntry(3, steps[1]),
+		entryOf(4, writeOf(registerOp("orders", "i0", "1"))),
+	})
+	<-watcher.C()
+	if state := m.Catalog().State(); state.Len() != 1 || state.Service("orders").Index() != 4 || state.Index() != 4 {
+		t.Errorf("%d instances at index %d; want 1 at 4", state.Len(), state.Index())
+	}
+	wantConsistent(t, m)
+}
+
+func TestInvalidRestoreStepChangesNothing(t *testing.T) {
+	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 600)
+	commit := steps[len(steps)-1]
+	for name, c := range map[string]struct {
+		before []restoreStep
+		step   restoreStep
+		want   error
+	}{
+		"a chunk too early":                 {steps[:1], steps[2], fault.ErrConflict},
+		"another chunk of the same number":  {steps[:2], restoreStep{id: "r", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
+		"a later chunk without the first":   {nil, steps[1], fault.ErrConflict},
+		"a chunk of another restore":        {steps[:1], restoreStep{id: "s", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
+		"a commit of another restore":       {steps[:1], restoreStep{id: "s", kind: stepCommit, number: 1, data: commit.data}, fault.ErrConflict},
+		"a drop of another restore":         {steps[:1], restoreStep{id: "s", kind: stepAbort}, fault.ErrConflict},
+		"an empty chunk":                    {nil, restoreStep{id: "r", kind: stepChunk}, registry.ErrInvalid},
+		"a chunk too large":                 {nil, restoreStep{id: "r", kind: stepChunk, data: make([]byte, maxChunkSize+1)}, registry.ErrInvalid},
+		"a chunk of a restore that is done": {steps, steps[0], fault.ErrConflict},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine()
+			mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i0", "1"))))
+			apply(t, m, 2, c.before...)
+			before := m.current.Load()
+			r := apply(t, m, 100, c.step)
+			if !errors.Is(r.err, c.want) || fault.IsUnknown(r.err) {
+				t.Errorf("refused with %v, want %v", r.err, c.want)
+			}
+			after := m.current.Load()
+			if after.Hash() != before.Hash() || after.Restore().Hash() != before.Restore().Hash() || after.Registry.Index() != 100 {
+				t.Errorf("it changed something: staged %d chunks, then %d", len(before.Restore().Chunks()), len(after.Restore().Chunks()))
+			}
+			wantConsistent(t, m)
+		})
+	}
+}
+
+func TestCommitOfDamagedSnapshotDiscardsIt(t *testing.T) {
+	whole := backupOf(t, populated(t, 1, 20))
+	steps := stepsOf("r", whole, 600)
+	others := stepsOf("r", backupOf(t, populated(t, 1, 21)), 600)
+	flipped := bytes.Clone(whole)
+	flipped[len(flipped)/2] ^= 1
+	for name, c := range map[string][]restoreStep{
+		"a chunk is missing":       append(slices.Clone(steps[:len(steps)-2]), steps[len(steps)-1]),
+		"a bit was flipped":        append(slices.Clone(stepsOf("r", flipped, 600)[:len(steps)-1]), steps[len(steps)-1]),
+		"and its sum was sent too": stepsOf("r", flipped, 600),
+		"the sum is another's":     append(slices.Clone(others[:len(others)-1]), steps[len(steps)-1]),
+		"it is no snapshot":        stepsOf("r", []byte("no snapshot at all"), 600),
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine()
+			mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i0", "1"))))
+			before := m.Catalog().State().Service("orders")
+			r := apply(t, m, 2, c...)
+			if !errors.Is(r.err, fault.ErrConflict) || r.outcome.Restored {
+				t.Fatalf("committed with %+v, error %v; want ErrConflict", r.outcome, r.err)
+			}
+			if m.Catalog().State().Service("orders") != before || m.current.Load().Restore().ID() != "" {
+				t.Error("something was changed, or is still staged")
+			}
+			wantConsistent(t, m)
+			if r := apply(t, m, 200, stepsOf("s", whole, 600)...); r.err != nil {
+				t.Errorf("the next restore failed: %v", r.err)
+			}
+		})
+	}
+}
+
+func TestRepeatedRestoreStepsHaveNoEffect(t *testing.T) {
+	m := newMachine()
+	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 600)
+	index := uint64(10)
+	var restored Result
+	for _, s := range steps {
+		for range 2 {
+			r := apply(t, m, index, s)
+			if r.err != nil {
+				t.Fatalf("step %d: %v", s.number, r.err)
+			}
+			restored, index = r.outcome, index+1
+		}
+	}
+	if want := (Result{Index: index - 2, Restored: true}); !cmp.Equal(restored, want) {
+		t.Errorf("the second answer is %+v, the first was %+v", restored, want)
+	}
+	if r := apply(t, m, index, restoreStep{id: "r", kind: stepAbort}); r.err != nil || !cmp.Equal(r.outcome, restored) {
+		t.Errorf("giving it up afterwards says %+v, error %v; it went through", r.outcome, r.err)
+	}
+	if m.Catalog().State().Len() != 20 {
+		t.Error("it did not stay")
+	}
+}
+
+func TestNewRestoreDiscardsUnfinishedOne(t *testing.T) {
+	m := newMachine()
+	snapshot := backupOf(t, populated(t, 1, 20))
+	first, second := stepsOf("first", snapshot, 600), stepsOf("second", snapshot, 500)
+	apply(t, m, 1, first[:3]...)
+	apply(t, m, 10, second[0])
+	if s := m.current.Load().Restore(); s.ID() != "second" || len(s.Chunks()) != 1 {
+		t.Fatalf("%d chunks of %q are staged; want 1 of second", len(s.Chunks()), s.ID())
+	}
+	if r := apply(t, m, 20, first[3]); !errors.Is(r.err, fault.ErrConflict) {
+		t.Errorf("the first goes on, with error %v; want ErrConflict", r.err)
+	}
+	if r := apply(t, m, 30, second[1:]...); r.err != nil {
+		t.Error(r.err)
+	}
+}
+
+func TestStagedSnapshotHasASizeLimit(t *testing.T) {
+	s := newMachine().current.Load().Restore()
+	chunk := make([]byte, maxChunkSize)
+	small := s
+	for range store.MaxStagedChunks {
+		small = small.Add("r", chunk[:1])
+	}
+	if _, err := addChunk(small, restoreStep{id: "r", kind: stepChunk, number: store.MaxStagedChunks, data: chunk[:1]}); !errors.Is(
+		err,
+		registry.ErrInvalid,
+	) {
+		t.Errorf("chunk %d is staged, with error %v; want ErrInvalid", store.MaxStagedChunks, err)
+	}
+	large := s
+	for large.Size()+maxChunkSize <= MaxSnapshotSize {
+		large = large.Add("r", chunk) // one chunk's memory, many times
+	}
+	if _, err := addChunk(large, restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(
+		err,
+		registry.ErrInvalid,
+	) {
+		t.Errorf("beyond %d bytes a chunk is staged, with error %v; want ErrInvalid", MaxSnapshotSize, err)
+	}
+}
+
+func TestStagedChunkIsACopy(t *testing.T) {
+	m := newMachine()
+	entry := stepEntry(1, stepsOf("r", backupOf(t, populated(t, 1, 20)), 600)[0])
+	mustApply(t, m, entry)
+	clear(entry.Data) // Raft may use the memory again
+	wantConsistentStaging(t, m)
+}
+
+func wantConsistentStaging(t *testing.T, m *Machine) {
+	t.Helper()
+	s := m.current.Load().Restore()
+	again := s.Discard()
+	for _, chunk := range s.Chunks() {
+		again = again.Add(s.ID(), chunk)
+	}
+	if again.Hash() != s.Hash() {
+		t.Error("the chunks have changed since they were staged")
+	}
+}
+
+func TestRestoreStepRoundTrip(t *testing.T) {
+	want := restoreStep{id: "r", kind: stepCommit, number: 1 << 40, data: []byte{0, 1, 2}}
+	entry := stepEntry(7, want).Data
+	c, err := decodeEntry(entry)
+	if err != nil || !cmp.Equal(c.operations, []Operation{want}, cmp.AllowUnexported(want)) {
+		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
+	}
+	for name, s := range map[string]restoreStep{"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1}} {
+		if _, err := decodeEntry(stepEntry(7, s).Data); !errors.Is(err, errUnreadable) {
+			t.Errorf("a step %s: error %v; want errUnreadable", name, err)
+		}
+	}
+}
+
+func TestRestoredInstanceSupersedesNoProcess(t *testing.T) {
+	m, op := newMachine(), registerOp("orders", "i1", "1")
+	op.Instance.RegistrationID = "stopped"
+	mustApply(t, m, entryOf(1, writeOf(op)))
+	apply(t, m, 2, stepsOf("restore", backupOf(t, m), 1000)...)
+	if m.Catalog().State().Service("orders").Get("i1").Supersedes("running") {
+		t.Error("a process that started after the snapshot would stop its heartbeats")
+	}
+}
+
+// Pending operations on leases from before the restore must not affect the restored leases.
+func TestRestoreRenewsLeases(t *testing.T) {
+	source := newMachine()
+	leased := registerOp("orders", "i1", "1")
+	leased.Instance.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
+	mustApply(t, source, entryOf(5, writeOf(leased, registerOp("orders", "i2", "1"))))
+	m := newMachine()
+	apply(t, m, 10, stepsOf("r", backupOf(t, source), 100)...)
+	state := m.Catalog().State()
+	for id, want := range map[string]uint64{"i1": state.Index(), "i2": 0} {
+		if i, err := state.Instance("orders", id); err != nil || i.LeaseIndex != want {
+			t.Errorf("%s has the lease %+v, want %d; error %v", id, i, want, err)
 		}
 	}
 }

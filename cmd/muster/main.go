@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"syscall"
 
@@ -159,4 +161,48 @@ func usageLine(cmd *cobra.Command) string { return cmd.Parent().CommandPath() + 
 func invalidName(argument, value string) error {
 	return usagef("%s: %q is not a valid name: use 1 to %d characters of A-Z a-z 0-9 . _ : - /, not starting with a dot",
 		argument, value, registry.MaxNameBytes)
+}
+
+// build describes how this program was built.
+type build struct {
+	Version  string `json:"version"`
+	Revision string `json:"revision,omitempty"` // empty if built outside of a repository
+	Go       string `json:"go"`
+	Platform string `json:"platform"`
+}
+
+func currentBuild() build {
+	b := build{Version: "(devel)", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return b
+	}
+	if info.Main.Version != "" {
+		b.Version = info.Main.Version
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			b.Revision = s.Value
+		}
+	}
+	return b
+}
+
+func (b build) String() string {
+	if b.Revision == "" {
+		return fmt.Sprintf("muster %s (%s, %s)", b.Version, b.Go, b.Platform)
+	}
+	return fmt.Sprintf("muster %s (%s, %s, %s)", b.Version, b.Revision, b.Go, b.Platform)
+}
+
+func (p *program) version() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Show the version of this program",
+		Args:  exactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			b := currentBuild()
+			return p.print(b, b.String()+"\n")
+		},
+	}
 }

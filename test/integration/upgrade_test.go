@@ -27,8 +27,8 @@ var (
 	}}
 	newerVersion = append([]patch.SourceChange{
 		{File: "fsm/operation.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
-		{File: "store/checkpoint/buckets.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
-		{File: "store/checkpoint/buckets.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
+		{File: "store/checkpoint/checkpoint.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
+		{File: "store/checkpoint/checkpoint.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
 	}, olderVersion...)
 )
 

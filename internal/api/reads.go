@@ -1,0 +1,230 @@
+package api
+
+import (
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// ServiceList answers GET /v1/services.
+type ServiceList struct {
+	Index    uint64           `json:"index"` // of the whole state
+	Services []ServiceSummary `json:"services"`
+}
+
+// ServiceSummary counts the instances of a service that match the query.
+type ServiceSummary struct {
+	Name        string   `json:"name"`
+	Instances   int      `json:"instances"`
+	Healthy     int      `json:"healthy"` // the instances that a discovery returns by default
+	Tags        []string `json:"tags"`    // of all instances, sorted, without duplicates
+	ModifyIndex uint64   `json:"modify_index"`
+
+	// These and Healthy add up to Instances.
+	Unhealthy   int `json:"unhealthy"`
+	Unknown     int `json:"unknown"`
+	Maintenance int `json:"maintenance"` // with any status
+
+	// These are parts of Healthy.
+	Warning   int `json:"warning"` // a check warns, and the instance is not preserved
+	Preserved int `json:"preserved"`
+
+	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
+	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
+}
+
+// ZoneSummary counts the instances of a [ServiceSummary] in one zone.
+type ZoneSummary struct {
+	Instances int `json:"instances"`
+	Healthy   int `json:"healthy"`
+}
+
+// DiscoverResponse answers GET /v1/services/{service}.
+type DiscoverResponse struct {
+	Index     uint64               `json:"index"` // of the service's last change
+	Service   string               `json:"service"`
+	Instances []*registry.Instance `json:"instances"` // ordered by id
+
+	Preserved *Preservation `json:"preserved,omitempty"` // nil if no instance is preserved
+}
+
+// Preservation explains that instances without answers stay healthy, because too many stopped answering at once.
+type Preservation struct {
+	Reason string `json:"reason"`
+}
+
+// StatusAny in a [Query] selects instances of every status, including those in maintenance.
+const StatusAny registry.Status = "any"
+
+// Query selects instances and the consistency of a read. The zero Query selects the healthy instances that are not in
+// maintenance.
+type Query struct {
+	Status       registry.Status   // empty for healthy instances that are not in maintenance
+	Tags         []string          // all must match
+	Zone         string            //
+	Metadata     map[string]string // all must match
+	Filter       string            // expression over the fields of an instance
+	Linearizable bool              // the response includes all writes that were acknowledged before
+	MaxStale     time.Duration     // maximum age of the state; 0 for any
+}
+
+func (q Query) values() url.Values {
+	v := queryOf(map[string]string{ParamStatus: string(q.Status), ParamZone: q.Zone, ParamFilter: q.Filter})
+	for _, tag := range q.Tags {
+		v.Add(ParamTag, tag)
+	}
+	for key, value := range q.Metadata {
+		v.Set(ParamMeta+key, value)
+	}
+	if q.Linearizable {
+		v.Set(ParamConsistency, Linearizable)
+	}
+	if q.MaxStale > 0 {
+		v.Set(ParamMaxStale, q.MaxStale.String())
+	}
+	return v
+}
+
+func (q Query) read(path string) request {
+	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, sessionRead: true}
+	if q.Linearizable {
+		r.timeout = leaderTimeout
+	}
+	return r
+}
+
+// ListServices returns a summary of all services. It ignores the status in the query.
+func ListServices(q Query) Call[ServiceList] {
+	q.Status = ""
+	return Call[ServiceList]{q.read(PathServices)}
+}
+
+// Discover returns the instances of a service.
+func Discover(service string, q Query) Call[DiscoverResponse] {
+	return validated(q.read(PathService(service)), func(d DiscoverResponse) bool {
+		return d.Service == service && !slices.Contains(d.Instances, nil)
+	})
+}
+
+// History answers GET .../history of an instance.
+type History struct {
+	Transitions []Transition `json:"transitions"` // newest first
+}
+
+// TransitionList answers GET /v1/transitions.
+type TransitionList struct {
+	Index       uint64       `json:"index"`          // of the whole state
+	Transitions []Transition `json:"transitions"`    // newest first
+	More        bool         `json:"more,omitempty"` // older transitions match too, but exceed [ParamLimit]
+
+	// CompleteSince is when the history begins, because older transitions were removed. It is nil if nothing is missing.
+	CompleteSince *time.Time `json:"complete_since,omitempty"`
+}
+
+// Transition is a change of an instance's status. From and To are "absent", "healthy", "unhealthy", "unknown" or
+// "maintenance". They are equal if only the registration has changed, such as the port, or the reason of a maintenance.
+type Transition struct {
+	Service string    `json:"service"`
+	ID      string    `json:"id"`
+	Index   uint64    `json:"index"`
+	Time    time.Time `json:"time"` // by the clock of the leader
+	From    string    `json:"from"`
+	To      string    `json:"to"`
+	Cause   Cause     `json:"cause"`
+}
+
+// Cause explains a [Transition].
+type Cause struct {
+	Rule     string   `json:"rule"`         // such as "registered" or "lease_expired"
+	Evidence string   `json:"evidence"`     // for example the output of a check, shortened; can be empty
+	By       *Origin  `json:"by,omitempty"` // who requested it; nil if the registry decided it
+	SeenBy   []string `json:"seen_by"`      // nodes that observed it; empty if a client caused the transition
+	Term     uint64   `json:"term"`         // of the leader that proposed it
+}
+
+// Origin tells who sent a request.
+type Origin struct {
+	Address   string `json:"address"`              // IP address
+	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
+}
+
+// GetHistory returns the status history of an instance. Only the consistency in the query applies.
+func GetHistory(service, id string, q Query) Call[History] {
+	return Call[History]{Query{Linearizable: q.Linearizable}.read(PathHistory(service, id))}
+}
+
+// TransitionQuery selects transitions. Zero fields select all.
+type TransitionQuery struct {
+	Service, ID  string
+	Since, Until string // see [ParamSince]
+	Limit        int    // 0 for the default of the server
+	Linearizable bool
+}
+
+// GetTransitions returns the transitions of many instances.
+func GetTransitions(q TransitionQuery) Call[TransitionList] {
+	r := Query{Linearizable: q.Linearizable}.read(PathTransitions)
+	selection := map[string]string{ParamService: q.Service, ParamID: q.ID, ParamSince: q.Since, ParamUntil: q.Until}
+	maps.Copy(r.query, queryOf(selection))
+	if q.Limit > 0 {
+		r.query.Set(ParamLimit, strconv.Itoa(q.Limit))
+	}
+	return Call[TransitionList]{r}
+}
+
+// CallReport counts the calls of one client to one service in a period that ends now.
+type CallReport struct {
+	From      string            `json:"from"`
+	To        string            `json:"to"`
+	Period    registry.Duration `json:"period"`
+	Count     uint64            `json:"count"`
+	Failed    uint64            `json:"failed,omitempty"` // a part of Count
+	Latencies []LatencyBucket   `json:"latencies,omitempty"`
+}
+
+// LatencyBucket counts the calls that took at most UpTo and are in no lower bucket.
+type LatencyBucket struct {
+	UpTo  registry.Duration `json:"up_to"`
+	Count uint64            `json:"count"`
+}
+
+// CallList answers GET /v1/calls.
+type CallList struct {
+	Window       string        `json:"window"`        // how long reports are kept
+	Calls        []CallSummary `json:"calls"`         // sorted by From and To
+	MissingNodes []string      `json:"missing_nodes"` // labels of the nodes that did not answer
+}
+
+// CallSummary describes the calls of all clients with one name to one service.
+type CallSummary struct {
+	From   string            `json:"from"`
+	To     string            `json:"to"`
+	Rate   float64           `json:"rate"`   // calls per second
+	Failed float64           `json:"failed"` // share, 0 to 1
+	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
+}
+
+// WatcherList answers GET /v1/services/{service}/watchers.
+type WatcherList struct {
+	Watchers     []WatcherCount `json:"watchers"`      // sorted by Name and Node
+	MissingNodes []string       `json:"missing_nodes"` // labels of the nodes that did not answer
+}
+
+// WatcherCount counts the open watches of all clients with one name on one node.
+type WatcherCount struct {
+	Name  string `json:"name"`
+	Count int    `json:"count"`
+	Node  string `json:"node"` // label
+}
+
+// ReportCalls sends call reports without heartbeats. It is not idempotent: a repeated report would count twice.
+func ReportCalls(reports ...CallReport) Call[HeartbeatResponse] {
+	r := command(http.MethodPost, PathHeartbeats, HeartbeatRequest{Calls: reports})
+	r.timeout = localTimeout
+	return Call[HeartbeatResponse]{r}
+}
