@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-
 	"github.com/hashicorp/memberlist"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 // udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.

@@ -10,14 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
-	"github.com/musterhq/muster/internal/api"
-
 	"github.com/hashicorp/raft"
 	"github.com/oklog/ulid/v2"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 )

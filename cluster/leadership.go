@@ -7,10 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 )
 

@@ -9,11 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 )
 

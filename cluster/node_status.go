@@ -9,14 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/diskspace"
 )
 

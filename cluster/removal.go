@@ -12,10 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store"

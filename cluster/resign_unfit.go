@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/musterhq/muster/internal/fault"
 )
 

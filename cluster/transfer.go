@@ -11,12 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/api"
-
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/internal/fault"
 )
 

@@ -9,17 +9,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
-	"golang.org/x/sync/singleflight"
-
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"

@@ -13,12 +13,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 )

@@ -12,14 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"

@@ -14,12 +14,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/cluster"
-
-	"github.com/spf13/cobra"
-
 	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"

@@ -8,13 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/metric"
-
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/internal/pause"
 )
 

@@ -15,13 +15,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )

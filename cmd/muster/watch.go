@@ -11,12 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"

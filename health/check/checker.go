@@ -6,9 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // The calls between nodes, and the methods that answer them.

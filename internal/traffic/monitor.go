@@ -10,9 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // The calls between nodes. The request is the name of a service, and the answer is JSON.

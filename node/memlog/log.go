@@ -17,12 +17,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
