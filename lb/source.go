@@ -34,7 +34,7 @@ type Watcher interface {
 const pollInterval = time.Second
 
 // Watch watches a service of a source. A source that is no [Watcher] is polled every second. Errors mean the same as those
-// of a [Source].
+// of a [Source], and come without instances.
 //
 // An instance of a Watcher can be called only if both the snapshot and Discover have it. So a source can embed another one
 // and override only Discover, for example to leave out instances. If Discover does not know the instances, those of the
@@ -48,6 +48,8 @@ func Watch(ctx context.Context, source Source, service string) iter.Seq2[registr
 		for snapshot, err := range watcher.Watch(ctx, service) {
 			if err == nil {
 				snapshot.Instances = discovered(ctx, source, service, snapshot.Instances)
+			} else {
+				snapshot.Instances = nil
 			}
 			if !yield(snapshot, err) {
 				return
@@ -61,6 +63,9 @@ func poll(ctx context.Context, source Source, service string) iter.Seq2[registry
 		for {
 			snapshot := registry.Snapshot{Service: service}
 			instances, err := source.Discover(ctx, service)
+			if err != nil {
+				instances = nil
+			}
 			for _, i := range instances {
 				snapshot.Instances = append(snapshot.Instances, asHealthy(i))
 			}

@@ -3,6 +3,7 @@ package lb_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -109,6 +110,38 @@ func TestFilterUsesEjectedInstances(t *testing.T) {
 		}
 		if _, err := s.Acquire(t.Context(), lb.Query{Filter: `"v2" in tags`}); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// emptySource says that no instance is healthy, and returns the unhealthy one with that error.
+type emptySource struct{}
+
+func (emptySource) Discover(context.Context, string) ([]registry.Instance, error) {
+	return []registry.Instance{{ID: "a", Status: registry.Unhealthy}}, registry.ErrNoHealthyInstances
+}
+
+// emptiedWatcher yields the instances of another source, and then the same with an error that says that there are none.
+type emptiedWatcher struct{ lb.Source }
+
+func (w emptiedWatcher) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		instances, err := w.Discover(ctx, service)
+		if snapshot := (registry.Snapshot{Instances: instances}); yield(snapshot, err) && yield(snapshot, registry.ErrNoHealthyInstances) {
+			<-ctx.Done()
+		}
+	}
+}
+
+func TestErrorOfASourceWithoutInstancesEmptiesTheService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, source := range []lb.Source{emptySource{}, emptiedWatcher{lb.Local(newRegistry(t, "a"))}} {
+			s := newBalancer(t, "round-robin", source).Service("payments")
+			_, _ = s.Acquire(t.Context(), lb.Query{}) // starts the watch
+			synctest.Wait()
+			if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
+				t.Errorf("%T: %v, want %v", source, err, registry.ErrNoHealthyInstances)
+			}
 		}
 	})
 }

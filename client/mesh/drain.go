@@ -48,12 +48,12 @@ func (s poolSource) Watch(ctx context.Context, service string) iter.Seq2[registr
 			if !ok || !yield(snapshot, err) {
 				return
 			}
-			if err != nil {
-				continue
+			if err != nil && !errors.Is(err, registry.ErrServiceNotFound) && !errors.Is(err, registry.ErrNoHealthyInstances) {
+				continue // The last instances stay in use.
 			}
 			idle := s.pools.update(service, snapshot.Instances, true)
 			w.markCurrent()
-			if len(idle) > 0 {
+			if _, watched := s.Source.(lb.Watcher); watched && len(idle) > 0 { // A poll confirms nothing.
 				old, next := w, s.startWatch(ctx, service)
 				draining.Go(func() { old.drain(ctx, idle, next) })
 				w = next

@@ -230,3 +230,30 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	}
 	checkNothingInFlight(t, tr)
 }
+
+// polledFunc is a source that can only be polled.
+type polledFunc func() ([]registry.Instance, error)
+
+func (f polledFunc) Discover(context.Context, string) ([]registry.Instance, error) { return f() }
+
+// A source like DNS may return other instances each time.
+func TestRemovalDoesNotShortenThePauseBetweenPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		polls, pools, began := 0, newPools(defaultBase()), time.Now()
+		source := polledFunc(func() ([]registry.Instance, error) {
+			if polls > 0 {
+				pools.acquire(endpoint{"payments", "127.0.0.1", polls}) // A request waits for the instance that is removed now.
+			}
+			polls++
+			return []registry.Instance{{Address: "127.0.0.1", Port: polls}}, nil
+		})
+		for range (poolSource{source, pools}).Watch(t.Context(), "payments") {
+			if polls == 5 {
+				break
+			}
+		}
+		if took := time.Since(began); took != 4*time.Second {
+			t.Errorf("five polls took %s, want 4s", took)
+		}
+	})
+}

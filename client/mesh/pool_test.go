@@ -54,11 +54,11 @@ func TestRunningCallSurvivesRemoval(t *testing.T) {
 type addressSource struct{ registry *registry.Registry }
 
 func (s addressSource) Discover(_ context.Context, service string) (addresses []registry.Instance, _ error) {
-	instances, _ := s.registry.Discover(service)
+	instances, err := s.registry.Discover(service)
 	for _, i := range instances {
 		addresses = append(addresses, registry.Instance{Address: i.Address, Port: i.Port})
 	}
-	return addresses, nil
+	return addresses, err
 }
 
 func TestPoolOfPolledInstanceWithoutServiceIsClosed(t *testing.T) {
