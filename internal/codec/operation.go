@@ -19,6 +19,8 @@ func OperationFields(c *Coder, op *operation.Operation) {
 	switch {
 	case !c.decoding && len(c.out) == start:
 		panic(fmt.Sprintf("codec: unknown operation %T", *op))
+	case c.at.number != 0 && *op != nil:
+		c.fail(fmt.Errorf("byte %d: there is a second operation", c.at.start))
 	case c.at.number != 0:
 		c.fail(fmt.Errorf("byte %d: the operation has the unknown kind %d", c.at.start, c.at.number))
 	case *op == nil:
@@ -88,7 +90,7 @@ func kind[T operation.Operation](c *Coder, number protowire.Number, op *operatio
 	switch o, ok := (*op).(T); {
 	case !c.decoding && ok:
 		c.writeMessage(number, func() { fields(o) })
-	case c.reads(number, "operation", protowire.BytesType):
+	case *op == nil && c.reads(number, "operation", protowire.BytesType):
 		c.readMessage("operation", func() { o = fields(o) })
 		*op = o
 	}
