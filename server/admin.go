@@ -14,27 +14,27 @@ import (
 // admin implements [node.Admin]. The member changes the cluster; the server adds what it knows to the descriptions.
 type admin struct {
 	*cluster.Member
-	*Server
+	server *Server
 }
 
 // Cluster implements [node.Admin]. It asks each node for its status.
 func (a admin) Cluster(ctx context.Context) api.Cluster {
-	nodes, health, events := a.member.Nodes(ctx), a.health(ctx), a.machine.ClusterEvents()
+	nodes, health, events := a.Nodes(ctx), a.server.health(ctx), a.server.machine.ClusterEvents()
 	c := api.Cluster{
-		ID:          a.member.ClusterID(),
-		Leader:      a.member.LeaderName(),
-		Term:        a.member.Term(),
-		CommitIndex: a.machine.Applied(),
-		Writes:      a.writes(),
+		ID:          a.ClusterID(),
+		Leader:      a.LeaderName(),
+		Term:        a.Term(),
+		CommitIndex: a.server.machine.Applied(),
+		Writes:      a.server.writes(),
 		Nodes:       nodes,
 		Elections:   events.Elections(),
-		LeaderSince: a.leaderSince(events),
-		StateCheck:  a.lastStateCheck(),
+		LeaderSince: a.server.leaderSince(events),
+		StateCheck:  a.server.lastStateCheck(),
 	}
 	if health != nil {
 		c.FailureTolerance = health.FailureTolerance
 	}
-	leader, _ := a.member.Leader()
+	leader, _ := a.Leader()
 	for i, node := range nodes {
 		c.Nodes[i].Health, c.Nodes[i].HealthSince = nodeHealth(node, health, events)
 		c.Nodes[i].Elections = events.ElectionsOf(node.RaftID)

@@ -25,11 +25,11 @@ const (
 
 // Diagnose measures the disk of this node and contacts the ports of all other nodes. It takes up to 3 s and needs no leader.
 func (a admin) Diagnose(ctx context.Context) api.Diagnosis {
-	usage := a.disk.Latest()
+	usage := a.server.disk.Latest()
 	d := api.Diagnosis{DiskFree: usage.Free, DiskReserve: usage.Reserve, DiskFull: usage.Low}
 	var probing sync.WaitGroup
-	probing.Go(func() { d.Links = a.member.ProbeLinks(ctx) })
-	duration, err := a.measureSync(ctx)
+	probing.Go(func() { d.Links = a.ProbeLinks(ctx) })
+	duration, err := a.server.measureSync(ctx)
 	d.DiskSync = registry.Duration(duration)
 	if err != nil {
 		d.DiskError = err.Error()
