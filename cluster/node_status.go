@@ -126,13 +126,10 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 	return nodes
 }
 
-// StateUnknown is the [api.Node.State] of a node that does not answer.
-const StateUnknown = "unknown"
-
 // describe returns what Raft and gossip know of a server.
 func (d *directory) describe(s raft.Server) api.Node {
 	at := serverOf(s)
-	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: StateUnknown, GossipState: "dead"}
+	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: api.StateUnknown, GossipState: "dead"}
 	if s.Suffrage == raft.Voter {
 		node.Role = "voter"
 	}

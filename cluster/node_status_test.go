@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -44,7 +45,7 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 		other.stop()
 		testutil.Eventually(t, testTimeout, func() error {
 			for _, n := range leader.Nodes(t.Context()) {
-				if n.RaftID == other.RaftID() && (n.GossipState != "dead" || n.State != StateUnknown || n.ID != other.config.Name) {
+				if n.RaftID == other.RaftID() && (n.GossipState != "dead" || n.State != api.StateUnknown || n.ID != other.config.Name) {
 					return fmt.Errorf("a dead node is shown as %+v", n)
 				}
 			}

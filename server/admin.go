@@ -84,7 +84,7 @@ func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
 // nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
 // leader, health is nil, and the health depends on whether the node answers this one.
 func nodeHealth(node api.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
-	answers := node.State != cluster.StateUnknown
+	answers := node.State != api.StateUnknown
 	if health == nil && answers || health != nil && slices.Contains(health.Healthy, node.RaftID) {
 		return api.NodeHealthy, time.Time{}
 	}

@@ -225,7 +225,7 @@ func (p *program) runLiveDemo(ctx context.Context, cluster *demo.Cluster, sample
 	}
 	samples.StopCalls()
 	stats := samples.Stats(statsWindow)
-	d.eventf("Stopped after %s, of which %d failed.", countOf(stats.Calls, "call"), stats.Failed)
+	d.eventf("Stopped after %s; %d failed.", countOf(stats.Calls, "call"), stats.Failed)
 	if stats.LastError != nil {
 		d.eventf("The last error: %v", stats.LastError)
 	}

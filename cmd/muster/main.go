@@ -85,8 +85,8 @@ func (p *program) root(started *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
 		Short: "Muster is a distributed service registry",
-		Long: `Muster is a distributed service registry. Three or five nodes replicate which instances of which services exist and
-whether they are healthy. Services register with any node, and clients discover them on any node.
+		Long: `Muster is a distributed service registry. Three or five nodes replicate the instances of all services and
+their health. Services register with any node, and clients discover them on any node.
 
 Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
 Flags override the environment, and the environment overrides the file.

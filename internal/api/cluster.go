@@ -75,6 +75,9 @@ type Node struct {
 	DiskReserve uint64    `json:"disk_reserve,omitempty"` // free bytes below which the node refuses writes
 }
 
+// StateUnknown is the [Node.State] of a node that does not answer.
+const StateUnknown = "unknown"
+
 // The values of [Node.Health].
 const (
 	NodeHealthy     = "healthy"

@@ -99,7 +99,7 @@ func TestDemoLosesNoCall(t *testing.T) {
 	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
 	d.press("r", "is back")
 	d.waitForStatus("payments-1", registry.Healthy)
-	d.press("q", `Stopped after \d+ calls, of which 0 failed`)
+	d.press("q", `Stopped after \d+ calls; 0 failed`)
 	if err := errors.Join(d.command.Wait(), d.checkCleanup(t.Context())); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
 	}

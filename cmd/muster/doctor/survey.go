@@ -71,7 +71,7 @@ type node struct {
 }
 
 // running reports whether the node answers this machine or another node.
-func (n *node) running() bool { return n.err == nil || n.State != "unknown" }
+func (n *node) running() bool { return n.err == nil || n.State != api.StateUnknown }
 
 func takeSurvey(ctx context.Context, addresses []string) (*survey, error) {
 	s := &survey{seeds: make([]seed, len(addresses))}
