@@ -34,6 +34,7 @@ func TestDevRunsCluster(t *testing.T) {
 		examples = append(examples[2:], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
 	}
 	for _, example := range examples {
+		run(t, addresses[2], "services --consistent").wantSuccess() // The examples read there, and a follower may be behind.
 		if line, ok := strings.CutPrefix(example, "muster "); ok {
 			runProgram(t, program{}, line).wantSuccess()
 			continue

@@ -37,9 +37,15 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			term := clusterAt(t, between).Term
 			service := strings.ReplaceAll(cut.name, " ", "-")
 			put := func(id string) testcluster.Response {
-				return do(t, http.MethodPut, follower.HTTP+api.PathInstance(service, id), `{"address": "10.0.0.8", "port": 80}`)
+				t.Helper()
+				response := do(t, http.MethodPut, follower.HTTP+api.PathInstance(service, id), `{"address": "10.0.0.8", "port": 80}`)
+				if response.Status != http.StatusCreated {
+					t.Fatalf("a write through %s returned %d %s, want 201", follower.Name, response.Status, response.Body)
+				}
+				return response
 			}
 			put("before")
+			testcluster.AwaitWrites(t, follower.HTTP)
 			sdk, err := client.New(client.Config{Addrs: []string{follower.HTTP, between.HTTP}, InOrder: true})
 			if err != nil {
 				t.Fatal(err)
@@ -60,9 +66,6 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			})
 
 			response := put("meanwhile")
-			if response.Status != http.StatusCreated {
-				t.Fatalf("a write through %s returned %d %s, want 201", follower.Name, response.Status, response.Body)
-			}
 			// The client moves from the node that does not receive the write.
 			poll(t, func(ctx context.Context) error {
 				found, err := sdk.Discover(ctx, service)

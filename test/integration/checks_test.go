@@ -48,6 +48,7 @@ func checkFailingInstances(t testing.TB) time.Duration {
 		registerChecked(n, ids[n], servers[n].Listener.Addr().String())
 	}
 	registerChecked(0, "registry", c.Nodes[0].HTTPAddr())
+	testcluster.AwaitWrites(t, c.URLs()...)
 	waitForHealthy := func(nodes []int, want ...string) {
 		t.Helper()
 		waitFor(t, func(context.Context) error {

@@ -169,12 +169,22 @@ func readmeCommands(t *testing.T) (commands []readmeCommand) {
 	return commands
 }
 
+// plainRead matches the commands of README.md that may miss the write before them. A script, unlike a person, can be faster than
+// a follower.
+var plainRead = regexp.MustCompile(`^curl -s \S+/v1/services/\w+$|^muster watch `)
+
+// awaitWrites is a command that waits until the running nodes have applied all acknowledged writes.
+const awaitWrites = "curl -s 'http://127.0.0.1:{7300,7310,7320}/v1/services?consistency=linearizable' >/dev/null\n"
+
 // TestReadme runs the commands of README.md in one shell, with the cluster of scripts/cluster.sh.
 func TestReadme(t *testing.T) {
 	commands := readmeCommands(t)
 	dir, replacePorts := startClusterScript(t)
 	var script strings.Builder
 	for n, c := range commands {
+		if plainRead.MatchString(c.line) {
+			script.WriteString(replacePorts.Replace(awaitWrites))
+		}
 		fmt.Fprintf(&script, "echo '@@@ %d'\n%s\n", n, strings.ReplaceAll(replacePorts.Replace(c.line), "/tmp/muster", dir))
 	}
 	shell := exec.CommandContext(t.Context(), "bash", "-c", strings.ReplaceAll(script.String(), "bin/muster", "muster"))

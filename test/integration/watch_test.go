@@ -181,6 +181,7 @@ func startBlockedWatches(t testing.TB, c *testcluster.Cluster, count int) {
 		large.ID = fmt.Sprint("l", n)
 		retry(t, c.URL(0), api.Register(large))
 	}
+	testcluster.AwaitWrites(t, c.URLs()...)
 	for n := range count {
 		dialWatch(t, c, n, "service=payments&service=large")
 	}

@@ -42,6 +42,7 @@ func newEnvironment(t testing.TB) environment {
 	}
 	e.cluster = testcluster.StartProcesses(t, 3)
 	e.instances = startInstances(t, e.n, config{e.cluster.URLs(), e.ttl, 10 * time.Second})
+	testcluster.AwaitWrites(t, e.cluster.URLs()...)
 	return e
 }
 

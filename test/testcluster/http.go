@@ -135,6 +135,21 @@ func Batch(t testing.TB, node string, operations []string) {
 	}
 }
 
+// AwaitWrites waits until the nodes with these base URLs have applied all writes that were acknowledged before. Without it, a
+// plain read at a follower may miss a write, even one that the same follower has acknowledged.
+func AwaitWrites(t testing.TB, nodes ...string) {
+	t.Helper()
+	for _, node := range nodes {
+		pollOrFail(t, func(ctx context.Context) error {
+			response, err := Get(ctx, node+"/v1/services?consistency=linearizable")
+			if err == nil && response.Status != http.StatusOK {
+				err = fmt.Errorf("linearizable read at %s: %d %s", node, response.Status, response.Body)
+			}
+			return err
+		})
+	}
+}
+
 // RequireSameState waits until all nodes have applied the same index, and fails the test if their states differ. The test must
 // not write meanwhile.
 func RequireSameState(t testing.TB, c *Processes) {

@@ -95,6 +95,14 @@ func (c *Cluster) AwaitReady() {
 // URL returns the base URL of a node's API.
 func (c *Cluster) URL(i int) string { return "http://" + c.Nodes[i].HTTPAddr() }
 
+// URLs returns the base URLs of all nodes.
+func (c *Cluster) URLs() (urls []string) {
+	for i := range c.Nodes {
+		urls = append(urls, c.URL(i))
+	}
+	return urls
+}
+
 // Leader returns the position of the leader in Nodes. An isolated former leader is skipped, because it can't confirm a read.
 func (c *Cluster) Leader() int {
 	c.t.Helper()
