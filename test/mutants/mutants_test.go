@@ -137,7 +137,7 @@ func (p productTest) run(ctx context.Context, overlay string, timeout time.Durat
 	command.Dir = filepath.Join(root, p.folder) // It may be in either module.
 	command.Env = slices.Concat(os.Environ(), p.env)
 	if overlay != "" {
-		command.Env = append(command.Env, "GOFLAGS="+strings.TrimSpace(os.Getenv("GOFLAGS")+" -overlay="+overlay))
+		command.Env = append(command.Env, overlayVariable(overlay))
 	}
 	// Kill all child processes of the go command too.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
@@ -157,6 +157,11 @@ func (p productTest) run(ctx context.Context, overlay string, timeout time.Durat
 		r.outcome = broken
 	}
 	return r
+}
+
+// overlayVariable returns the environment variable that makes all go commands use an overlay.
+func overlayVariable(overlay string) string {
+	return "GOFLAGS=" + strings.TrimSpace(os.Getenv("GOFLAGS")+" -overlay="+overlay)
 }
 
 // Only a failure of the test itself counts: not a build that fails, a timeout, or a test that does not exist.
