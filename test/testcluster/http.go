@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -47,14 +48,19 @@ func Get(ctx context.Context, url string) (Response, error) { return Do(ctx, htt
 
 // Do sends a request with a JSON body, which may be empty. Its error is like that of [Get].
 func Do(ctx context.Context, method, url, body string) (Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	request, err := newRequest(ctx, method, url, body)
 	if err != nil {
 		return Response{}, err
 	}
-	if body != "" {
+	return Send(request)
+}
+
+func newRequest(ctx context.Context, method, url, body string) (*http.Request, error) {
+	request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	if err == nil && body != "" {
 		request.Header.Set("Content-Type", "application/json")
 	}
-	return Send(request)
+	return request, err
 }
 
 // Send sends a request. Its error is like that of [Get].
@@ -128,7 +134,12 @@ func Instances(ctx context.Context, node, service string) ([]*registry.Instance,
 func Batch(t testing.TB, node string, operations []string) {
 	t.Helper()
 	for batch := range slices.Chunk(operations, api.MaxOperations) {
-		response, err := Do(t.Context(), http.MethodPost, node+api.PathBatch, `{"operations": [`+strings.Join(batch, ",")+`]}`)
+		request, err := newRequest(t.Context(), http.MethodPost, node+api.PathBatch, `{"operations": [`+strings.Join(batch, ",")+`]}`)
+		if err != nil {
+			t.Fatal(err)
+		}
+		request.Header.Set(api.HeaderIdempotencyKey, rand.Text()) // lets the node retry if the leader changes
+		response, err := Send(request)
 		if err != nil || response.Status != http.StatusOK {
 			t.Fatalf("batch: %d %s %v", response.Status, response.Body, err)
 		}

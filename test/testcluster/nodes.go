@@ -50,6 +50,9 @@ func StartNodes(t testing.TB, n int, configure func(i int, c *server.Config)) *C
 	return c
 }
 
+// WithStableLeader is [StableLeader] for [StartNodes].
+func WithStableLeader(_ int, c *server.Config) { c.RaftMultiplier = 3 }
+
 // Restart closes a node and starts it again with its data. It does not wait until the node is ready.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()

@@ -40,6 +40,10 @@ type Processes struct {
 	t     testing.TB
 }
 
+// StableLeader is a flag for tests that fail after an unplanned election. By default, a leader steps down after 250 ms without
+// a majority, which can happen on a busy machine. With the flag, it waits for 750 ms.
+const StableLeader = "--raft-multiplier=3"
+
 // StartProcesses starts a cluster of n servers with more flags for each, and waits until all are ready. They are killed after
 // the test. If the test has failed, it logs where the data directories and logs are.
 func StartProcesses(t testing.TB, n int, flags ...string) *Processes {
@@ -206,11 +210,24 @@ func (p *Process) AwaitExit() int {
 	return status
 }
 
-// Pause pauses the process with SIGSTOP.
+// Pause pauses the process with SIGSTOP. On Linux, it waits until all threads have stopped.
 func (p *Process) Pause() {
 	p.t.Helper()
 	p.signal(syscall.SIGSTOP)
 	p.paused = true
+	pollOrFail(p.t, func(context.Context) error { return checkStopped(p.PID()) })
+}
+
+// checkStopped returns an error if /proc shows a thread of the process that has not stopped. One thread receives SIGSTOP, and
+// the others keep running while it waits for a CPU or for the disk.
+func checkStopped(pid int) error {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid)) // The pattern is valid.
+	for _, path := range threads {
+		if status, err := os.ReadFile(path); err == nil && !strings.Contains(string(status), "State:\tT") {
+			return fmt.Errorf("%s shows a thread that has not stopped", path)
+		}
+	}
+	return nil
 }
 
 // Resume continues a paused process.
