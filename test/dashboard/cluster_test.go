@@ -57,7 +57,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 
 func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
 	b := newBrowser(t)
-	c := testcluster.StartNodes(t, 3, nil)
+	c := testcluster.StartNodes(t, 3, testcluster.WithStableLeader)
 	leader := c.Leader()
 	follower := (leader + 1) % 3
 	register(t, c.URL(leader), instances("payments", 3)...)

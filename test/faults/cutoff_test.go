@@ -20,7 +20,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 	if !testcluster.InNamespace() {
 		t.Skip("SKIPPED: this machine does not allow network namespaces")
 	}
-	c := testcluster.StartInNamespaces(t, 3)
+	c := testcluster.StartInNamespaces(t, 3, testcluster.StableLeader)
 	for _, cut := range []struct {
 		name string
 		cut  func(follower, leader *testcluster.Process)
@@ -98,7 +98,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 
 	t.Run("a paused leader is not a broken connection", func(t *testing.T) {
 		leader := c.Leader()
-		follower := c.Others(leader)[0]
+		follower := c.Others(leader)[1] // The other one may still log a warning about the last cut.
 		logged := len(follower.Log())
 		leader.Pause()
 		defer leader.Resume()

@@ -111,6 +111,15 @@ func dial(t *testing.T, node *testcluster.Process) net.Conn {
 		t.Fatal(err)
 	}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
+	// A node waits only 5 s for the first request of a connection, and a pause can be longer.
+	if _, err := io.WriteString(conn, "GET /healthz HTTP/1.1\r\nHost: muster\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = response.Body.Close() // reads the rest
 	return conn
 }
 

@@ -150,7 +150,7 @@ func TestIsolatedNode(t *testing.T) {
 		}
 	}
 	c.waitForHealthy("web", len(all), time.Second)
-	if len(server.checksBy(isolated, cut.Add(100*time.Millisecond))) > 0 {
+	if len(server.checksBy(isolated, cut.Add(testDuration(t)/4))) > 0 { // A check from before the cut may be recorded late.
 		t.Fatalf("checks of %s arrive although its network is cut", isolated.Name)
 	}
 

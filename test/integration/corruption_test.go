@@ -40,7 +40,7 @@ func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 func TestNodeWithCorruptedStateExitsAndJoinsAgain(t *testing.T) {
 	t.Parallel()
 	// The node can return after the leader has missed it for 10 s. On a busy machine, there would be elections meanwhile.
-	c := testcluster.StartProcesses(t, 3, "--raft-multiplier", "3")
+	c := testcluster.StartProcesses(t, 3, testcluster.StableLeader)
 	node := c.Others(c.Leader())[0]
 	register(t, c.Leader().HTTP, "payments", "p1")
 	testcluster.RequireSameState(t, c)

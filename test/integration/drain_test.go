@@ -35,11 +35,7 @@ func TestDrainNamesWhatHasNotConfirmed(t *testing.T) {
 		if result == nil {
 			t.Fatalf("drain of %s through %s: no result", id, node.Name)
 		}
-		// After a timeout, the result also names nodes that answered too late because the machine is busy.
-		got := slices.DeleteFunc(result.Unconfirmed, func(name string) bool {
-			return len(want) > 0 && strings.HasPrefix(name, "node:") && !slices.Contains(want, name)
-		})
-		if !slices.Equal(got, want) {
+		if !sameUnconfirmed(result.Unconfirmed, want...) {
 			t.Errorf("drain of %s through %s: got %+v, want %q unconfirmed", id, node.Name, result, want)
 		}
 	}
@@ -99,7 +95,7 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 	defer caller.mu.Unlock()
 	err := drain(2, 4*time.Second)
 	d, ok := errors.AsType[*client.DrainError](err)
-	if !ok || d.Index == 0 || !slices.Equal(d.Unconfirmed, []string{"caller"}) {
+	if !ok || d.Index == 0 || !sameUnconfirmed(d.Unconfirmed, "caller") {
 		t.Errorf("drain with a consumer that does not continue: %v", err)
 	}
 
@@ -116,4 +112,13 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 	if d, ok = errors.AsType[*client.DrainError](err); !ok || d.Err != nil || d.Index == 0 || len(d.Unconfirmed) == 0 {
 		t.Errorf("drain during which the leader was killed: %v, want a DrainError with an index and unconfirmed clients", err)
 	}
+}
+
+// sameUnconfirmed reports whether a drain names the expected clients and nodes. After a timeout, it may also name nodes that
+// answered too late because the machine is busy.
+func sameUnconfirmed(got []string, want ...string) bool {
+	late := func(name string) bool {
+		return len(want) > 0 && strings.HasPrefix(name, "node:") && !slices.Contains(want, name)
+	}
+	return slices.Equal(slices.DeleteFunc(slices.Clone(got), late), want)
 }

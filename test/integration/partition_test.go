@@ -49,7 +49,7 @@ func TestIsolatedLeaderReportsThatItIsOutdated(t *testing.T) {
 // A node that gets no new writes does not know new instances. If it kept its share of the checks, they would not run.
 func TestNewInstancesAreCheckedWhileANodeIsCutOffFromTheLeader(t *testing.T) {
 	t.Parallel()
-	c := testcluster.StartNodes(t, 3, nil)
+	c := testcluster.StartNodes(t, 3, testcluster.WithStableLeader)
 	leader := c.Leader()
 	cutOff := (leader + 1) % 3
 	c.Network.Isolate(c.Nodes[cutOff].PeerAddr(), c.Nodes[leader].PeerAddr())
