@@ -136,7 +136,10 @@ func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 					if serverCloses && r.ContentLength != 0 {
 						panic(http.ErrAbortHandler)
 					}
-					_, _ = io.Copy(io.Discard, r.Body)
+					// A client ends TLS before it closes its socket. If the handler returned, the client could still receive 200.
+					if _, err := io.Copy(io.Discard, r.Body); err != nil {
+						panic(http.ErrAbortHandler)
+					}
 				}), p)
 				defer server.kill()
 				tr := s.transport(WithBase(p.base()), sensitiveBreaker)
