@@ -2,12 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -140,35 +138,5 @@ func (l *heartbeatLoop) heartbeatsFailed(ctx context.Context, heartbeats []heart
 	defer l.group.mu.Unlock()
 	for _, h := range heartbeats {
 		h.failed(err)
-	}
-}
-
-func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.HeartbeatResponse) {
-	l.group.mu.Lock()
-	defer l.group.mu.Unlock()
-	outdated := make(map[api.InstanceName]error, len(answer.Missing)+len(answer.Differs))
-	for _, name := range answer.Missing {
-		outdated[name] = ErrForgotten
-	}
-	for _, name := range answer.Differs {
-		outdated[name] = ErrReplaced
-	}
-	for _, name := range answer.Conflict {
-		outdated[name] = registry.ErrSuperseded
-	}
-	for _, h := range heartbeats {
-		r, reason := h.Registration, outdated[h.name]
-		switch {
-		case r.closing || r.digest != h.sentDigest: // The answer is about an earlier document.
-		case errors.Is(reason, registry.ErrSuperseded):
-			r.superseded()
-		case reason != nil:
-			r.outdated, r.retryAt = reason, time.Time{}
-		default:
-			r.status.LastHeartbeat = time.Now()
-			if r.status.State != Registered && r.outdated == nil {
-				r.setState(Registered, nil)
-			}
-		}
 	}
 }

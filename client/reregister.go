@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -20,6 +21,36 @@ const (
 	maxBatchBytes = 512 << 10 // half of what the server accepts
 	batchDelay    = 50 * time.Millisecond
 )
+
+func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.HeartbeatResponse) {
+	l.group.mu.Lock()
+	defer l.group.mu.Unlock()
+	outdated := make(map[api.InstanceName]error, len(answer.Missing)+len(answer.Differs))
+	for _, name := range answer.Missing {
+		outdated[name] = ErrForgotten
+	}
+	for _, name := range answer.Differs {
+		outdated[name] = ErrReplaced
+	}
+	for _, name := range answer.Conflict {
+		outdated[name] = registry.ErrSuperseded
+	}
+	for _, h := range heartbeats {
+		r, reason := h.Registration, outdated[h.name]
+		switch {
+		case r.closing || r.digest != h.sentDigest: // The answer is about an earlier document.
+		case errors.Is(reason, registry.ErrSuperseded):
+			r.superseded()
+		case reason != nil:
+			r.outdated, r.retryAt = reason, time.Time{}
+		default:
+			r.status.LastHeartbeat = time.Now()
+			if r.status.State != Registered && r.outdated == nil {
+				r.setState(Registered, nil)
+			}
+		}
+	}
+}
 
 // registerOutdated registers the members that need it, and then repeats lost health reports. After half of the
 // heartbeat interval, it leaves the rest for the next round, so that heartbeats are sent on time.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -21,7 +24,14 @@ const (
 	// corruptionLimit is how soon after the first corruption a second one prevents the start, because then the memory or the
 	// disk of the machine is probably broken.
 	corruptionLimit = time.Hour
+
+	// handOverTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
+	handOverTimeout = 10 * time.Second
 )
+
+// ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state than the node. The next
+// start replaces the node's files.
+var ErrStateCorrupted = errors.New("the state is corrupted")
 
 // corruption is the content of the mark.
 type corruption struct {
@@ -33,6 +43,34 @@ type corruption struct {
 	// The node must join this cluster again. It may not have the address of another node in its configuration.
 	ClusterID string   `json:"cluster_id"`
 	Gossip    []string `json:"gossip"` // addresses of the other nodes
+}
+
+// checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
+// for the next start, hands leadership over, and returns the error with which the node must stop.
+func (s *Server) checkState(ctx context.Context) error {
+	check := s.stateChecker.run(ctx)
+	if check == nil {
+		return nil
+	}
+	s.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
+		fault.ErrNotReady))
+	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; the node stops, "+
+		"and gets a new copy of the state at the next start",
+		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
+	err := s.markCorrupted(check)
+	s.awaitHandOver(ctx)
+	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
+		ErrStateCorrupted, check.index, check.own, check.others()), err)
+}
+
+// awaitHandOver waits until this node does not lead any more. The cluster hands leadership over, because [Server.unfit]
+// returns an error.
+func (s *Server) awaitHandOver(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	defer cancel()
+	for s.member.IsLeader() && ctx.Err() == nil {
+		pause.For(ctx, 20*time.Millisecond)
+	}
 }
 
 // markCorrupted writes the mark. When it returns nil, the mark survives a power failure.

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 )
 
@@ -31,14 +30,7 @@ const (
 
 	stateHashTimeout = 2 * time.Second // for the answers of the other voters
 	stateHashWait    = time.Second     // for this node to apply the index that another node asks about
-
-	// handOverTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
-	handOverTimeout = 10 * time.Second
 )
-
-// ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state than the node. The next
-// start replaces the node's files.
-var ErrStateCorrupted = errors.New("the state is corrupted")
 
 // callStateHash asks another node for the hash of its state at an index.
 const callStateHash = "state-hash"
@@ -202,32 +194,4 @@ func (s *Server) lastStateCheck() *api.StateCheck {
 func (s *Server) stateHash() cluster.StateHash {
 	state := s.machine.State()
 	return cluster.StateHash{Index: state.Index, Hash: state.Hash().String()}
-}
-
-// checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
-// for the next start, hands leadership over, and returns the error with which the node must stop.
-func (s *Server) checkState(ctx context.Context) error {
-	check := s.stateChecker.run(ctx)
-	if check == nil {
-		return nil
-	}
-	s.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
-		fault.ErrNotReady))
-	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; the node stops, "+
-		"and gets a new copy of the state at the next start",
-		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
-	err := s.markCorrupted(check)
-	s.awaitHandOver(ctx)
-	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
-		ErrStateCorrupted, check.index, check.own, check.others()), err)
-}
-
-// awaitHandOver waits until this node does not lead any more. The cluster hands leadership over, because [Server.unfit]
-// returns an error.
-func (s *Server) awaitHandOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
-	defer cancel()
-	for s.member.IsLeader() && ctx.Err() == nil {
-		pause.For(ctx, 20*time.Millisecond)
-	}
 }

@@ -2,15 +2,11 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
@@ -169,92 +165,4 @@ func (m *Manager) commitWithin(ctx context.Context, term uint64, ops []operation
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	return m.propose(ctx, term, ops)
-}
-
-// renewRequest is the request of [CallRenew]. The answer is one byte for each heartbeat, its [result].
-type renewRequest struct {
-	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
-	Node       string          `json:"node"` // its name
-	Heartbeats []api.Heartbeat `json:"heartbeats"`
-}
-
-// result is the leader's answer to one heartbeat.
-type result byte
-
-const (
-	undecided result = iota // An operation on the instance is not committed yet. Send the heartbeat again.
-	renewed                 // The instance is registered. Its lease, if any, has its full TTL.
-	differs                 // Like renewed, but the instance does not match the digest in the heartbeat.
-	missing                 // The instance is not registered.
-	conflict                // Another process has registered the instance.
-)
-
-// HandleRenew answers [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
-// unless this node was the leader all the time.
-func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, error) {
-	var r renewRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
-	heartbeats := make([]Heartbeat, len(r.Heartbeats))
-	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID}
-	}
-	term := m.lessor.Renew(r.Via, heartbeats)
-	if term == 0 {
-		return nil, fault.ErrNotLeader
-	}
-	m.addForwarder(r.Via) // After the renewal: the node may have been removed as unreachable just before.
-	m.revive(term, r.Node, heartbeats)
-
-	state := m.state() // The state must be newer than the renewal and older than the confirmation.
-	if _, err := m.cluster.ReadIndex(ctx); err != nil || m.cluster.Term() != term || m.cluster.ReadyTerm() != term {
-		return nil, fault.ErrNotLeader // Another leader may have expired the leases before they were renewed here.
-	}
-	results := make([]byte, len(heartbeats))
-	for n, h := range heartbeats {
-		results[n] = byte(resultOf(state, r.Heartbeats[n], h.Outcome))
-	}
-	return results, nil
-}
-
-// revive proposes to revive the expired leases for which heartbeats arrived. It does not wait for the result.
-func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
-	var ops []operation.Operation
-	for _, h := range heartbeats {
-		if h.Outcome == Expired {
-			ops = append(ops, h.Revival(node))
-		}
-	}
-	for some := range slices.Chunk(ops, maxOperations) {
-		select {
-		case m.revivals <- revivals{term, some}:
-		default: // Too many wait already. The next heartbeats try again.
-			m.lessor.ProposalDone(term, some, true)
-		}
-	}
-}
-
-func resultOf(state *catalog.State, h api.Heartbeat, outcome Outcome) result {
-	if outcome == Expired || outcome == Pending {
-		return undecided
-	}
-	if outcome == Renewed && h.Digest == "" {
-		return renewed
-	}
-	i, err := state.Instance(h.Service, h.ID)
-	switch {
-	case err != nil && outcome == Renewed:
-		return undecided // The instance is being deregistered.
-	case err != nil:
-		return missing
-	case i.Supersedes(h.RegistrationID):
-		return conflict
-	case outcome == NotFound && i.Lease != nil, outcome == Superseded:
-		return undecided // The instance is being registered.
-	case h.Digest != "" && h.Digest != codec.Digest(i):
-		return differs
-	default:
-		return renewed
-	}
 }

@@ -21,6 +21,54 @@ const (
 	agesPerLock = 1024
 )
 
+// Promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
+// state must already include everything that earlier terms committed.
+//
+// Promote ignores a term that is over or was handed over. But it resumes the current term after [Lessor.Demote]: Raft may
+// report the loss of an earlier term only after this node has won the next one.
+func (l *Lessor) Promote(term uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if term < l.term || term == l.term && (l.leading || l.handedOver) {
+		return
+	}
+	if term > l.term {
+		clear(l.unreachable)
+	}
+	l.leading, l.handedOver, l.term = true, false, term
+	l.termStart = l.clock.advance()
+	l.promotedAt = l.clock.last
+}
+
+// Demote stops renewing and expiring leases, because this node is no longer the leader.
+func (l *Lessor) Demote() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.demote()
+}
+
+func (l *Lessor) demote() {
+	if l.leading {
+		l.clock.advance()
+		l.leading = false
+	}
+}
+
+// periodStart returns when the current period of a lease began.
+func (l *Lessor) periodStart(lease *record) time.Duration {
+	switch {
+	case lease.term == l.term:
+		return lease.start
+	case !lease.instance.Expired:
+		return l.termStart // Rule 2, without visiting every lease in Promote.
+	default:
+		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must be
+		// left: there may have been no leader to receive a heartbeat.
+		waited := l.promotedAt - lease.expiredAt
+		return l.termStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.Lease.TTL)))
+	}
+}
+
 // Age tells the next leader for how long a lease has run since its last renewal.
 type Age struct {
 	Lease operation.LeaseName

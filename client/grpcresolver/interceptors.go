@@ -1,0 +1,70 @@
+package grpcresolver
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
+)
+
+// Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as with
+// [grpc.Peer], and do not change its tags and metadata. The option needs the interceptors of this package.
+func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
+
+type instanceOption struct {
+	grpc.EmptyCallOption
+	instance *registry.Instance
+}
+
+// forCall returns a context with the state that the tries of one call share.
+func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.Context {
+	o := callOptionsOf(ctx)
+	o.tried, o.stream = &lb.Tried{}, o.stream || stream
+	o.instance = nil
+	for _, opt := range opts {
+		if opt, ok := opt.(instanceOption); ok {
+			o.instance = opt.instance
+		}
+	}
+	return context.WithValue(ctx, callOptionsKey{}, o)
+}
+
+// UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not tell balancers which
+// tries belong to the same call. Use it with [google.golang.org/grpc.WithChainUnaryInterceptor].
+func UnaryInterceptor(
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
+) error {
+	err := invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
+	for _, o := range opts {
+		if o, ok := o.(grpc.TrailerCallOption); ok {
+			o.TrailerAddr.Delete(loadTrailer)
+		}
+	}
+	return err
+}
+
+// StreamInterceptor is like [UnaryInterceptor], but for streams.
+func StreamInterceptor(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	s, err := streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return streamWithoutReport{s}, nil
+}
+
+// streamWithoutReport hides the load report of the server. A report is for one hop, and a proxy that passes the trailer
+// on must not report the load of another server as its own.
+type streamWithoutReport struct{ grpc.ClientStream }
+
+func (s streamWithoutReport) Trailer() metadata.MD {
+	trailer := s.ClientStream.Trailer()
+	trailer.Delete(loadTrailer)
+	return trailer
+}
