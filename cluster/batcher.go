@@ -62,9 +62,8 @@ func newBatcher(
 // propose waits until a command is applied, and returns its result. If ctx ends before the command is in an entry, the
 // command is withdrawn. After that the outcome is unknown.
 func (b *batcher) propose(ctx context.Context, c Command) (any, error) {
-	if c.Version > 1 && c.Version > b.versions() {
-		return nil, fmt.Errorf("%w: this needs command version %d, which a node of the cluster does not support: "+
-			"upgrade all nodes first", fault.ErrNodeTooOld, c.Version)
+	if err := c.checkVersion(b.versions); err != nil {
+		return nil, err
 	}
 	p := &proposal{Command: c, done: make(chan proposalResult, 1)}
 	if err := b.enqueue(p); err != nil {

@@ -1,5 +1,20 @@
 package cluster
 
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// checkVersion refuses a command that is too new for a node of the cluster. All nodes support version 1.
+func (c Command) checkVersion(supported func() int) error {
+	if c.Version > 1 && c.Version > supported() {
+		return fmt.Errorf("%w: this needs command version %d, which a node of the cluster does not support: "+
+			"upgrade all nodes first", fault.ErrNodeTooOld, c.Version)
+	}
+	return nil
+}
+
 // supportedCommands returns the highest command version that all nodes support, including nodes that are down. A node that
 // can't read a command has to stop.
 //
