@@ -88,7 +88,7 @@ func (s *Server) Client() *client.Client {
 
 // Register adds an instance or replaces the one with the same service and ID. It is healthy unless it has checks.
 func (s *Server) Register(i registry.Instance) {
-	s.apply(operation.Register{Instance: i.Normalize()})
+	s.apply(operation.Register{Instance: i})
 }
 
 // Deregister removes an instance, which must exist.
@@ -99,7 +99,7 @@ func (s *Server) Deregister(service, id string) {
 // ReportHealth sets the status of an instance, or of one of its checks if check is not empty.
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
-	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report.Normalize()})
+	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})
 }
 
 // Instances returns the instances of a service in every status, sorted by ID, for example to check what a program has

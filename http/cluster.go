@@ -3,7 +3,6 @@ package http
 import (
 	"cmp"
 	"context"
-	"math"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/internal/api"
@@ -21,7 +20,7 @@ func show[T any](method func(context.Context, node.Caller) T) handlerFunc {
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	since, until := p.period()
-	limit := cmp.Or(p.limit(), math.MaxInt)
+	limit := p.limit()
 	if err := p.err(); err != nil {
 		return err
 	}

@@ -58,8 +58,7 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 	if err := cmp.Or(setFromPath("service", &instance.Service, service), setFromPath("id", &instance.ID, id)); err != nil {
 		return err
 	}
-	op := operation.Register{Instance: instance.Normalize(), If: condition, Again: again}
-	written, err := h.write(w, r, 0, op)
+	written, err := h.write(w, r, 0, operation.Register{Instance: instance, If: condition, Again: again})
 	if err != nil {
 		return err
 	}
@@ -119,9 +118,7 @@ func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 
 func reportOperation(service, id string, body api.HealthReport) operation.ReportHealth {
 	report := registry.Report{Status: body.Status, Output: body.Output}
-	return operation.ReportHealth{
-		Service: service, ID: id, Check: body.Check, Report: report.Normalize(), RegistrationID: body.RegistrationID,
-	}
+	return operation.ReportHealth{Service: service, ID: id, Check: body.Check, Report: report, RegistrationID: body.RegistrationID}
 }
 
 // setMaintenance starts or ends the maintenance of an instance.
@@ -181,7 +178,7 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 		results[n] = api.BatchResult{Service: service, ID: id, Created: result.Created, Changed: result.Changed}
 		switch ops[n].(type) {
 		case operation.Register:
-			results[n].Instance = result.Instance
+			results[n].ID, results[n].Instance = result.Instance.ID, result.Instance // The request may have no id.
 			results[n].Digest = codec.Digest(result.Instance)
 		case operation.ReportHealth:
 			results[n].Instance = result.Instance
@@ -209,7 +206,7 @@ func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) 
 func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, error) {
 	var ops []operation.Operation
 	if i := body.Register; i != nil {
-		ops = append(ops, operation.Register{Instance: i.Normalize(), Again: again})
+		ops = append(ops, operation.Register{Instance: *i, Again: again})
 	}
 	if d := body.Deregister; d != nil {
 		ops = append(ops, operation.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})
@@ -233,7 +230,7 @@ func addPosition(ops []operation.Operation, err error) error {
 	case api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeSuperseded:
 		return &operation.Error{Err: err}
 	case api.CodeInvalidRequest:
-		if err := ops[0].Validate(); err != nil {
+		if err := operation.Normalize(ops[0]).Validate(); err != nil {
 			return &operation.Error{Err: err}
 		}
 		return err // The idempotency key is invalid.

@@ -232,6 +232,15 @@ func TestBatch(t *testing.T) {
 	}
 }
 
+func TestBatchAnswersWithTheDefaultID(t *testing.T) {
+	f := newFixture(t)
+	body := batchBody(`{"register": {"service": "payments", "address": "10.0.0.7", "port": 8080}}`)
+	got := decode[api.BatchResponse](f.call("POST", "/v1/batch", body).wantStatus(200))
+	if id := got.Results[0].ID; id != "10.0.0.7:8080" {
+		t.Errorf("the result has the id %q, want 10.0.0.7:8080", id)
+	}
+}
+
 func TestFailedBatchChangesNothingAndHasPosition(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-1")

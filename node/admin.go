@@ -49,11 +49,11 @@ func (n *Node) Cluster(ctx context.Context, _ Caller) api.Cluster {
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
-// open. ClusterEvents answers from the state of this node, also without a leader.
+// open, and the limit 0 means all events. ClusterEvents answers from the state of this node, also without a leader.
 func (n *Node) ClusterEvents(_ context.Context, _ Caller, since, until time.Time, limit int) []api.ClusterEvent {
 	events := []api.ClusterEvent{}
 	for _, event := range slices.Backward(n.machine.ClusterEvents().All()) {
-		if event.Time.Before(since) || len(events) == limit {
+		if event.Time.Before(since) || limit > 0 && len(events) == limit {
 			break
 		}
 		if until.IsZero() || !event.Time.After(until) {

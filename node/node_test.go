@@ -34,7 +34,7 @@ const ttl = 3 * time.Second
 
 func registration(id string) operation.Operation {
 	i := registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Port: 80, Lease: &registry.Lease{TTL: registry.Duration(ttl)}}
-	return operation.Register{Instance: i.Normalize()}
+	return operation.Register{Instance: i}
 }
 
 func write(t *testing.T, m *memlog.Member, drain time.Duration, ops ...operation.Operation) node.WriteResult {
@@ -84,6 +84,21 @@ func TestViewHasNoLaterTransitions(t *testing.T) {
 	}
 }
 
+func TestWriteAppliesDefaults(t *testing.T) {
+	c := newCluster(t)
+	requested := registry.Instance{Service: "web", Address: "LOCALHOST", Port: 80, Tags: []string{"a", "a"}}
+	i := write(t, c.follower, 0, operation.Register{Instance: requested}).Results[0].Instance
+	if i.ID != "localhost:80" || i.Weight != registry.DefaultWeight || !slices.Equal(i.Tags, []string{"a"}) {
+		t.Errorf("got %+v, want the id localhost:80, the default weight, and the tag a once", i)
+	}
+
+	long := registry.Report{Status: registry.Unhealthy, Output: strings.Repeat("x", registry.MaxOutputBytes+1)}
+	i = write(t, c.follower, 0, operation.ReportHealth{Service: "web", ID: i.ID, Report: long}).Results[0].Instance
+	if got := len(i.Reported.Output); got == 0 || got > registry.MaxOutputBytes {
+		t.Errorf("the output has %d bytes, want 1 to %d", got, registry.MaxOutputBytes)
+	}
+}
+
 func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 	c := newCluster(t)
 	a, b := registration("a"), registration("b")
@@ -91,6 +106,7 @@ func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 		"no operation":        {},
 		"invalid operation":   {Operations: []operation.Operation{a, registration("a b")}},
 		"same instance twice": {Operations: []operation.Operation{a, a}},
+		"same default id":     {Operations: []operation.Operation{registration(""), registration("127.0.0.1:80")}},
 		"long key":            {Operations: []operation.Operation{a}, Key: strings.Repeat("k", api.MaxIdempotencyKey+1)},
 		"long drain":          {Operations: []operation.Operation{a}, Drain: api.MaxDrain + 1},
 		"drain of a batch":    {Operations: []operation.Operation{a, b}, Drain: time.Second},

@@ -37,13 +37,17 @@ type WriteResult struct {
 	Drain   *api.DrainResult   // if a drain was requested
 }
 
-// Write validates a write and commits it through the leader. It returns when a majority has stored the write, or after 15 s.
+// Write applies the defaults to a write, validates it and commits it through the leader. It returns when a majority has stored
+// the write, or after 15 s.
 //
 // After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
 // [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
 func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
-	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: r.Operations}
-	if err := cmp.Or(r.validate(), write.Validate(), catalog.ValidateTargets(r.Operations), n.usable()); err != nil {
+	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: make([]operation.Operation, len(r.Operations))}
+	for i, op := range r.Operations {
+		write.Operations[i] = operation.Normalize(op)
+	}
+	if err := cmp.Or(r.validate(), write.Validate(), catalog.ValidateTargets(write.Operations), n.usable()); err != nil {
 		return WriteResult{}, err
 	}
 	committed, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, write) })

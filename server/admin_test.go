@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -142,7 +141,7 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 }
 
 func (n *testNode) events() []api.ClusterEvent {
-	return n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, math.MaxInt)
+	return n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0)
 }
 
 func TestClusterShowsStateHashesAndElections(t *testing.T) {

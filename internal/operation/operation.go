@@ -26,6 +26,19 @@ type Operation interface {
 	Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error)
 }
 
+// Normalize returns an operation that a client has requested with its defaults, in the form in which it is validated and stored.
+func Normalize(op Operation) Operation {
+	switch op := op.(type) {
+	case Register:
+		op.Instance = op.Instance.Normalize()
+		return op
+	case ReportHealth:
+		op.Report = op.Report.Normalize()
+		return op
+	}
+	return op
+}
+
 // Result is the outcome of an operation.
 type Result struct {
 	Instance *registry.Instance // the new version, or the last one if the instance was removed; nil if it does not exist
