@@ -32,7 +32,7 @@ type Operation interface {
 	Idempotent() bool
 
 	// Validate checks the operation without a state. Call it before the operation is proposed. The machine does not call it
-	// for an entry of the log, so that an old entry has the same result under newer rules.
+	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk] is the one exception.
 	Validate() error
 
 	// Command encodes the operation for [Machine.EncodeEntry].

@@ -81,6 +81,9 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 // effect. If it returns an error, unknown reports whether any attempt may have been applied: a later attempt may have failed
 // only because another restore had begun.
 func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unknown bool, _ error) {
+	if err := s.Validate(); err != nil {
+		return Result{}, false, err
+	}
 	patience := time.After(stepPatience)
 	for {
 		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
@@ -226,9 +229,10 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	return Result{}, err
 }
 
-// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again.
+// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It validates
+// the step, because a snapshot could not hold an invalid chunk. So stricter rules for a chunk need a new command version.
 func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
-	if err := s.Validate(); err != nil { // A snapshot could not hold such a chunk.
+	if err := s.Validate(); err != nil {
 		return staging, err
 	}
 	next := uint64(len(staging.Chunks()))
