@@ -109,8 +109,8 @@ func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 	if state.Len() != 2000 {
 		t.Errorf("the state has %d instances; want 2000", state.Len())
 	}
-	if s := m.current.Load().Restore(); s.Size() > 0 {
-		t.Errorf("%d bytes are still staged", s.Size())
+	if s := m.current.Load().Restore(); len(s.Chunks()) > 0 {
+		t.Errorf("%d chunks are still staged, want none", len(s.Chunks()))
 	}
 }
 
@@ -298,17 +298,17 @@ func TestCanceledRestoreLeavesNoChunks(t *testing.T) {
 		stopping := errors.New("the node stops")
 		staged := 0
 		source := io.TeeReader(iotest.HalfReader(bytes.NewReader(snapshot)), writerFunc(func([]byte) {
-			if staged = log.machine.current.Load().Restore().Size(); staged > 0 {
+			if staged = len(log.machine.current.Load().Restore().Chunks()); staged > 0 {
 				cancel(stopping)
 			}
 		}))
 		restored, err := Restore(ctx, log.propose, codec.Client{}, source, sha256.Sum256(snapshot))
 		if staged == 0 || !errors.Is(err, stopping) || fault.IsUnknown(err) {
-			t.Errorf("staged %d bytes, then error %v; want some bytes and the cause of the cancellation", staged, err)
+			t.Errorf("staged %d chunks, then error %v; want some chunks and the cause of the cancellation", staged, err)
 		}
 		wantUntouched(t, log.machine, restored)
 		if s := log.machine.current.Load().Restore(); s.ID() != "" {
-			t.Errorf("%d bytes are still staged", s.Size())
+			t.Errorf("%d chunks are still staged, want none", len(s.Chunks()))
 		}
 	})
 }
@@ -711,7 +711,7 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 		t.Errorf("chunk %d is staged, with error %v; want ErrInvalid", store.MaxStagedChunks, err)
 	}
 	large := s
-	for large.Size()+maxChunkSize <= MaxSnapshotSize {
+	for len(large.Chunks()) < MaxSnapshotSize/maxChunkSize {
 		large = large.Add("r", chunk) // one chunk's memory, many times
 	}
 	if _, err := addChunk(large, restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(

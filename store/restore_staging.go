@@ -49,9 +49,6 @@ func (s RestoreStaging) ID() string { return s.id }
 // Chunks returns the chunks in their order.
 func (s RestoreStaging) Chunks() [][]byte { return s.chunks }
 
-// Size returns the number of bytes in all chunks.
-func (s RestoreStaging) Size() int { return s.size }
-
 // LastResult returns the result of the last completed restore, or the zero value.
 func (s RestoreStaging) LastResult() RestoreResult { return s.last }
 

@@ -134,8 +134,8 @@ func (t *Txn) Changed() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// Restore stores an instance from a snapshot or checkpoint as it is. Set the index of its service with
-// [Txn.RestoreServiceIndex], and call [Txn.FinishRestore] at the end.
+// Restore stores an instance as it is, for the restore of a backup. Its service has at least the index of the instance
+// afterwards. The change log needs a call of [Txn.FinishRestore] in the same transaction.
 func (t *Txn) Restore(i *registry.Instance) {
 	s := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
 	t.restoreService(s, i.ModifyIndex)
