@@ -251,14 +251,16 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 					}
 					return c.fail(stream)
 				})
-				client := s.client(WithBase(&http.Transport{TLSClientConfig: insecureTLS()}), WithTryTimeout(5*time.Second))
+				// The calls have neither a deadline nor a timeout. So only the answer of the server can end a try.
+				client := s.client(WithBase(&http.Transport{TLSClientConfig: insecureTLS()}), WithTryTimeout(0))
+				ctx, cancel := context.WithCancel(t.Context())
+				defer time.AfterFunc(30*time.Second, cancel).Stop()
 				post := func() (*http.Response, error) {
-					return client.Do(newRequest(t, "POST", "https://payments/charge", strings.NewReader(body)))
+					return client.Do(newRequest(t, "POST", "https://payments/charge", strings.NewReader(body)).WithContext(ctx))
 				}
 				r, err := post()
 				checkResponse(t, r, err, 200, "")
 				s.serveHTTP2(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }), nil)
-				start := time.Now()
 				for range 20 { // until the first instance is called again
 					if requests.Load() > 1 {
 						break
@@ -275,8 +277,8 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 				if !c.refused && err == nil {
 					t.Error("a request that may have been handled was sent again")
 				}
-				if d := time.Since(start); d > 4*time.Second {
-					t.Errorf("it took %v, want at most %v", d, 4*time.Second)
+				if ctx.Err() != nil {
+					t.Error("a call waited until the test canceled it, want the server's answer to end it")
 				}
 			})
 		}

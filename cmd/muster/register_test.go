@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	nethttp "net/http"
@@ -138,15 +139,18 @@ func TestKeepReportsFailureOnce(t *testing.T) {
 	}
 }
 
-// newSlowProxy returns a proxy that delays registrations, and forwards them even if the client has disconnected.
-func newSlowProxy(t *testing.T, node string) string {
+// newSlowProxy returns a proxy that delays registrations, and forwards them even if the client has disconnected. It sets
+// delayed at the first registration.
+func newSlowProxy(t *testing.T, node string) (addr string, delayed *atomic.Bool) {
 	t.Helper()
+	delayed = new(atomic.Bool)
 	return newProxy(t, node, func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			return true
 		}
 		if r.Method == nethttp.MethodPut || r.Method == nethttp.MethodPost {
+			delayed.Store(true)
 			time.Sleep(300 * time.Millisecond)
 		}
 		// The context must be cancelable. Otherwise the proxy cancels the request when the client disconnects.
@@ -155,14 +159,20 @@ func newSlowProxy(t *testing.T, node string) string {
 		*r = *r.WithContext(ctx)
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		return false
-	})
+	}), delayed
 }
 
 func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)
-	c := start(t, newSlowProxy(t, addr), registerAndKeep)
-	time.Sleep(100 * time.Millisecond) // The registration is in progress.
+	slow, delayed := newSlowProxy(t, addr)
+	c := start(t, slow, registerAndKeep)
+	testutil.Eventually(t, time.Minute, func() error {
+		if !delayed.Load() {
+			return errors.New("the proxy has got no registration, want one")
+		}
+		return nil
+	})
 	c.interrupt()
 	<-c.status
 	time.Sleep(500 * time.Millisecond) // A late registration would arrive in this time.

@@ -92,7 +92,7 @@ func TestRunInheritsIgnoredSignals(t *testing.T) {
 func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)
-	slow := newSlowProxy(t, addr)
+	slow, _ := newSlowProxy(t, addr)
 	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 -- true").want(exitOK, "")
 	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- true").want(exitOK, "")
 	time.Sleep(500 * time.Millisecond) // A late registration would arrive in this time.
