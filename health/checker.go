@@ -47,7 +47,7 @@ func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 
 // Start runs the checks until ctx ends, and then returns nil. It returns an error if the checker is already running.
 //
-// Checks may use loopback and private addresses, but no link-local ones; see [probe.Guard].
+// Checks may use loopback and private addresses, but no link-local ones.
 func (c *Checker) Start(ctx context.Context) error {
 	if c.running.Swap(true) {
 		return errors.New("the checker is already running")

@@ -6,7 +6,8 @@
 //   - A [Registry] is a complete service registry for one process. Its watchers get a [Snapshot] after a change. Package
 //     health runs its checks.
 //
-// Package client, the SDK for a Muster cluster, uses the same types and returns the same errors.
+// Package client, the SDK for a Muster cluster, uses the same types and returns the same errors. The server shares the rules
+// of a Registry through [Revision], Instance.LeaseIndex and Instance.Superseded. These three are not a stable API.
 //
 // This package does no I/O and starts no goroutine.
 package registry
