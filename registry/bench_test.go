@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
 func registered(n int) registry.Instance {
-	return instance(func(i *registry.Instance) {
+	return sample.Instance(func(i *registry.Instance) {
 		i.ID, i.Tags = fmt.Sprintf("10.0.%d.%d:8080", n/256, n%256), []string{"v2"}
 		i.Metadata = map[string]string{"version": "2.3.1"}
 	})

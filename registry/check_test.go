@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -26,38 +27,38 @@ func TestValidateFieldsOfOtherCheckTypes(t *testing.T) {
 	} {
 		for kind, valid := range fields {
 			t.Run(fmt.Sprintf("%s of %s", field, kind), func(t *testing.T) {
-				i := checked(func(c *registry.Check) { c.Type = kind })
+				i := sample.Checked(func(c *registry.Check) { c.Type = kind })
 				set(&i.Checks[0])
 				want := ""
 				if !strings.Contains(" "+valid+" ", " "+field+" ") {
 					want = "checks[0]." + strings.TrimSuffix(field, "_skip_verify") // tls is reported first
 				}
-				wantInvalid(t, i.Validate(), want)
+				sample.WantInvalid(t, i.Validate(), want)
 			})
 		}
 	}
 }
 
 func TestValidateChecks(t *testing.T) {
-	i := instance(func(i *registry.Instance) {
+	i := sample.Instance(func(i *registry.Instance) {
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP}, {Type: registry.CheckTCP}, {Type: registry.CheckHTTP}}
 	})
-	wantInvalid(t, i.Validate(), "checks[2].name") // the same default name
+	sample.WantInvalid(t, i.Validate(), "checks[2].name") // the same default name
 
 	for name, valid := range map[string]bool{
 		"Host": false, "authorization": false, "Cookie": false, "connection": false, "Transfer-Encoding": false, "TE": false,
 		"Accept": true, "X-Probe": true, "User-Agent": true,
 	} {
-		i := checked(func(c *registry.Check) { c.Headers = map[string]string{name: "x"} })
+		i := sample.Checked(func(c *registry.Check) { c.Headers = map[string]string{name: "x"} })
 		field := "checks[0].headers"
 		if valid {
 			field = ""
 		}
-		wantInvalid(t, i.Validate(), field)
+		sample.WantInvalid(t, i.Validate(), field)
 	}
 
-	twice := checked(func(c *registry.Check) { c.Headers = map[string]string{"X-Probe": "a", "x-probe": "b"} })
-	wantInvalid(t, twice.Validate(), "checks[0].headers")
+	twice := sample.Checked(func(c *registry.Check) { c.Headers = map[string]string{"X-Probe": "a", "x-probe": "b"} })
+	sample.WantInvalid(t, twice.Validate(), "checks[0].headers")
 
 	type C = registry.Check
 	for field, edits := range map[string][]func(*C){
@@ -88,13 +89,13 @@ func TestValidateChecks(t *testing.T) {
 		`headers["H"]`: {func(c *C) { c.Headers = map[string]string{"H": "v\r\nX: y"} }},
 	} {
 		for _, edit := range edits {
-			i := checked()
+			i := sample.Checked()
 			edit(&i.Checks[0])
 			want := ""
 			if field != "" {
 				want = "checks[0]." + field
 			}
-			wantInvalid(t, i.Validate(), want)
+			sample.WantInvalid(t, i.Validate(), want)
 		}
 	}
 }

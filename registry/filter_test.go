@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -22,7 +23,7 @@ func compile(t testing.TB, expression string) *registry.Filter {
 // fullInstance returns an instance of a state with a value in every field.
 func fullInstance(t testing.TB) *registry.Instance {
 	t.Helper()
-	return stored(t, 7, instance(func(i *registry.Instance) {
+	return stored(t, 7, sample.Instance(func(i *registry.Instance) {
 		i.Zone, i.Tags = "eu-1a", []string{"v2", "canary"}
 		i.Metadata = map[string]string{"version": "2.3.1", "a.b": "dotted", "empty": ""}
 		i.Lease = &registry.Lease{TTL: registry.Duration(15 * time.Second)}
@@ -33,7 +34,7 @@ func fullInstance(t testing.TB) *registry.Instance {
 }
 
 func TestFilter(t *testing.T) {
-	full, bare := fullInstance(t), stored(t, 1, named("bare", "1"))
+	full, bare := fullInstance(t), stored(t, 1, sample.Named("bare", "1"))
 	for expression, want := range map[string]struct{ full, bare bool }{
 		`service == payments`:           {true, false},
 		`service != "payments"`:         {false, true},
@@ -143,7 +144,7 @@ func TestCompileFilterErrors(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%.60q", expression), func(t *testing.T) {
 			_, err := registry.CompileFilter(expression)
-			wantInvalid(t, err, "filter")
+			sample.WantInvalid(t, err, "filter")
 			if err != nil && !strings.Contains(err.Error(), message) {
 				t.Errorf("got %v, want an error with %s", err, message)
 			}
@@ -177,7 +178,7 @@ func FuzzCompileFilter(f *testing.F) {
 	f.Fuzz(func(t *testing.T, expression string) {
 		filter, err := registry.CompileFilter(expression)
 		if err != nil {
-			wantInvalid(t, err, "filter")
+			sample.WantInvalid(t, err, "filter")
 			return
 		}
 		for _, i := range []*registry.Instance{full, bare} {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -41,14 +42,14 @@ func TestNormalizeSetsDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("normalized (-want +got):\n%s", diff)
 	}
-	wantInvalid(t, got.Validate(), "")
+	sample.WantInvalid(t, got.Validate(), "")
 	if diff := cmp.Diff(got, got.Normalize()); diff != "" {
 		t.Errorf("normalized twice (-once +twice):\n%s", diff)
 	}
 
 	noAddress := registry.Instance{Service: "payments", Port: 8080}
 	noAddress = noAddress.Normalize()
-	wantInvalid(t, noAddress.Validate(), "address") // and not "id", which the client did not set
+	sample.WantInvalid(t, noAddress.Validate(), "address") // and not "id", which the client did not set
 }
 
 func TestNormalizeAddress(t *testing.T) {
@@ -66,7 +67,7 @@ func TestNormalizeAddress(t *testing.T) {
 }
 
 func TestNormalizeClearsFieldsOfTheRegistry(t *testing.T) {
-	sent := checked()
+	sent := sample.Checked()
 	read := *sent.Clone()
 	read.Status, read.Expired, read.LeaseIndex = registry.Unhealthy, true, 7
 	read.Reported = registry.Report{Status: registry.Unhealthy, Output: "out of disk"}

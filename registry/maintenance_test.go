@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,7 +45,7 @@ func TestOldestRetainedMaintenanceEndsAtTheLimit(t *testing.T) {
 	r := registry.New()
 	for n := range 10_001 {
 		id := strconv.Itoa(n)
-		_, err := r.Register(named("web", id))
+		_, err := r.Register(sample.Named("web", id))
 		err = errors.Join(err, r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}), r.Deregister("web", id))
 		if err != nil {
 			t.Fatal(err)

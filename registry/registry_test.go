@@ -9,46 +9,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
-
-// instance returns a valid, normalized instance after the edits.
-func instance(edits ...func(*registry.Instance)) registry.Instance {
-	i := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
-	for _, edit := range edits {
-		edit(&i)
-	}
-	return i.Normalize()
-}
-
-// named returns an instance with a service and an ID.
-func named(service, id string) registry.Instance {
-	return instance(func(i *registry.Instance) { i.Service, i.ID = service, id })
-}
-
-// checked returns an instance with one HTTP check after the edits.
-func checked(edits ...func(*registry.Check)) registry.Instance {
-	c := registry.Check{Type: registry.CheckHTTP}
-	for _, edit := range edits {
-		edit(&c)
-	}
-	return instance(func(i *registry.Instance) { i.Checks = []registry.Check{c} })
-}
-
-// wantInvalid checks that err is about a field, or nil if the field is empty.
-func wantInvalid(t testing.TB, err error, field string) {
-	t.Helper()
-	if field == "" {
-		if err != nil {
-			t.Errorf("got error %v, want none", err)
-		}
-		return
-	}
-	invalid, ok := errors.AsType[*registry.InvalidError](err)
-	if !ok || !errors.Is(err, registry.ErrInvalid) || invalid.Field != field || invalid.Reason == "" {
-		t.Errorf("got %T %v, want an InvalidError for %s", err, err, field)
-	}
-}
 
 func TestRegisterReplacesByID(t *testing.T) {
 	reg := registry.New()
@@ -81,7 +44,7 @@ func TestRegisterReplacesByID(t *testing.T) {
 func TestDiscoverReturnsHealthyInstances(t *testing.T) {
 	reg := registry.New()
 	for _, id := range []string{"p3", "p1", "p2", "p4"} {
-		if _, err := reg.Register(named("payments", id)); err != nil {
+		if _, err := reg.Register(sample.Named("payments", id)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -145,7 +108,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	_, err = reg.Instance("payments", "p1")
 	want(err, registry.ErrServiceNotFound, `service not found: "payments"`)
 	want(reg.Deregister("payments", "p1"), registry.ErrInstanceNotFound, `instance not found: "p1" of service "payments"`)
-	if _, err := reg.Register(checked()); err != nil {
+	if _, err := reg.Register(sample.Checked()); err != nil {
 		t.Fatal(err)
 	}
 	_, err = reg.Discover("payments")
@@ -167,7 +130,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 
 func TestLongOutputIsShortened(t *testing.T) {
 	reg := registry.New()
-	if _, err := reg.Register(instance()); err != nil {
+	if _, err := reg.Register(sample.Instance()); err != nil {
 		t.Fatal(err)
 	}
 	long := registry.Report{Status: registry.Unhealthy, Output: strings.Repeat("x", 5_000)}
@@ -189,7 +152,7 @@ func TestConcurrentWriters(t *testing.T) {
 		wg.Go(func() {
 			for n := range each {
 				id := fmt.Sprintf("p%d-%d", w, n)
-				_, err := reg.Register(named("payments", id))
+				_, err := reg.Register(sample.Named("payments", id))
 				err = errors.Join(err, reg.ReportHealth("payments", id, "", registry.Report{Status: registry.Unhealthy}))
 				if n%2 == 0 {
 					err = errors.Join(err, reg.Deregister("payments", id))
@@ -229,7 +192,7 @@ func stored(t testing.TB, index uint64, i registry.Instance) *registry.Instance 
 
 func TestServices(t *testing.T) {
 	reg := registry.New()
-	for _, i := range []registry.Instance{named("b", "1"), named("a", "1"), named("a", "2"), named("c", "1")} {
+	for _, i := range []registry.Instance{sample.Named("b", "1"), sample.Named("a", "1"), sample.Named("a", "2"), sample.Named("c", "1")} {
 		if _, err := reg.Register(i); err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -22,6 +23,6 @@ func TestNormalizeReport(t *testing.T) {
 			t.Errorf("%.10q… of %d bytes: got %.10q… of %d bytes; want %d bytes of UTF-8",
 				sent, len(sent), r.Output, len(r.Output), len(want))
 		}
-		wantInvalid(t, r.Validate(""), "")
+		sample.WantInvalid(t, r.Validate(""), "")
 	}
 }

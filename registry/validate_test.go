@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -32,8 +33,8 @@ func TestValidateAddress(t *testing.T) {
 				if valid {
 					field = ""
 				}
-				i := instance(func(i *registry.Instance) { i.Address = address })
-				wantInvalid(t, i.Validate(), field)
+				i := sample.Instance(func(i *registry.Instance) { i.Address = address })
+				sample.WantInvalid(t, i.Validate(), field)
 			})
 		}
 	}
@@ -63,7 +64,7 @@ func TestLimits(t *testing.T) {
 	}
 	checks := func(n int) (checks []C) {
 		for _, name := range list(n) {
-			checks = append(checks, checked(func(c *C) { c.Name = name }).Checks[0])
+			checks = append(checks, sample.Checked(func(c *C) { c.Name = name }).Checks[0])
 		}
 		return checks
 	}
@@ -111,16 +112,16 @@ func TestLimits(t *testing.T) {
 	} {
 		for field, values := range map[string][]int{"": c.valid, c.field: c.invalid} {
 			for _, n := range values {
-				i := checked() // Normalized before, so that no default replaces a 0.
+				i := sample.Checked() // Normalized before, so that no default replaces a 0.
 				c.set(&i, &i.Checks[0], n)
-				t.Run(fmt.Sprint(c.field, " ", n), func(t *testing.T) { wantInvalid(t, i.Validate(), field) })
+				t.Run(fmt.Sprint(c.field, " ", n), func(t *testing.T) { sample.WantInvalid(t, i.Validate(), field) })
 			}
 		}
 	}
 	for _, key := range []string{"", long(129)} {
-		i := instance(func(i *I) { i.Metadata = map[string]string{key: "v"} })
-		wantInvalid(t, i.Validate(), fmt.Sprintf("metadata[%q]", key))
+		i := sample.Instance(func(i *I) { i.Metadata = map[string]string{key: "v"} })
+		sample.WantInvalid(t, i.Validate(), fmt.Sprintf("metadata[%q]", key))
 	}
-	i := instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 65)} }) // The limit is in bytes, not in characters.
-	wantInvalid(t, i.Validate(), "tags[0]")
+	i := sample.Instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 65)} }) // The limit is in bytes, not in characters.
+	sample.WantInvalid(t, i.Validate(), "tags[0]")
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -55,28 +56,28 @@ func TestWatch(t *testing.T) {
 				must(reg.ReportHealth("payments", "p1", "", registry.Report{Status: status, Output: output}))
 			}
 		}
-		moved := instance(func(i *registry.Instance) { i.Port = 9090 })
+		moved := sample.Instance(func(i *registry.Instance) { i.Port = 9090 })
 		for _, step := range []struct {
 			name string
 			do   func()
 			want string // empty if there is no snapshot
 		}{
 			{"start", func() {}, "payments at 0:"},
-			{"another service", put(named("other", "1")), ""},
-			{"register", put(instance()), "payments at 2: p1:8080 healthy"},
-			{"register again", put(instance()), ""},
+			{"another service", put(sample.Named("other", "1")), ""},
+			{"register", put(sample.Instance()), "payments at 2: p1:8080 healthy"},
+			{"register again", put(sample.Instance()), ""},
 			{"unhealthy", reports(registry.Unhealthy, "refused"), "payments at 3: p1:8080 unhealthy"},
 			{"another output", reports(registry.Unhealthy, "timed out"), ""},
 			{"the same output", reports(registry.Unhealthy, "timed out"), ""},
 			{"replace", put(moved), "payments at 5: p1:9090 healthy"},
-			{"a second one", put(named("payments", "p2")), "payments at 6: p1:9090 healthy p2:8080 healthy"},
+			{"a second one", put(sample.Named("payments", "p2")), "payments at 6: p1:9090 healthy p2:8080 healthy"},
 			{"maintenance",
 				func() { must(reg.SetMaintenance("payments", "p2", registry.Maintenance{Enabled: true})) },
 				"payments at 7: p1:9090 healthy p2:8080 healthy"},
 			{"deregister", func() { must(reg.Deregister("payments", "p1")) }, "payments at 8: p2:8080 healthy"},
 			{"deregister the last", func() { must(reg.Deregister("payments", "p2")) }, "payments at 9:"},
 			{"change of another service", func() { must(reg.Deregister("other", "1")) }, ""},
-			{"register after deregister", put(instance()), "payments at 11: p1:8080 healthy"},
+			{"register after deregister", put(sample.Instance()), "payments at 11: p1:8080 healthy"},
 		} {
 			step.do()
 			synctest.Wait()
@@ -101,7 +102,7 @@ func TestWatch(t *testing.T) {
 // only the newest one and does not block writers.
 func TestWatchYieldsOnlyNewestChange(t *testing.T) {
 	put := func(t *testing.T, reg *registry.Registry, id string) {
-		if _, err := reg.Register(named("payments", id)); err != nil {
+		if _, err := reg.Register(sample.Named("payments", id)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -199,7 +200,7 @@ func TestWatchersSeeFinalState(t *testing.T) {
 		writing.Go(func() {
 			id := fmt.Sprint("w", w)
 			for range each {
-				if _, err := reg.Register(named(name(w), id)); err != nil {
+				if _, err := reg.Register(sample.Named(name(w), id)); err != nil {
 					t.Error(err)
 				}
 				if rand.N(2) == 0 {
@@ -215,7 +216,7 @@ func TestWatchersSeeFinalState(t *testing.T) {
 	}
 	writing.Wait()
 	for n := range services {
-		if _, err := reg.Register(named(name(n), "final")); err != nil {
+		if _, err := reg.Register(sample.Named(name(n), "final")); err != nil {
 			t.Error(err)
 		}
 	}
@@ -235,7 +236,7 @@ func TestWatchAll(t *testing.T) {
 				names = append(names, i.Service+i.ID)
 			}
 			got = append(got, strings.Join(names, " "))
-			for _, i := range []registry.Instance{named("b", "1"), named("a", "2"), named("a", "1")} {
+			for _, i := range []registry.Instance{sample.Named("b", "1"), sample.Named("a", "2"), sample.Named("a", "1")} {
 				if _, err := reg.Register(i); err != nil {
 					t.Fatal(err)
 				}

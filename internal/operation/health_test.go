@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestReportHealth(t *testing.T) {
 	for _, check := range []string{"", "http"} {
-		s, result := apply(t, stateAfter(t, register(checked())), report(check, registry.Unhealthy, "refused"))
+		s, result := apply(t, stateAfter(t, sample.Register(sample.Checked())), sample.Report(check, registry.Unhealthy, "refused"))
 		if i := result.Instance; !result.Changed || i.ModifyIndex != 2 || i.CreateIndex != 1 || i.Incarnation != 1 ||
 			i.Status != registry.Unhealthy || s.Service("payments").Index() != 2 {
 			t.Errorf("check %q: got %+v; want an unhealthy instance, modified at index 2", check, result)
@@ -22,7 +23,7 @@ func TestReportHealth(t *testing.T) {
 
 		// Watchers do not see a change of the output alone.
 		txn := s.Txn()
-		results, err := txn.Apply(3, report(check, registry.Unhealthy, "timed out"))
+		results, err := txn.Apply(3, sample.Report(check, registry.Unhealthy, "timed out"))
 		if err != nil || results[0].Changed {
 			t.Fatalf("check %q: got %+v, %v; want no visible change", check, results, err)
 		}
@@ -45,7 +46,7 @@ func TestReportHealth(t *testing.T) {
 		}
 
 		// The same report again changes nothing.
-		after, result := apply(t, next, report(check, registry.Unhealthy, "timed out"))
+		after, result := apply(t, next, sample.Report(check, registry.Unhealthy, "timed out"))
 		if result.Changed || next.Service("payments") != after.Service("payments") {
 			t.Errorf("check %q: got %+v; want no change", check, result)
 		}
@@ -53,19 +54,19 @@ func TestReportHealth(t *testing.T) {
 }
 
 func TestReportHealthErrors(t *testing.T) {
-	wantInvalid(t, report("", registry.Warning, "").Validate(), "status")
-	wantInvalid(t, report("http", registry.Warning, "").Validate(), "")
-	wantInvalid(t, report("", "", "").Validate(), "status")
-	wantInvalid(t, report("", "passing", "").Validate(), "status")
-	wantInvalid(t, report("", registry.StatusAny, "").Validate(), "status")
-	wantInvalid(t, report("", registry.Healthy, strings.Repeat("x", 4_097)).Validate(), "output")
-	wantInvalid(t, report("", registry.Healthy, "\xff").Validate(), "output")
+	sample.WantInvalid(t, sample.Report("", registry.Warning, "").Validate(), "status")
+	sample.WantInvalid(t, sample.Report("http", registry.Warning, "").Validate(), "")
+	sample.WantInvalid(t, sample.Report("", "", "").Validate(), "status")
+	sample.WantInvalid(t, sample.Report("", "passing", "").Validate(), "status")
+	sample.WantInvalid(t, sample.Report("", registry.StatusAny, "").Validate(), "status")
+	sample.WantInvalid(t, sample.Report("", registry.Healthy, strings.Repeat("x", 4_097)).Validate(), "output")
+	sample.WantInvalid(t, sample.Report("", registry.Healthy, "\xff").Validate(), "output")
 
-	_, err := stateAfter(t, register(checked())).Txn().Apply(2, report("tcp", registry.Healthy, ""))
+	_, err := stateAfter(t, sample.Register(sample.Checked())).Txn().Apply(2, sample.Report("tcp", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrCheckNotFound) {
 		t.Errorf("unknown check: got %v; want ErrCheckNotFound", err)
 	}
-	_, err = catalog.NewState().Txn().Apply(2, report("", registry.Healthy, ""))
+	_, err = catalog.NewState().Txn().Apply(2, sample.Report("", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrInstanceNotFound) {
 		t.Errorf("unknown instance: got %v; want ErrInstanceNotFound", err)
 	}
@@ -77,12 +78,12 @@ func update(check string, status registry.Status) operation.UpdateCheck {
 }
 
 func TestUpdateCheck(t *testing.T) {
-	two := instance(func(i *registry.Instance) {
+	two := sample.Instance(func(i *registry.Instance) {
 		i.Checks = []registry.Check{{Type: registry.CheckTCP}, {Type: registry.CheckHTTP}}
 	})
 	preserved := update("tcp", registry.Warning)
 	preserved.Preserved = true
-	s := stateAfter(t, register(two))
+	s := stateAfter(t, sample.Register(two))
 	for n, step := range []struct {
 		op        operation.Operation
 		status    registry.Status
@@ -97,7 +98,7 @@ func TestUpdateCheck(t *testing.T) {
 		{preserved, registry.Healthy, 1},
 		{update("tcp", registry.Warning), registry.Healthy, 0},
 		{preserved, registry.Healthy, 1},
-		{report("tcp", registry.Warning, ""), registry.Healthy, 0},
+		{sample.Report("tcp", registry.Warning, ""), registry.Healthy, 0},
 		{preserved, registry.Healthy, 1},
 	} {
 		var result operation.Result
@@ -119,14 +120,14 @@ func TestUpdateCheck(t *testing.T) {
 }
 
 func TestOutdatedUpdateCheckHasNoEffect(t *testing.T) {
-	moved := checked()
+	moved := sample.Checked()
 	moved.Port++
 	for name, c := range map[string]struct {
 		state *catalog.State
 		check string
 	}{
-		"another registration": {stateAfter(t, register(checked()), register(moved)), "http"},
-		"removed check":        {stateAfter(t, register(checked())), "removed"},
+		"another registration": {stateAfter(t, sample.Register(sample.Checked()), sample.Register(moved)), "http"},
+		"removed check":        {stateAfter(t, sample.Register(sample.Checked())), "removed"},
 		"removed instance":     {catalog.NewState(), "http"},
 	} {
 		after, result := apply(t, c.state, update(c.check, registry.Unhealthy))
@@ -149,18 +150,18 @@ func TestStatusIsTheWorst(t *testing.T) {
 		{"", []registry.Status{h, k}, k}, {"", []registry.Status{u, ""}, u}, {h, []registry.Status{w, u}, u},
 		{u, []registry.Status{h, h}, u}, {k, []registry.Status{h, u}, u},
 	} {
-		i := instance(func(i *registry.Instance) {
+		i := sample.Instance(func(i *registry.Instance) {
 			for n := range c.checks {
 				i.Checks = append(i.Checks, registry.Check{Name: fmt.Sprint(n), Type: registry.CheckTCP})
 			}
 		})
-		ops := []operation.Operation{register(i)}
+		ops := []operation.Operation{sample.Register(i)}
 		if c.reported != "" {
-			ops = append(ops, report("", c.reported, ""))
+			ops = append(ops, sample.Report("", c.reported, ""))
 		}
 		for n, status := range c.checks {
 			if status != "" {
-				ops = append(ops, report(fmt.Sprint(n), status, ""))
+				ops = append(ops, sample.Report(fmt.Sprint(n), status, ""))
 			}
 		}
 		service := stateAfter(t, ops...).Service("payments")
@@ -171,9 +172,9 @@ func TestStatusIsTheWorst(t *testing.T) {
 	}
 
 	txn := catalog.NewState().Txn() // A restored check may have no status.
-	i := checked()
+	i := sample.Checked()
 	txn.Restore(&i)
-	if results, err := txn.Apply(1, report("", h, "")); err != nil || results[0].Instance.Status != k {
+	if results, err := txn.Apply(1, sample.Report("", h, "")); err != nil || results[0].Instance.Status != k {
 		t.Errorf("restored: got %+v, %v; want the status unknown", results, err)
 	}
 }

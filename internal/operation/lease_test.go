@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func leased() registry.Instance {
-	return instance(func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute)} })
+	return sample.Instance(func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute)} })
 }
 
 func leaseAt(index uint64) operation.LeaseName {
@@ -18,7 +19,7 @@ func leaseAt(index uint64) operation.LeaseName {
 }
 
 func TestLeaseExpiresAndRevives(t *testing.T) {
-	expired, result := apply(t, stateAfter(t, register(leased())), operation.ExpireLease{LeaseName: leaseAt(1)})
+	expired, result := apply(t, stateAfter(t, sample.Register(leased())), operation.ExpireLease{LeaseName: leaseAt(1)})
 	i := result.Instance
 	if !result.Changed || !i.Expired || i.Status != registry.Unhealthy || i.ModifyIndex != 2 || i.LeaseIndex != 1 {
 		t.Errorf("expired: %+v; want an unhealthy instance at index 2 with lease 1", result)
@@ -28,7 +29,7 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 		incarnation uint64
 	}{
 		{operation.ReviveLease{LeaseName: leaseAt(1)}, 1},
-		{register(leased()), 3}, // It can be another process.
+		{sample.Register(leased()), 3}, // It can be another process.
 	} {
 		_, result = apply(t, expired, c.op)
 		i = result.Instance
@@ -44,21 +45,22 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 }
 
 func TestRepeatedRegistrationRenewsLeaseWithoutNotification(t *testing.T) {
-	_, result := apply(t, stateAfter(t, register(leased())), register(leased()))
+	_, result := apply(t, stateAfter(t, sample.Register(leased())), sample.Register(leased()))
 	if i := result.Instance; result.Changed || i.LeaseIndex != 2 || i.ModifyIndex != 1 {
 		t.Errorf("got %+v; want lease 2 and no visible change", result)
 	}
-	if _, result := apply(t, stateAfter(t, register(instance())), register(instance())); result.Instance.LeaseIndex != 0 {
+	withoutLease := sample.Register(sample.Instance())
+	if _, result := apply(t, stateAfter(t, withoutLease), withoutLease); result.Instance.LeaseIndex != 0 {
 		t.Errorf("without a lease: got %+v; want lease index 0", result)
 	}
 }
 
 // An operation on a lease may be applied late, twice, or after the instance has another lease.
 func TestOutdatedLeaseOperationsHaveNoEffect(t *testing.T) {
-	running := stateAfter(t, register(leased()))
-	expired := stateAfter(t, register(leased()), operation.ExpireLease{LeaseName: leaseAt(1)})
-	renewed := stateAfter(t, register(leased()), register(leased()))
-	noLease := stateAfter(t, register(leased()), register(instance()))
+	running := stateAfter(t, sample.Register(leased()))
+	expired := stateAfter(t, sample.Register(leased()), operation.ExpireLease{LeaseName: leaseAt(1)})
+	renewed := stateAfter(t, sample.Register(leased()), sample.Register(leased()))
+	noLease := stateAfter(t, sample.Register(leased()), sample.Register(sample.Instance()))
 	for name, c := range map[string]struct {
 		state *catalog.State
 		op    operation.Operation

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -32,16 +33,16 @@ func TestValidName(t *testing.T) {
 			}
 			for field, other := range map[string]string{"service": "id", "id": "service"} {
 				names := map[string]string{field: name, other: "fine"}
-				i := instance()
+				i := sample.Instance()
 				i.Service, i.ID = names["service"], names["id"]
 				report := registry.Report{Status: registry.Healthy}
 				if valid {
 					field = ""
 				}
-				wantInvalid(t, i.Validate(), field)
-				wantInvalid(t, operation.Deregister{Service: i.Service, ID: i.ID}.Validate(), field)
-				wantInvalid(t, operation.ReportHealth{Service: i.Service, ID: i.ID, Report: report}.Validate(), field)
-				wantInvalid(t, operation.SetMaintenance{Service: i.Service, ID: i.ID}.Validate(), field)
+				sample.WantInvalid(t, i.Validate(), field)
+				sample.WantInvalid(t, operation.Deregister{Service: i.Service, ID: i.ID}.Validate(), field)
+				sample.WantInvalid(t, operation.ReportHealth{Service: i.Service, ID: i.ID, Report: report}.Validate(), field)
+				sample.WantInvalid(t, operation.SetMaintenance{Service: i.Service, ID: i.ID}.Validate(), field)
 			}
 		}
 	}
@@ -64,26 +65,26 @@ func TestValidateText(t *testing.T) {
 				maintenance := registry.Maintenance{Enabled: true, Reason: text}
 				for field, v := range map[string]interface{ Validate() error }{
 					"reason":  operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
-					"zone":    register(instance(func(i *registry.Instance) { i.Zone = text })),
-					"tags[1]": register(instance(func(i *registry.Instance) { i.Tags = []string{"fine", text} })),
-					fmt.Sprintf("metadata[%q]", text): register(instance(func(i *registry.Instance) {
+					"zone":    sample.Register(sample.Instance(func(i *registry.Instance) { i.Zone = text })),
+					"tags[1]": sample.Register(sample.Instance(func(i *registry.Instance) { i.Tags = []string{"fine", text} })),
+					fmt.Sprintf("metadata[%q]", text): sample.Register(sample.Instance(func(i *registry.Instance) {
 						i.Metadata = map[string]string{text: "fine"}
 					})),
-					`metadata["key"]`: register(instance(func(i *registry.Instance) {
+					`metadata["key"]`: sample.Register(sample.Instance(func(i *registry.Instance) {
 						i.Metadata = map[string]string{"key": text}
 					})),
-					"checks[0].name": register(checked(func(c *registry.Check) { c.Name = text })),
-					`checks[0].headers["H"]`: register(checked(func(c *registry.Check) {
+					"checks[0].name": sample.Register(sample.Checked(func(c *registry.Check) { c.Name = text })),
+					`checks[0].headers["H"]`: sample.Register(sample.Checked(func(c *registry.Check) {
 						c.Headers = map[string]string{"H": text}
 					})),
-					"checks[0].grpc_service": register(checked(func(c *registry.Check) {
+					"checks[0].grpc_service": sample.Register(sample.Checked(func(c *registry.Check) {
 						c.Type, c.GRPCService = registry.CheckGRPC, text
 					})),
 				} {
 					if valid {
 						field = ""
 					}
-					wantInvalid(t, v.Validate(), field)
+					sample.WantInvalid(t, v.Validate(), field)
 				}
 			})
 		}
@@ -110,17 +111,17 @@ func TestValidateOperationsOfTheLeader(t *testing.T) {
 		lease := operation.LeaseName{Service: c.service, ID: c.id, Index: 1}
 		check := update("http", registry.Warning)
 		check.Service, check.ID, check.Cause = c.service, c.id, c.cause
-		wantInvalid(t, check.Validate(), c.field)
-		wantInvalid(t, operation.ExpireLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
-		wantInvalid(t, operation.ReviveLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
-		wantInvalid(t, operation.DeregisterExpired{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+		sample.WantInvalid(t, check.Validate(), c.field)
+		sample.WantInvalid(t, operation.ExpireLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+		sample.WantInvalid(t, operation.ReviveLease{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
+		sample.WantInvalid(t, operation.DeregisterExpired{LeaseName: lease, Cause: c.cause}.Validate(), c.field)
 	}
-	wantInvalid(t, update("", registry.Healthy).Validate(), "check")
-	wantInvalid(t, update("\xff", registry.Healthy).Validate(), "check")
-	wantInvalid(t, update("http", "passing").Validate(), "status")
+	sample.WantInvalid(t, update("", registry.Healthy).Validate(), "check")
+	sample.WantInvalid(t, update("\xff", registry.Healthy).Validate(), "check")
+	sample.WantInvalid(t, update("http", "passing").Validate(), "status")
 	check := update("http", registry.Healthy)
 	check.Report.Output = "\xff"
-	wantInvalid(t, check.Validate(), "output")
+	sample.WantInvalid(t, check.Validate(), "output")
 }
 
 func TestSetMaintenance(t *testing.T) {
@@ -128,7 +129,7 @@ func TestSetMaintenance(t *testing.T) {
 		return operation.SetMaintenance{Service: "payments", ID: "p1",
 			Maintenance: registry.Maintenance{Enabled: enabled, Reason: reason}}
 	}
-	s := stateAfter(t, register(instance()))
+	s := stateAfter(t, sample.Register(sample.Instance()))
 	for _, step := range []struct {
 		op      operation.SetMaintenance
 		want    registry.Maintenance
@@ -159,6 +160,6 @@ func TestSetMaintenance(t *testing.T) {
 	if _, err := catalog.NewState().Txn().Apply(1, set(true, "")); !errors.Is(err, registry.ErrInstanceNotFound) {
 		t.Errorf("unknown instance: got %v; want ErrInstanceNotFound", err)
 	}
-	wantInvalid(t, set(true, strings.Repeat("x", 1_024)).Validate(), "")
-	wantInvalid(t, set(true, strings.Repeat("x", 1_025)).Validate(), "reason")
+	sample.WantInvalid(t, set(true, strings.Repeat("x", 1_024)).Validate(), "")
+	sample.WantInvalid(t, set(true, strings.Repeat("x", 1_025)).Validate(), "reason")
 }

@@ -10,18 +10,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestRegisterCreatesInstance(t *testing.T) {
-	sent := checked()
+	sent := sample.Checked()
 	sent.Status, sent.Maintenance.Enabled, sent.ModifyIndex = registry.Unhealthy, true, 99 // ignored
 	sent.Expired, sent.LeaseIndex = true, 99
-	op := register(*sent.Clone())
+	op := sample.Register(*sent.Clone())
 	s, result := apply(t, catalog.NewState(), op)
 
-	want := checked()
+	want := sample.Checked()
 	want.Status, want.Checks[0].Status = registry.Unknown, registry.Unknown
 	want.CreateIndex, want.ModifyIndex, want.Incarnation = 1, 1, 1
 	if diff := cmp.Diff(operation.Result{Instance: &want, Created: true, Changed: true}, result); diff != "" {
@@ -30,15 +31,15 @@ func TestRegisterCreatesInstance(t *testing.T) {
 	if stored, err := s.Instance("payments", "p1"); err != nil || stored != result.Instance {
 		t.Errorf("the state has %v, %v; want the instance of the result", stored, err)
 	}
-	apply(t, s, report("http", registry.Healthy, "200 OK"))
+	apply(t, s, sample.Report("http", registry.Healthy, "200 OK"))
 	if diff := cmp.Diff(sent, op.Instance); diff != "" {
 		t.Errorf("the operation was modified (-before +after):\n%s", diff)
 	}
 }
 
 func TestRegisterSameDocumentChangesNothing(t *testing.T) {
-	before := stateAfter(t, register(checked()), report("http", registry.Unhealthy, "refused"))
-	after, result := apply(t, before, register(checked()))
+	before := stateAfter(t, sample.Register(sample.Checked()), sample.Report("http", registry.Unhealthy, "refused"))
+	after, result := apply(t, before, sample.Register(sample.Checked()))
 	if result.Created || result.Changed || before.Service("payments") != after.Service("payments") || after.Index() != 3 {
 		t.Errorf("got %+v at index %d; want no change at index 3", result, after.Index())
 	}
@@ -47,7 +48,7 @@ func TestRegisterSameDocumentChangesNothing(t *testing.T) {
 // Clients may build the lists from a map, in another order each time.
 func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 	with := func(tags []string, checks ...registry.CheckType) operation.Operation {
-		return register(instance(func(i *registry.Instance) {
+		return sample.Register(sample.Instance(func(i *registry.Instance) {
 			i.Tags = tags
 			for _, c := range checks {
 				i.Checks = append(i.Checks, registry.Check{Type: c})
@@ -71,7 +72,7 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 
 // TestRegisterDetectsChangeOfAnyField changes each field in turn, so that a new field can't be forgotten in the comparison.
 func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
-	full := instance(func(i *registry.Instance) {
+	full := sample.Instance(func(i *registry.Instance) {
 		i.Zone, i.Tags, i.Metadata = "eu-1a", []string{"v1"}, map[string]string{"version": "1"}
 		i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute), DeregisterAfter: registry.Duration(time.Hour)}
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"a": "b"}}}
@@ -94,7 +95,7 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 		if name == "service" || name == "id" {
 			return // another instance
 		}
-		_, result := apply(t, stateAfter(t, register(*full.Clone())), register(*changed))
+		_, result := apply(t, stateAfter(t, sample.Register(*full.Clone())), sample.Register(*changed))
 		if result.Changed == setByRegistry[name] {
 			t.Errorf("%s: changed = %t; want the opposite", name, result.Changed)
 		}
@@ -144,18 +145,18 @@ func eachField(v reflect.Value, visit func(name string, change func(*registry.In
 }
 
 func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {
-	first := instance(func(i *registry.Instance) {
+	first := sample.Instance(func(i *registry.Instance) {
 		i.Checks = []registry.Check{{Name: "same", Type: registry.CheckHTTP}, {Name: "changed", Type: registry.CheckHTTP}}
 	})
 	maintenance := registry.Maintenance{Enabled: true, Reason: "deploy"}
 	s := stateAfter(t,
-		register(first),
-		report("", registry.Unhealthy, "out of disk"),
-		report("same", registry.Warning, "slow"),
-		report("changed", registry.Healthy, "200 OK"),
+		sample.Register(first),
+		sample.Report("", registry.Unhealthy, "out of disk"),
+		sample.Report("same", registry.Warning, "slow"),
+		sample.Report("changed", registry.Healthy, "200 OK"),
 		operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
 	)
-	want := instance(func(i *registry.Instance) {
+	want := sample.Instance(func(i *registry.Instance) {
 		i.Weight = 50
 		i.Checks = []registry.Check{
 			{Name: "new", Type: registry.CheckTCP},
@@ -163,7 +164,7 @@ func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {
 			{Name: "same", Type: registry.CheckHTTP},
 		}
 	})
-	_, result := apply(t, s, register(*want.Clone()))
+	_, result := apply(t, s, sample.Register(*want.Clone()))
 
 	want.Status = registry.Unhealthy
 	want.Reported = registry.Report{Status: registry.Unhealthy, Output: "out of disk"}
@@ -181,23 +182,24 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 	first := leased()
 	first.Checks = []registry.Check{{Type: registry.CheckHTTP}}
 	first = first.Normalize()
-	running := stateAfter(t, register(first), report("", registry.Unhealthy, "draining"), report("http", registry.Unhealthy, "503"))
+	running := stateAfter(t, sample.Register(first),
+		sample.Report("", registry.Unhealthy, "draining"), sample.Report("http", registry.Unhealthy, "503"))
 	expired, _ := apply(t, running, operation.ExpireLease{LeaseName: leaseAt(1)})
 	change := func(change func(*registry.Instance)) operation.Register {
 		next := *first.Clone()
 		change(&next)
-		return register(next)
+		return sample.Register(next)
 	}
 	for name, c := range map[string]struct {
 		state *catalog.State
 		op    operation.Operation
 		keeps bool
 	}{
-		"same document":                    {running, register(first), true},
+		"same document":                    {running, sample.Register(first), true},
 		"other weight":                     {running, change(func(i *registry.Instance) { i.Weight = 1 }), true},
 		"other address":                    {running, change(func(i *registry.Instance) { i.Address = "10.9.9.9" }), false},
 		"other port":                       {running, change(func(i *registry.Instance) { i.Port++ }), false},
-		"same document, lease expired":     {expired, register(first), false},
+		"same document, lease expired":     {expired, sample.Register(first), false},
 		"other weight, lease expired":      {expired, change(func(i *registry.Instance) { i.Weight = 1 }), false},
 		"no lease any more, lease expired": {expired, change(func(i *registry.Instance) { i.Lease = nil }), false},
 		"heartbeat, lease expired":         {expired, operation.ReviveLease{LeaseName: leaseAt(1)}, true},
@@ -214,9 +216,9 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 }
 
 func TestPreconditions(t *testing.T) {
-	empty, version2 := catalog.NewState(), stateAfter(t, register(instance()), report("", registry.Healthy, ""))
+	empty, version2 := catalog.NewState(), stateAfter(t, sample.Register(sample.Instance()), sample.Report("", registry.Healthy, ""))
 	failed := registry.ErrPreconditionFailed
-	same, other := instance(), instance(func(i *registry.Instance) { i.Port = 9090 })
+	same, other := sample.Instance(), sample.Instance(func(i *registry.Instance) { i.Port = 9090 })
 	absent := operation.Precondition{Absent: true}
 	match := func(index uint64) operation.Precondition { return operation.Precondition{Match: index} }
 	deregister := func(p operation.Precondition) operation.Operation {
@@ -240,24 +242,24 @@ func TestPreconditions(t *testing.T) {
 		"deregister a version of nothing":       {empty, deregister(match(3)), registry.ErrInstanceNotFound},
 		"deregister only if absent":             {version2, deregister(absent), failed},
 	} {
-		wantInvalid(t, c.op.Validate(), "")
+		sample.WantInvalid(t, c.op.Validate(), "")
 		if _, err := c.state.Txn().Apply(9, c.op); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
 	impossible := operation.Precondition{Match: 1, Absent: true}
-	wantInvalid(t, operation.Register{Instance: same, If: impossible}.Validate(), "if")
-	wantInvalid(t, deregister(impossible).Validate(), "if")
+	sample.WantInvalid(t, operation.Register{Instance: same, If: impossible}.Validate(), "if")
+	sample.WantInvalid(t, deregister(impossible).Validate(), "if")
 }
 
 func TestDeregisterReturnsLastVersion(t *testing.T) {
-	before := stateAfter(t, register(instance()))
+	before := stateAfter(t, sample.Register(sample.Instance()))
 	old, _ := before.Instance("payments", "p1")
 	after, result := apply(t, before, operation.Deregister{Service: "payments", ID: "p1"})
 	if result.Instance != old || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
 		t.Errorf("got %+v, %d instances; want the last version and no instances", result, after.Len())
 	}
-	if _, result = apply(t, after, register(instance())); !result.Created || result.Instance.CreateIndex != 3 {
+	if _, result = apply(t, after, sample.Register(sample.Instance())); !result.Created || result.Instance.CreateIndex != 3 {
 		t.Errorf("registered again: %+v; want a creation at index 3", result)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -29,7 +30,7 @@ func sized(b *testing.B, n int) *catalog.State {
 }
 
 func registered(n int) registry.Instance {
-	return instance(func(i *registry.Instance) {
+	return sample.Instance(func(i *registry.Instance) {
 		i.ID, i.Tags = fmt.Sprintf("10.0.%d.%d:8080", n/256, n%256), []string{"v2"}
 		i.Metadata = map[string]string{"version": "2.3.1"}
 	})

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -47,15 +48,15 @@ func TestDiffSince(t *testing.T) {
 		return operation.ReportHealth{Service: "a", ID: "2", Report: unhealthy}
 	}
 	a := stateAfter(t,
-		register(named("a", "1")), // 1
-		register(named("a", "2")), // 2
+		sample.Register(sample.Named("a", "1")),                                                           // 1
+		sample.Register(sample.Named("a", "2")),                                                           // 2
 		operation.SetMaintenance{Service: "a", ID: "1", Maintenance: registry.Maintenance{Enabled: true}}, // 3
 		status(""),             // 4
 		status("output alone"), // 5, not visible
 		operation.Deregister{Service: "a", ID: "1"}, // 6
-		register(named("a", "1")),                   // 7
+		sample.Register(sample.Named("a", "1")),     // 7
 		operation.Deregister{Service: "a", ID: "2"}, // 8
-		register(named("b", "1")),                   // 9
+		sample.Register(sample.Named("b", "1")),     // 9
 	).Service("a")
 	for index, want := range map[uint64]string{
 		0: "1 <3 <1 =7, 2 <4 <2",
@@ -77,10 +78,10 @@ func TestDiffSince(t *testing.T) {
 
 func TestChangedSinceIgnoresOutputs(t *testing.T) {
 	s := stateAfter(t,
-		register(instance()),
-		report("", registry.Unhealthy, "refused"),
-		register(named("a", "1")),
-		report("", registry.Unhealthy, "timed out"),
+		sample.Register(sample.Instance()),
+		sample.Report("", registry.Unhealthy, "refused"),
+		sample.Register(sample.Named("a", "1")),
+		sample.Report("", registry.Unhealthy, "timed out"),
 	)
 	if got := s.ChangedSince(2); len(got) != 1 || got[0].Name() != "a" {
 		t.Errorf("got %d services, want a", len(got))
@@ -89,10 +90,10 @@ func TestChangedSinceIgnoresOutputs(t *testing.T) {
 
 func TestOldChangesAreForgotten(t *testing.T) {
 	const changes = 100
-	s, i := catalog.NewState(), named("a", "1")
+	s, i := catalog.NewState(), sample.Named("a", "1")
 	for port := range changes {
 		i.Port = port + 1
-		s, _ = apply(t, s, register(i))
+		s, _ = apply(t, s, sample.Register(i))
 	}
 	for index := uint64(1); index < changes; index++ {
 		diffs, known := s.Service("a").DiffSince(index)
@@ -107,8 +108,8 @@ func TestOldChangesAreForgotten(t *testing.T) {
 
 func TestTombstone(t *testing.T) {
 	s := stateAfter(t,
-		register(named("a", "1")),
-		register(named("a", "2")),
+		sample.Register(sample.Named("a", "1")),
+		sample.Register(sample.Named("a", "2")),
 		operation.Deregister{Service: "a", ID: "1"},
 		operation.Deregister{Service: "a", ID: "2"},
 	)
@@ -118,7 +119,7 @@ func TestTombstone(t *testing.T) {
 	}
 	wantDiff(t, a, 1, "1 <1, 2 <2")
 
-	s, _ = apply(t, s, register(named("a", "2")))
+	s, _ = apply(t, s, sample.Register(sample.Named("a", "2")))
 	wantDiff(t, s.Service("a"), 1, "1 <1, 2 <2 =5")
 	if s.Tombstone("a") != nil || s.Tombstone("b") != nil {
 		t.Error("got a tombstone of a service that exists, or never did")
@@ -128,7 +129,7 @@ func TestTombstone(t *testing.T) {
 func TestChangeLogBeginsAtRestore(t *testing.T) {
 	txn := catalog.NewState().Txn()
 	for service, index := range map[string]uint64{"a": 10, "b": 20} {
-		i := named(service, "1")
+		i := sample.Named(service, "1")
 		i.ModifyIndex = index
 		txn.Restore(&i)
 	}
@@ -142,7 +143,7 @@ func TestChangeLogBeginsAtRestore(t *testing.T) {
 	wantDiff(t, s.Service("a"), 12, "")
 	wantDiff(t, s.Service("b"), 15, "unknown")
 
-	s, _ = apply(t, s, register(named("c", "1")))
+	s, _ = apply(t, s, sample.Register(sample.Named("c", "1")))
 	s, _ = apply(t, s, operation.Deregister{Service: "b", ID: "1"})
 	wantDiff(t, s.Service("a"), 11, "unknown")
 	wantDiff(t, s.Tombstone("b"), 19, "unknown")
@@ -156,7 +157,7 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 	s := catalog.NewState()
 	for n := range services {
 		name := fmt.Sprint("s", n)
-		s, _ = apply(t, s, register(named(name, "1")))
+		s, _ = apply(t, s, sample.Register(sample.Named(name, "1")))
 		s, _ = apply(t, s, operation.Deregister{Service: name, ID: "1"})
 	}
 	floor, tombstones := s.ChangeLogFloor(), 0
@@ -173,7 +174,7 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 		t.Errorf("got %d tombstones, %d changed services; want the same, from 2000 to the limit",
 			tombstones, len(s.ChangedSince(floor)))
 	}
-	s, _ = apply(t, s, register(named("s0", "1")))
+	s, _ = apply(t, s, sample.Register(sample.Named("s0", "1")))
 	wantDiff(t, s.Service("s0"), floor-1, "unknown")
 	wantDiff(t, s.Service("s0"), floor, "1 =10001")
 }
@@ -192,7 +193,7 @@ func TestChangeLogIsLimited(t *testing.T) {
 	}
 	for round := range rounds {
 		applyToAll(func(service string) operation.Operation {
-			return register(registry.Instance{Service: service, ID: "1", Port: round + 1})
+			return sample.Register(registry.Instance{Service: service, ID: "1", Port: round + 1})
 		})
 	}
 	counted, changes, changedServices := s.ChangeLogLen()
@@ -206,7 +207,7 @@ func TestChangeLogIsLimited(t *testing.T) {
 	applyToAll(func(service string) operation.Operation { return operation.Deregister{Service: service, ID: "1"} })
 	for n := range catalog.MaxTombstones {
 		service := fmt.Sprint("t", n)
-		s, _ = apply(t, s, register(named(service, "1")))
+		s, _ = apply(t, s, sample.Register(sample.Named(service, "1")))
 		s, _ = apply(t, s, operation.Deregister{Service: service, ID: "1"})
 	}
 	if counted, changes, _ := s.ChangeLogLen(); counted != changes {
@@ -216,7 +217,7 @@ func TestChangeLogIsLimited(t *testing.T) {
 
 // A service with one instance could otherwise take 64 times the memory of the instance.
 func TestLargeInstancesHaveShortChangeLog(t *testing.T) {
-	i := named("a", "1")
+	i := sample.Named("a", "1")
 	i.Metadata = map[string]string{}
 	for n := range 64 {
 		i.Metadata[fmt.Sprint(n)] = strings.Repeat("x", 1_024)
@@ -224,7 +225,7 @@ func TestLargeInstancesHaveShortChangeLog(t *testing.T) {
 	s := catalog.NewState()
 	for port := range 100 {
 		i.Port = port + 1
-		s, _ = apply(t, s, register(i))
+		s, _ = apply(t, s, sample.Register(i))
 	}
 	if n := s.Service("a").ChangeLogLen(); n < 1 || n > 2 {
 		t.Errorf("got %d changes in the change log; want 1 or 2", n)

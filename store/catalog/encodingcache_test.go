@@ -6,11 +6,12 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")), register(named("b", "1")))
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")), sample.Register(sample.Named("b", "1")))
 	calls := 0
 	want := func(calledBefore int) {
 		t.Helper()
@@ -25,14 +26,14 @@ func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
 		}
 	}
 	want(1)
-	s, _ = apply(t, s, register(named("b", "2")))
+	s, _ = apply(t, s, sample.Register(sample.Named("b", "2")))
 	want(1)
-	s, _ = apply(t, s, register(named("a", "2")))
+	s, _ = apply(t, s, sample.Register(sample.Named("a", "2")))
 	want(2)
 }
 
 func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")))
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")))
 	var calls atomic.Int32
 	check := func(s *catalog.State, key catalog.EncodingKey) {
 		got := string(s.Service("a").EncodedAs(key, func(s *catalog.Service) []byte {
@@ -53,7 +54,7 @@ func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 	}
 	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
 	check(s, catalog.EncodingKey{Kind: "delta", From: 1})
-	next, _ := apply(t, s, register(named("a", "2")))
+	next, _ := apply(t, s, sample.Register(sample.Named("a", "2")))
 	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: "q"})
 	if calls.Load() != 6 {
 		t.Errorf("got %d calls for 6 keys; want 6", calls.Load())
@@ -61,7 +62,7 @@ func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 }
 
 func TestEncodingsAreLimited(t *testing.T) {
-	service := stateAfter(t, register(named("a", "1"))).Service("a")
+	service := stateAfter(t, sample.Register(sample.Named("a", "1"))).Service("a")
 	for _, c := range []struct {
 		kind          string
 		size, keys    int
@@ -89,7 +90,7 @@ func TestEncodingsAreLimited(t *testing.T) {
 		}
 	}
 
-	service, calls := stateAfter(t, register(named("a", "1"))).Service("a"), 0
+	service, calls := stateAfter(t, sample.Register(sample.Named("a", "1"))).Service("a"), 0
 	for range 2 {
 		service.EncodedAs(catalog.EncodingKey{}, func(*catalog.Service) []byte {
 			calls++

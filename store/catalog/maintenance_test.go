@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -23,7 +24,9 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 		s = txn.Commit()
 		return results[0].Instance
 	}
-	start := func(id string) (inMaintenance bool) { return do(register(named("web", id))).Maintenance.Enabled }
+	start := func(id string) (inMaintenance bool) {
+		return do(sample.Register(sample.Named("web", id))).Maintenance.Enabled
+	}
 	for _, id := range []string{"early", "ended", "gone", "late"} {
 		start(id)
 		do(operation.SetMaintenance{Service: "web", ID: id, Maintenance: registry.Maintenance{Enabled: true}})
@@ -56,7 +59,7 @@ func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
 	txn.RestoreRetained(full)
 	lease := operation.LeaseName{Service: "payments", ID: "p1", Index: 1}
 	for n, op := range []operation.Operation{
-		register(instance(func(i *registry.Instance) { i.Lease = &registry.Lease{} })),
+		sample.Register(sample.Instance(func(i *registry.Instance) { i.Lease = &registry.Lease{} })),
 		operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: registry.Maintenance{Enabled: true}},
 		operation.ExpireLease{LeaseName: lease},
 		operation.DeregisterExpired{LeaseName: lease},

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -48,7 +49,7 @@ func callRegistry(t *rapid.T, reg *registry.Registry) (operation.Operation, erro
 		i := randomDocument(t, service, id)
 		i.RegistrationID = pick(t, "process", "", "first", "second")
 		_, err := reg.Register(i)
-		return register(i), err
+		return sample.Register(i), err
 	case "maintenance":
 		m := registry.Maintenance{Enabled: pick(t, "enabled", true, false), Reason: pick(t, "reason", "", "r", "\n")}
 		return operation.SetMaintenance{Service: service, ID: id, Maintenance: m}, reg.SetMaintenance(service, id, m)

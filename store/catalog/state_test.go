@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -32,7 +33,7 @@ func TestService(t *testing.T) {
 func payments(t *testing.T) *catalog.Service {
 	t.Helper()
 	of := func(id, zone string, tags []string, metadata map[string]string) operation.Operation {
-		return register(instance(func(i *registry.Instance) {
+		return sample.Register(sample.Instance(func(i *registry.Instance) {
 			i.ID, i.Zone, i.Tags, i.Metadata = id, zone, tags, metadata
 		}))
 	}
@@ -87,7 +88,7 @@ func TestQuery(t *testing.T) {
 		"everything": {Q{Status: registry.Healthy, Tags: []string{"v2"}, Zone: "eu",
 			Metadata: map[string]string{"version": "2.0"}, Filter: filter(`port == 8080`)}, "h2"},
 	} {
-		wantInvalid(t, c.query.Validate(), "")
+		sample.WantInvalid(t, c.query.Validate(), "")
 		selected := service.Select(c.query)
 		if got := ids(selected); got != c.want || selected == nil {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -101,6 +102,6 @@ func TestQuery(t *testing.T) {
 			t.Errorf("%s: IsZero = %t; want the opposite", name, c.query.IsZero())
 		}
 	}
-	wantInvalid(t, Q{Status: "warning"}.Validate(), "status")
-	wantInvalid(t, Q{Status: "passing"}.Validate(), "status")
+	sample.WantInvalid(t, Q{Status: "warning"}.Validate(), "status")
+	sample.WantInvalid(t, Q{Status: "passing"}.Validate(), "status")
 }

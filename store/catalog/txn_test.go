@@ -13,18 +13,19 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 func TestApplyBatch(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")))
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")))
 	txn := s.Txn()
 	results, err := txn.Apply(7,
 		operation.Deregister{Service: "a", ID: "1"},
-		register(named("a", "2")),
-		register(named("b", "1")),
-		register(named("b", "2")),
+		sample.Register(sample.Named("a", "2")),
+		sample.Register(sample.Named("b", "1")),
+		sample.Register(sample.Named("b", "2")),
 	)
 	if err != nil || len(results) != 4 {
 		t.Fatalf("got %v, %v; want 4 results", results, err)
@@ -48,11 +49,11 @@ func TestApplyBatch(t *testing.T) {
 }
 
 func TestFailedBatchChangesNothing(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")))
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")))
 	txn := s.Txn()
 	results, err := txn.Apply(7,
 		operation.Deregister{Service: "a", ID: "1"},
-		register(named("b", "1")),
+		sample.Register(sample.Named("b", "1")),
 		operation.Deregister{Service: "c", ID: "1"},
 	)
 	failed, ok := errors.AsType[*operation.Error](err)
@@ -65,13 +66,13 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 		t.Errorf("got index %d, %d instances; want no change", next.Index(), next.Len())
 	}
 
-	_, err = catalog.NewState().Txn().Apply(1, register(named("a", "1")), register(named("a", "2")),
-		report("", registry.Healthy, ""), register(named("a", "1")))
+	_, err = catalog.NewState().Txn().Apply(1, sample.Register(sample.Named("a", "1")), sample.Register(sample.Named("a", "2")),
+		sample.Report("", registry.Healthy, ""), sample.Register(sample.Named("a", "1")))
 	failed, ok = errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 3 {
 		t.Fatalf("two operations on one instance: got %v; want an error at position 3", err)
 	}
-	wantInvalid(t, failed.Err, "operations")
+	sample.WantInvalid(t, failed.Err, "operations")
 
 	_, err = catalog.NewState().Txn().Apply(1, operation.Deregister{Service: "a", ID: "1"})
 	if _, ok := errors.AsType[*operation.Error](err); ok || !errors.Is(err, registry.ErrInstanceNotFound) {
@@ -82,11 +83,11 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 func TestOperationsSeeEarlierOnesOfTransaction(t *testing.T) {
 	txn := catalog.NewState().Txn()
 	for n, op := range []operation.Operation{
-		register(named("a", "1")),
+		sample.Register(sample.Named("a", "1")),
 		operation.Deregister{Service: "a", ID: "1"},
-		operation.Register{Instance: named("a", "1"), If: operation.Precondition{Absent: true}},
+		operation.Register{Instance: sample.Named("a", "1"), If: operation.Precondition{Absent: true}},
 		operation.Deregister{Service: "a", ID: "1", If: operation.Precondition{Match: 3}},
-		register(named("b", "1")),
+		sample.Register(sample.Named("b", "1")),
 	} {
 		if _, err := txn.Apply(uint64(n)+1, op); err != nil {
 			t.Fatalf("operation %d: %v", n, err)
@@ -101,16 +102,16 @@ func TestOperationsSeeEarlierOnesOfTransaction(t *testing.T) {
 }
 
 func TestCommitSharesUnchangedData(t *testing.T) {
-	s := stateAfter(t, register(named("a", "1")), register(named("b", "1")))
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")), sample.Register(sample.Named("b", "1")))
 	txn := s.Txn()
-	if _, err := txn.Apply(5, register(named("a", "1"))); err != nil {
+	if _, err := txn.Apply(5, sample.Register(sample.Named("a", "1"))); err != nil {
 		t.Fatal(err)
 	}
 	next := txn.Commit()
 	if next.Service("a") != s.Service("a") || next.Index() != 5 || len(txn.Changed()) != 0 {
 		t.Errorf("the same registration: index %d, changed %q; want 5 and none", next.Index(), txn.Changed())
 	}
-	next, _ = apply(t, s, register(named("b", "2")))
+	next, _ = apply(t, s, sample.Register(sample.Named("b", "2")))
 	if next.Service("a") != s.Service("a") || next.Service("b").Get("1") != s.Service("b").Get("1") {
 		t.Error("a registration copied unchanged data")
 	}
@@ -131,11 +132,11 @@ func restored(s *catalog.State) *catalog.State {
 
 func TestRestore(t *testing.T) {
 	saved := stateAfter(t,
-		register(named("a", "1")),
-		register(named("a", "2")),
-		register(named("b", "1")),
-		register(checked()),
-		report("http", registry.Unhealthy, "refused"),
+		sample.Register(sample.Named("a", "1")),
+		sample.Register(sample.Named("a", "2")),
+		sample.Register(sample.Named("b", "1")),
+		sample.Register(sample.Checked()),
+		sample.Report("http", registry.Unhealthy, "refused"),
 		operation.Deregister{Service: "a", ID: "1"}, // changes the index of the service, but of no other instance
 		operation.SetMaintenance{Service: "b", ID: "1"},
 	)
@@ -144,7 +145,7 @@ func TestRestore(t *testing.T) {
 	for _, order := range [][]uint64{{5, 3}, {3, 5}} {
 		txn := catalog.NewState().Txn()
 		for _, index := range order {
-			i := named("a", fmt.Sprint(index))
+			i := sample.Named("a", fmt.Sprint(index))
 			i.ModifyIndex = index
 			txn.Restore(&i)
 		}
@@ -156,9 +157,9 @@ func TestRestore(t *testing.T) {
 	}
 
 	txn := catalog.NewState().Txn() // The rules for clients do not apply.
-	invalid := checked(func(c *registry.Check) { c.Headers = map[string]string{"Host": "x"} })
+	invalid := sample.Checked(func(c *registry.Check) { c.Headers = map[string]string{"Host": "x"} })
 	txn.Restore(&invalid)
-	if s, _ := apply(t, txn.Commit(), register(named("b", "1"))); s.Len() != 2 {
+	if s, _ := apply(t, txn.Commit(), sample.Register(sample.Named("b", "1"))); s.Len() != 2 {
 		t.Errorf("got %d instances, want 2", s.Len())
 	}
 }
