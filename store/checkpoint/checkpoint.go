@@ -35,9 +35,6 @@ var (
 
 	// ErrNewerFormat means that a newer version of muster wrote the file.
 	ErrNewerFormat = errors.New("newer file format")
-
-	// ErrInUse means that the file is already open, in this or another process.
-	ErrInUse = boltfile.ErrInUse
 )
 
 const (
@@ -65,7 +62,7 @@ type File struct {
 	failed error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }
 
-// Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns [ErrInUse],
+// Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns [boltfile.ErrInUse],
 // [ErrCorrupt], or an error of the file system.
 func Open(path string) (*File, error) {
 	c := &File{path: path, compactSize: minCompactSize}

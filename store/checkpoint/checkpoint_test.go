@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/boltfile"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 	"github.com/musterhq/muster/store/table"
@@ -125,7 +126,7 @@ func TestOpenFails(t *testing.T) {
 		{filepath.Join(file, "checkpoint.db"), "not a directory", nil},
 		{dir, "is a directory", nil},
 		{text, "the meta page at byte 0 is corrupted", ErrCorrupt},
-		{used, "in use by another process", ErrInUse},
+		{used, "in use by another process", boltfile.ErrInUse},
 	} {
 		_, err := Open(test.path)
 		requireError(t, err, test.err, test.path, test.want)
@@ -608,7 +609,7 @@ func TestMostlyEmptyFileIsCompacted(t *testing.T) {
 		}
 		requireState(t, mustLoad(t, c), small)
 		_, err := Open(path)
-		requireError(t, err, ErrInUse)
+		requireError(t, err, boltfile.ErrInUse)
 	}
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
