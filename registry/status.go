@@ -104,9 +104,5 @@ func truncate(text string, maxBytes int) string {
 	if len(text) <= maxBytes {
 		return text
 	}
-	end := maxBytes
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return strings.Clone(text[:end]) // A slice would keep the whole text in memory.
+	return strings.Clone(strings.ToValidUTF8(text[:maxBytes], "")) // A slice would keep the whole text in memory.
 }
