@@ -7,7 +7,7 @@
 //     health runs its checks.
 //
 // Package client, the SDK for a Muster cluster, uses the same types and returns the same errors. The server shares the rules
-// of a Registry through [Revision], Instance.LeaseIndex and Instance.Superseded. These three are not a stable API.
+// of a Registry through [Revision], [Instance.VerifyProcess], and the fields LeaseIndex and Superseded. These are no stable API.
 //
 // This package does no I/O and starts no goroutine.
 package registry
