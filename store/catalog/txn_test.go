@@ -533,7 +533,7 @@ func document(i registry.Instance) string {
 	for _, c := range i.Checks {
 		checks.WriteString(fmt.Sprintf(" %s:%d", c.Name, c.Port))
 	}
-	return fmt.Sprintf("%d %q%s %t", i.Port, i.Tags, checks.String(), i.Lease != nil)
+	return fmt.Sprintf("%d %q%s %t", i.Port, slices.Sorted(slices.Values(i.Tags)), checks.String(), i.Lease != nil) // Tags are a set.
 }
 
 func modelStatus(i registry.Instance) registry.Status {
