@@ -63,7 +63,7 @@ first_answer() { bash -c "${discover//http:\/\/127.0.0.1:7300/$MUSTER_ADDR}" | g
 dashboard() { curl -sSf --max-time 10 "$MUSTER_ADDR/ui/" | grep -i '<!doctype html'; }
 
 kill_leader() {
-	echo k >&3 && demo_prints 'is the new leader' && demo_prints 'is back' && echo q >&3 && demo_prints 'of which 0 failed'
+	echo k >&3 && demo_prints 'is the new leader' && demo_prints 'is back' && echo q >&3 && demo_prints 'calls; 0 failed'
 }
 
 if [[ $cache == cold ]]; then
