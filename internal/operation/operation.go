@@ -26,7 +26,7 @@ type Operation interface {
 	Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error)
 }
 
-// Normalize returns an operation that a client has requested with its defaults, in the form in which it is validated and stored.
+// Normalize applies the defaults and the canonical form to an operation of a client. Call it before [Operation.Validate].
 func Normalize(op Operation) Operation {
 	switch op := op.(type) {
 	case Register:
