@@ -43,8 +43,8 @@ var (
 	// ErrTooMany is returned if the client watches as many services as one stream can carry.
 	ErrTooMany = errors.New("client: too many services are watched")
 
-	// ErrOtherCluster is returned if only nodes of another cluster answer. If this continues, the client moves to
-	// that cluster: reads after 3 s, writes after 30 s.
+	// ErrOtherCluster is returned if only nodes of another cluster answer. If that continues for 30 s at an address in
+	// [Config.Addrs], the client enters that cluster. It continues at once with a cluster that was recovered from its own.
 	ErrOtherCluster = api.ErrClusterMismatch
 )
 

@@ -282,41 +282,6 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 	})
 }
 
-func TestReadsMoveToARecoveredCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		old, born := newCluster(t, "C1"), newCluster(t, "C2")
-		for range 5 {
-			old.put("payments", "p1", registry.Healthy)
-		}
-		born.put("payments", "q1", registry.Healthy)
-		n := startNode(t, old)
-		c := newClient(t, nil, n)
-		ctx := limited(t)
-		var seen [][]string
-		fresh := false
-		for s, err := range c.Watch(ctx, "payments") {
-			switch {
-			case errors.Is(err, ErrNewHistory):
-				fresh = true
-			case err == nil:
-				seen = append(seen, idsOf(s.Instances))
-			}
-			if len(seen) == 1 && err == nil {
-				n.join(born)
-			}
-			if len(seen) == 2 {
-				break
-			}
-		}
-		if len(seen) != 2 || !fresh || !slices.Equal(seen[1], []string{"q1"}) {
-			t.Errorf("snapshots %v; new history: %v, want a new history and its snapshot", seen, fresh)
-		}
-		if found, err := c.DiscoverWith(ctx, "payments"); err != nil || !slices.Equal(idsOf(found), []string{"q1"}) {
-			t.Errorf("got %v, %v, want [q1]", found, err)
-		}
-	})
-}
-
 func TestLinearizableReadReportsNoLeader(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.log.SetLeader(nil)

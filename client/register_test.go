@@ -116,26 +116,3 @@ func TestWritesStayInTheirCluster(t *testing.T) {
 		})
 	}
 }
-
-func TestWritesMoveToARecoveredCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		one, two := newCluster(t, "C1"), newCluster(t, "C2")
-		client := newClient(t, func(c *Config) { c.InOrder = true }, startNode(t, one), startNode(t, two))
-		mustRegister(t, client, payments("p1"))
-		time.Sleep(time.Minute)
-		one.nodes[0].Close()
-		down := time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if _, err := client.Register(ctx, payments("p2")); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(down); took < 25*time.Second || took > 40*time.Second {
-			t.Errorf("the client wrote to the new cluster after %s, want %v to %v", took, 25*time.Second, 40*time.Second)
-		}
-		time.Sleep(15 * time.Second)
-		if !two.has("p1") {
-			t.Error("the earlier registration did not move")
-		}
-	})
-}

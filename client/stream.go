@@ -38,6 +38,7 @@ func (c *Client) stream(ctx context.Context) {
 			continue
 		}
 		cluster, seen := c.calls.LastSeen()
+		c.awaitRegistrations(sub)
 		c.cache.start(sub, cluster, seen)
 		w.Request.Services, w.Request.MinIndex, w.At = sub.names, sub.minIndex, sub.after
 		w.Request.Caller = c.caller()
@@ -77,6 +78,9 @@ func (c *Client) checkHistory(sub *subscription) {
 
 // handleEvent collects the events of an index and applies them when all have arrived.
 func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) error {
+	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster() {
+		return errReplaced // The client has entered another cluster while the stream was being opened.
+	}
 	decoded, err := decodeEvent(e)
 	if err != nil {
 		return fmt.Errorf("invalid event %s: %w", e.Event, err)
@@ -93,7 +97,7 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 	}
 	events := sub.pending
 	sub.pending = nil
-	reset, err := c.cache.apply(sub, *e.ID, w.At.Cluster, events)
+	reset, err := c.cache.apply(sub, *e.ID, w.Cluster(), events)
 	if err != nil {
 		return err
 	}
@@ -101,7 +105,7 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 		c.config.Logger.Warn("the history of the cluster has changed", "index", *e.ID)
 		c.calls.Reset(*e.ID)
 	}
-	c.calls.Observe(w.At.Cluster, *e.ID)
+	c.calls.Observe(w.Cluster(), *e.ID)
 	if time.Duration(decoded.Age) > maxStreamAge {
 		return c.findNewerState(sub)
 	}

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"testing"
@@ -117,50 +116,6 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 		}
 		if found, err := c.DiscoverWith(limited(t), "payments"); err != nil || len(found) != 1 {
 			t.Errorf("a node is asked: %v, %v, want one instance", found, err)
-		}
-	})
-}
-
-// Reads move to another cluster after 3 s, writes after 30 s. If the own cluster accepts a write in between, reads return.
-func TestReadsReturnToTheClusterOfTheWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		one, two := newCluster(t, "C1"), newCluster(t, "C2")
-		one.put("payments", "p1", registry.Healthy)
-		one.put("payments", "p2", registry.Healthy)
-		two.put("payments", "q1", registry.Healthy)
-		own, other := startNode(t, one), startNode(t, two)
-		c := newClient(t, func(c *Config) { c.InOrder = true }, own, other)
-		var seen []string
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		for s, err := range c.Watch(ctx, "payments") {
-			if err != nil {
-				continue
-			}
-			ids := fmt.Sprint(idsOf(s.Instances))
-			if len(seen) > 0 && seen[len(seen)-1] == ids {
-				continue
-			}
-			seen = append(seen, ids)
-			switch len(seen) {
-			case 1:
-				own.answers(refuse)
-			case 2:
-				own.answers(nil)
-				if _, err := api.Retry(t.Context(), c.calls, api.Deregister("payments", "p2", 0)); err != nil {
-					t.Error(err)
-				}
-				if found, err := c.Discover(limited(t), "payments"); !slices.Equal(idsOf(found), []string{"p1"}) {
-					t.Errorf("Discover returns %v, %v after the write", idsOf(found), err)
-				}
-				time.AfterFunc(20*time.Second, cancel) // The stream returns at its next bookmark.
-			}
-			if len(seen) == 3 {
-				break
-			}
-		}
-		if want := []string{"[p1 p2]", "[q1]", "[p1]"}; !slices.Equal(seen, want) {
-			t.Errorf("snapshots %v, want %v", seen, want)
 		}
 	})
 }

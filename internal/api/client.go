@@ -68,7 +68,7 @@ func NewPinned(address string) (*Client, error) {
 func NewWith(o Options) (*Client, error) {
 	c := &Client{
 		refresher: refresher{failed: make(chan struct{}, 1)},
-		session:   session{enabled: o.Session},
+		session:   session{ordered: o.Session},
 		token:     o.Token,
 		userAgent: userAgent(),
 		timeout:   cmp.Or(o.Timeout, defaultTimeout),

@@ -27,6 +27,10 @@ type endpoint struct {
 	url          *url.URL
 	failures     int // in a row
 	penaltyUntil time.Time
+	unproven     bool // the address was discovered, and has never answered
+
+	// lastFailure is nil if the node has not failed since any node has named a leader.
+	lastFailure error
 }
 
 // is reports whether u is the URL of the endpoint. Schemes and host names are not case-sensitive.
@@ -47,13 +51,14 @@ func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.dis
 
 // order returns all endpoints in the order in which to ask them. Failed nodes come last until their penalty ends.
 // After that, only one caller tries such a node first; the others wait for its result, which can take up to timeout.
+// A discovered address that has only failed stays behind those that work: a client behind a load balancer may never reach it.
 func (e *endpoints) order(leaderFirst bool, timeout time.Duration) []*endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	now := time.Now()
 	nodes := e.all()
 	penalty := func(n *endpoint) time.Time {
-		if n.failures > 0 && now.Before(n.penaltyUntil) {
+		if n.failures > 0 && (n.unproven || now.Before(n.penaltyUntil)) {
 			return n.penaltyUntil
 		}
 		return time.Time{}
@@ -77,17 +82,27 @@ func (e *endpoints) rank(n *endpoint) int {
 	return 1
 }
 
-// failed records a failure of a node. It reports whether all nodes have failed since their last answer.
-func (e *endpoints) failed(n *endpoint) (all bool) {
+// failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
+// have answered in their place.
+func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster, all bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	penalty := min(minPenalty<<min(n.failures, 10), maxPenalty)
 	n.failures++
+	n.lastFailure = err
 	n.penaltyUntil = time.Now().Add(penalty/2 + rand.N(penalty))
 	if n.url.String() == e.leader {
 		e.leader = "" // The next answer of another node names the new leader.
 	}
-	return !slices.ContainsFunc(e.all(), func(n *endpoint) bool { return n.failures == 0 })
+	for i, n := range e.all() {
+		if n.lastFailure == nil {
+			return nil, false
+		}
+		if mismatch, ok := errors.AsType[*clusterMismatchError](n.lastFailure); ok {
+			others = append(others, otherCluster{id: mismatch.actual, endpoint: n, configured: i < len(e.configured)})
+		}
+	}
+	return others, true
 }
 
 // answered records an answer of a node and the leader that the answer names.
@@ -96,7 +111,10 @@ func (e *endpoints) answered(node *url.URL, leader string) {
 	defer e.mu.Unlock()
 	for _, n := range e.all() {
 		if n.url == node {
-			n.failures = 0
+			n.failures, n.unproven = 0, false
+		}
+		if leader != "" {
+			n.lastFailure = nil
 		}
 	}
 	if leader == "" || leader == e.leader {
@@ -124,7 +142,7 @@ func (e *endpoints) add(address string) *endpoint {
 	if e.pinned {
 		return nil
 	}
-	n := &endpoint{url: u}
+	n := &endpoint{url: u, unproven: true}
 	e.discovered = append(e.discovered, n)
 	return n
 }

@@ -117,7 +117,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 		n1 := c.endpoints.configured[0]
 		before := time.Duration(0)
 		for _, most := range []time.Duration{2 * minPenalty, 4 * minPenalty, 8 * minPenalty} {
-			c.endpoints.failed(n1)
+			c.endpoints.failed(n1, io.EOF)
 			behind := time.Until(n1.penaltyUntil)
 			if firstAsked() != "n2" || behind > most || behind < most/4 || behind <= before/8 {
 				t.Fatalf("%s is asked; the penalty of n1 is %s, want n2 and a growing penalty of at most %s", firstAsked(), behind, most)
@@ -129,7 +129,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 			t.Error("the node was not tried by exactly one caller")
 		}
 		for range 100 {
-			c.endpoints.failed(n1)
+			c.endpoints.failed(n1, io.EOF)
 		}
 		if behind := time.Until(n1.penaltyUntil); behind > 2*maxPenalty {
 			t.Errorf("the penalty is %s, want at most %v", behind, 2*maxPenalty)
@@ -172,6 +172,28 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 		<-done
 		if asked < 5 || asked > 40 {
 			t.Errorf("asked %d times in ten minutes, want 5 to 40", asked)
+		}
+	})
+}
+
+// The client reaches only a load balancer.
+func TestDiscoveredAddressThatHasNeverAnsweredIsNotAskedFirstAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &client(t, "http://balancer").endpoints
+		firstAsked := func() *endpoint {
+			time.Sleep(2 * maxPenalty)
+			e.answered(e.first(), "http://leader")
+			return e.order(true, time.Second)[0]
+		}
+		leader := firstAsked()
+		e.failed(leader, io.EOF)
+		if got := firstAsked(); leader.url.Host != "leader" || got == leader {
+			t.Errorf("%s is asked, and %s after its failure, want the leader and the balancer", leader.url, got.url)
+		}
+		e.answered(leader.url, "")
+		e.failed(leader, io.EOF)
+		if got := firstAsked(); got != leader {
+			t.Errorf("after the leader has answered once, %s is asked, want the leader", got.url)
 		}
 	})
 }

@@ -37,15 +37,18 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.URL) error) error {
 	c.refresher.used.Store(true)
 	var attempts []Attempt
-	for _, node := range c.endpoints.order(!call.isRead(), call.timeout) {
-		start := time.Now()
+	for nodes := c.endpoints.order(!call.isRead(), call.timeout); len(nodes) > 0; {
+		node, start := nodes[0], time.Now()
+		nodes = nodes[1:]
 		err := try(node.url)
 		if err == nil {
 			return nil
 		}
 		slow := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 		if slow || ctx.Err() == nil && isNodeFailure(call, err) {
-			c.nodeFailed(call, node, err)
+			if entered := c.nodeFailed(node, err); entered != nil {
+				nodes = slices.Insert(nodes, 0, entered)
+			}
 		}
 		attempts = append(attempts, Attempt{Node: node.url.String(), Err: err})
 		if ctx.Err() != nil || !canTryNext(call, err) {
@@ -60,17 +63,17 @@ func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.
 	return err
 }
 
-// nodeFailed records that a node failed or belongs to another cluster.
-func (c *Client) nodeFailed(call request, node *endpoint, err error) {
-	mismatch, ok := errors.AsType[*clusterMismatchError](err)
-	if ok && !call.isRead() && c.session.writeRefused(mismatch.actual) {
-		return // The node still answers the reads of this client.
-	}
-	all := c.endpoints.failed(node)
+// nodeFailed records that a node failed or belongs to another cluster. If the client continues with another cluster, nodeFailed
+// returns a node of it.
+func (c *Client) nodeFailed(node *endpoint, err error) (entered *endpoint) {
 	c.refresher.nodeFailed()
-	if ok && all {
-		c.session.readsRefused(mismatch.actual)
+	if errors.Is(err, ErrClusterMismatch) {
+		c.http.CloseIdleConnections() // The name of the node may have another address by now.
 	}
+	if others, all := c.endpoints.failed(node, err); all {
+		return c.session.follow(others)
+	}
+	return nil
 }
 
 // isNodeFailure reports whether an error was caused by the node, and not by the call.

@@ -70,7 +70,6 @@ type request struct {
 
 	sessionRead bool // the response must not be older than what the session has seen
 	idempotent  bool // it is safe to repeat the call without a key, although it is not a read
-	aboutWatch  bool // the call is about a watch, which only one node knows
 
 	validate func(body any) bool // reports whether the body of a successful response answers this call; nil accepts any
 }

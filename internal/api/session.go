@@ -2,8 +2,6 @@ package api
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -11,33 +9,24 @@ import (
 	"time"
 )
 
-const (
-	// sessionWait is how long a node may wait until it has reached the index that the session has seen. It is shorter
-	// than localTimeout, so that a node that is behind can say so.
-	sessionWait = time.Second
+// sessionWait is how long a node may wait until it has reached the index that the session has seen. It is shorter than
+// localTimeout, so that a node that is behind can say so.
+const sessionWait = time.Second
 
-	// If only nodes of another cluster answer, the client moves to that cluster, because its own may have been
-	// recovered under a new id. Writes move later, because a write to the wrong cluster does harm.
-	readsMoveAfter  = 3 * time.Second
-	writesMoveAfter = 30 * time.Second
-)
-
-// session remembers which cluster a client uses. It sends writes only to that cluster. If the session is enabled, it
-// also keeps reads in the cluster and ensures that they never show older data than the client has already seen.
+// session keeps all calls of a client in one cluster: the first that answers, until [session.follow] changes it. If ordered is
+// set, it also ensures that reads never show older data than the client has already seen.
 type session struct {
-	enabled bool
+	ordered bool
 
 	mu      sync.Mutex
-	cluster string // used by reads; empty before the first answer, or if the session is disabled
-	index   uint64 // highest index seen
-	written uint64 // highest index of the client's own writes
+	cluster string // empty before the first answer
+	assumed bool   // cluster is from a file, and has not answered yet
+	index   uint64 // highest index seen; 0 unless ordered
+	written uint64 // highest index of the client's own writes; 0 unless ordered
+	other   string // the cluster that answers in place of the client's, since otherSince
 
-	// The other cluster that answered reads, and since when the client's own cluster has not.
-	otherCluster      string
-	readsRefusedSince time.Time
-
-	writeCluster       string    // used by writes; empty before the first answer
-	writesRefusedSince time.Time // by another cluster, while writeCluster has not answered
+	otherSince time.Time
+	replacedAt time.Time // see [Client.ReplacedAt]
 }
 
 // requirement is what a call requires of the node that answers it.
@@ -46,16 +35,14 @@ type requirement struct {
 	index   uint64
 }
 
-// LastWrite returns the id of the cluster that the client reads from, and the highest index of the client's own
-// writes to it.
+// LastWrite returns the id of the client's cluster, and the highest index of the client's own writes to it.
 func (c *Client) LastWrite() (cluster string, index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	return c.session.cluster, c.session.written
 }
 
-// LastSeen returns the id of the cluster that the client reads from, and the highest index that the client has seen
-// of it.
+// LastSeen returns the id of the client's cluster, and the highest index that the client has seen of it.
 func (c *Client) LastSeen() (cluster string, index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
@@ -70,11 +57,11 @@ func (c *Client) Observe(cluster string, index uint64) {
 	if cluster == "" || index == 0 {
 		return
 	}
-	if s.enabled && s.cluster == "" {
-		s.cluster = cluster // Only for reads: the cluster in the file may have been replaced since.
+	if s.cluster == "" {
+		s.cluster, s.assumed = cluster, true
 	}
 	if s.cluster == cluster {
-		s.index, s.readsRefusedSince = max(s.index, index), time.Time{}
+		s.index, s.other = max(s.index, index), ""
 	}
 }
 
@@ -85,30 +72,15 @@ func (c *Client) Reset(index uint64) {
 	c.session.index, c.session.written = index, 0
 }
 
-// adopt makes the first cluster that answers the client's cluster. The caller must hold s.mu.
-func (s *session) adopt(cluster string) {
-	s.writeCluster = cmp.Or(s.writeCluster, cluster)
-	if s.enabled && s.cluster == "" {
-		s.cluster = cluster
-	}
-}
-
-// switchTo makes another cluster the one for reads. The caller must hold s.mu.
-func (s *session) switchTo(cluster string) {
-	if s.enabled && s.cluster != cluster {
-		s.cluster, s.index, s.written, s.readsRefusedSince = cluster, 0, 0, time.Time{}
-	}
-}
-
 // prepare adds the requirements of the session to a request: a minimum index to reads, the cluster to writes.
 // Linearizable reads need no minimum index, and discover if the cluster was restored from older data.
 func (s *session) prepare(r *http.Request, call request) requirement {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var required requirement
+	required := requirement{cluster: s.cluster}
 	switch {
 	case call.sessionRead:
-		required = requirement{s.cluster, s.index}
+		required.index = s.index
 		if required.index == 0 || call.isLinearizable() {
 			break
 		}
@@ -117,35 +89,29 @@ func (s *session) prepare(r *http.Request, call request) requirement {
 		q.Set(ParamCluster, required.cluster)
 		q.Set(ParamWait, sessionWait.String())
 		r.URL.RawQuery = q.Encode()
-	case !call.isRead():
-		required.cluster = s.writeCluster
-		if call.aboutWatch {
-			required.cluster = s.cluster
-		}
-		if required.cluster != "" {
-			r.Header.Set(HeaderCluster, required.cluster)
-		}
+	case !call.isRead() && required.cluster != "":
+		r.Header.Set(HeaderCluster, required.cluster)
 	}
 	return required
 }
 
-// check returns an error if another cluster sent the response.
+// check returns an error if another cluster sent the response. A write has only failed if that cluster has refused it.
 func (s *session) check(node *url.URL, call request, required requirement, response *http.Response) error {
 	actual := response.Header.Get(HeaderCluster)
+	if actual == "" {
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if actual != "" && actual == s.writeCluster {
-		s.writesRefusedSince = time.Time{} // An error such as "no leader" is an answer, too.
+	s.cluster = cmp.Or(s.cluster, actual)
+	if actual == s.cluster {
+		s.assumed, s.other = false, "" // An error such as "no leader" is an answer, too.
 	}
-	expected := required.cluster
-	if call.isRead() {
-		expected = s.cluster
+	// The session may have changed its cluster since the request was sent.
+	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual
+	if refused || call.isRead() && actual != s.cluster {
+		return &clusterMismatchError{node: node.String(), actual: actual, expected: cmp.Or(required.cluster, s.cluster)}
 	}
-	mismatch := actual != "" && expected != "" && actual != expected
-	if mismatch && (call.isRead() || response.StatusCode == http.StatusConflict) {
-		return &clusterMismatchError{node: node.String(), actual: actual, expected: expected}
-	}
-	s.adopt(actual)
 	return nil
 }
 
@@ -154,14 +120,10 @@ func (s *session) answered(call request, required requirement, response *http.Re
 	cluster, index := response.Header.Get(HeaderCluster), indexOf(response.Header)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !call.isRead() && cluster != "" && cluster == s.writeCluster {
-		s.switchTo(cluster) // Reads return to the cluster that accepts the writes.
-	}
 	committed := call.key != "" && response.StatusCode < 300
-	if !call.sessionRead && !committed || s.cluster == "" || cluster != s.cluster || index == 0 {
+	if !call.sessionRead && !committed || !s.ordered || cluster == "" || cluster != s.cluster || index == 0 {
 		return
 	}
-	s.readsRefusedSince = time.Time{}
 	if call.isLinearizable() && index < required.index {
 		s.index, s.written = index, 0 // The cluster was restored from older data.
 		return
@@ -171,42 +133,3 @@ func (s *session) answered(call request, required requirement, response *http.Re
 		s.written = max(s.written, index)
 	}
 }
-
-// readsRefused records that only another cluster answers reads.
-func (s *session) readsRefused(by string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.readsRefusedSince.IsZero() || s.otherCluster != by:
-		s.otherCluster, s.readsRefusedSince = by, time.Now()
-	case time.Since(s.readsRefusedSince) >= readsMoveAfter:
-		s.switchTo(by)
-	}
-}
-
-// writeRefused records that another cluster refused a write. It reports whether the client already reads from that
-// cluster.
-func (s *session) writeRefused(by string) (readsFrom bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.writesRefusedSince.IsZero():
-		s.writesRefusedSince = time.Now()
-	case time.Since(s.writesRefusedSince) >= writesMoveAfter:
-		s.writeCluster, s.writesRefusedSince = by, time.Time{}
-		s.switchTo(by)
-	}
-	return s.enabled && s.cluster == by
-}
-
-// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
-var ErrClusterMismatch = errors.New("cluster mismatch")
-
-type clusterMismatchError struct{ node, actual, expected string }
-
-func (e *clusterMismatchError) Error() string {
-	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
-		ErrClusterMismatch, e.node, e.actual, e.expected)
-}
-
-func (e *clusterMismatchError) Is(target error) bool { return target == ErrClusterMismatch }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"testing"
@@ -42,14 +41,11 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 	})
 	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
-	if err := RefreshEndpoints(t.Context(), c); !errors.Is(err, ErrClusterMismatch) {
-		t.Errorf("a read returns %v, want %v", err, ErrClusterMismatch)
-	}
 	if _, err := Do(t.Context(), c, Deregister("payments", "p1", 0)); err != nil {
 		t.Error(err)
 	}
 	if cluster, index := c.LastWrite(); cluster != "C2" || index != 7 {
-		t.Errorf("reads use cluster %s from index %d", cluster, index)
+		t.Errorf("the client uses cluster %s from index %d, want C2 and 7", cluster, index)
 	}
 }
 

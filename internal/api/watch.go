@@ -84,6 +84,7 @@ type Watcher struct {
 	client   *Client
 	node     *endpoint // the last one tried
 	next     *endpoint // the next one, if already chosen
+	cluster  string    // of node
 	failures int       // since the last event with an id
 	unstable int       // number of watches in a row that ended before stableAfter
 }
@@ -93,6 +94,9 @@ func NewWatcher(c *Client, w WatchRequest) *Watcher { return &Watcher{Request: w
 
 // Node returns the base URL of the last node.
 func (w *Watcher) Node() string { return w.node.url.String() }
+
+// Cluster returns the id of the cluster whose events Run reads.
+func (w *Watcher) Cluster() string { return w.cluster }
 
 // Run reads events from one node until the connection fails, handle returns an error, or ctx ends. It returns the
 // reason.
@@ -123,7 +127,7 @@ func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
 			w.unstable = 0
 		}
 	}
-	w.client.nodeFailed(w.Request.request(w.At), w.node, err)
+	w.next = w.client.nodeFailed(w.node, err)
 	return err
 }
 
@@ -163,9 +167,7 @@ func (w *Watcher) read(ctx context.Context, handle func(Event) error) error {
 	defer idle.stop()
 	_, err := w.client.roundTrip(ctx, node, call, func(response *http.Response) error {
 		idle.reset(watchIdleTimeout)
-		if w.At.Cluster == "" {
-			w.At.Cluster = response.Header.Get(HeaderCluster)
-		}
+		w.cluster = response.Header.Get(HeaderCluster)
 		lines := bufio.NewScanner(response.Body)
 		lines.Buffer(nil, maxEventSize)
 		lines.Split(splitLines(func() { idle.reset(watchIdleTimeout) }))
@@ -190,14 +192,14 @@ func (w *Watcher) handleLine(node *url.URL, line []byte, handle func(Event) erro
 		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", node, line)
 	}
 	// The session may have moved to another cluster since the watch started.
-	if expected, _ := w.client.LastSeen(); expected != "" && w.At.Cluster != "" && w.At.Cluster != expected {
-		return &clusterMismatchError{node: node.String(), actual: w.At.Cluster, expected: expected}
+	if expected, _ := w.client.LastSeen(); w.cluster != "" && w.cluster != expected {
+		return &clusterMismatchError{node: node.String(), actual: w.cluster, expected: expected}
 	}
 	if err := handle(e); err != nil {
 		return err
 	}
 	if e.ID != nil {
-		w.At.Index, w.At.Known = *e.ID, true
+		w.At = Position{Known: true, Index: *e.ID, Cluster: w.cluster}
 	}
 	return nil
 }
@@ -339,7 +341,7 @@ func (c *Client) callWatchNode(ctx context.Context, node string, call request) e
 	if err != nil {
 		return err
 	}
-	call.idempotent, call.aboutWatch, call.timeout = true, true, localTimeout
+	call.idempotent, call.timeout = true, localTimeout
 	_, err = send[struct{}](ctx, c, u, call)
 	return err
 }

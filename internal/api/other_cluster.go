@@ -1,0 +1,72 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// replacedAfter is how long another cluster must answer at a configured address before the client takes it for the replacement
+// of its own. A name may still have the address of a node that is gone, and another cluster may have got that address.
+const replacedAfter = 30 * time.Second
+
+// otherCluster is a cluster that has answered a client at one of its endpoints.
+type otherCluster struct {
+	id         string
+	endpoint   *endpoint
+	configured bool // whether the endpoint is
+}
+
+// follow is called when all nodes have failed. It decides whether the client continues with one of the other clusters that have
+// answered, and returns the endpoint of that cluster, or nil.
+//
+// A cluster that a recovery has made of the client's is its own, at any address. The client continues with it at once, because
+// the leases run there. It enters an unrelated cluster only through a configured address.
+func (s *session) follow(others []otherCluster) *endpoint {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, other := range others {
+		if continuesCluster(other.id, s.cluster) {
+			return s.enter(other)
+		}
+	}
+	i := slices.IndexFunc(others, func(o otherCluster) bool { return o.configured && o.id != s.cluster })
+	switch {
+	case i < 0:
+	case s.assumed:
+		return s.enter(others[i])
+	case s.other != others[i].id:
+		s.other, s.otherSince = others[i].id, time.Now()
+	case time.Since(s.otherSince) >= replacedAfter:
+		s.replacedAt = time.Now()
+		return s.enter(others[i])
+	}
+	return nil
+}
+
+// enter makes another cluster that of the session. The caller must hold s.mu.
+func (s *session) enter(other otherCluster) *endpoint {
+	s.cluster, s.assumed, s.index, s.written, s.other = other.id, false, 0, 0, ""
+	return other.endpoint
+}
+
+// ReplacedAt returns when the client has last entered a cluster that does not have the data of the one before. It is the zero
+// time if that has not happened.
+func (c *Client) ReplacedAt() time.Time {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	return c.session.replacedAt
+}
+
+// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
+var ErrClusterMismatch = errors.New("cluster mismatch")
+
+type clusterMismatchError struct{ node, actual, expected string }
+
+func (e *clusterMismatchError) Error() string {
+	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
+		ErrClusterMismatch, e.node, e.actual, e.expected)
+}
+
+func (e *clusterMismatchError) Is(target error) bool { return target == ErrClusterMismatch }
