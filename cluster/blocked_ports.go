@@ -55,6 +55,10 @@ func errorText(err error) string {
 
 // probe contacts the gossip port of a node over both protocols.
 func (g *gossip) probe(raftID string) (tcp, udp error) {
+	list := g.list.Load()
+	if list == nil {
+		return errGossipStopped, errGossipStopped
+	}
 	n, ok := g.node(raftID)
 	if !ok {
 		err := errors.New("gossip has not found the node")
@@ -67,10 +71,10 @@ func (g *gossip) probe(raftID string) (tcp, udp error) {
 	var connecting sync.WaitGroup
 	connecting.Go(func() {
 		// The other node ignores the message. It would log an error for a connection without one.
-		tcp = g.list.SendReliable(&memberlist.Node{Name: raftID, Addr: address.IP, Port: address.AddrPort().Port()}, []byte{0})
+		tcp = list.SendReliable(&memberlist.Node{Name: raftID, Addr: address.IP, Port: address.AddrPort().Port()}, []byte{0})
 	})
 	for range udpProbes {
-		if _, udp = g.list.Ping(raftID, address); udp == nil {
+		if _, udp = list.Ping(raftID, address); udp == nil {
 			break
 		}
 	}

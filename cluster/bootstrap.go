@@ -55,7 +55,7 @@ type bootstrapper struct {
 }
 
 // tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id forms
-// it; the others wait.
+// it; the others wait. The nodes must be sorted by their Raft ids.
 //
 // Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter must
 // first store its vote for exactly this cluster, and a data directory votes only once. Two clusters therefore never have a
@@ -73,7 +73,6 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) err
 	if time.Now().Before(b.listenUntil) {
 		return waitingError{errors.New("this node has just started, and listens for members of an existing cluster")}
 	}
-	sortByID(voters)
 	voters = voters[:b.expect]
 	if voters[0].RaftID != b.raft.id {
 		return waitingError{fmt.Errorf("node %q at %s will form the cluster: if this persists, ask that node for the reason",
@@ -81,10 +80,6 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) err
 	}
 	_, err := b.formCluster(ctx, voters, false)
 	return err
-}
-
-func sortByID(nodes []gossipNode) {
-	slices.SortFunc(nodes, func(a, b gossipNode) int { return strings.Compare(a.RaftID, b.RaftID) })
 }
 
 // missingVoters says which voters have met, and which nodes are no voters because of their settings.
@@ -207,7 +202,7 @@ func (b *bootstrapper) handleVote(_ context.Context, vote bootstrapVote) ([]byte
 // The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has heard of one. The
 // parameter force forms a new cluster beside those that the nodes have heard of.
 func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
-	if id := b.identity.ClusterID(); id != "" {
+	if id := b.identity.joinedCluster(); id != "" {
 		return formed, refusef("this node is a member of cluster %s already", id)
 	}
 	waiting := b.waitingVoters()
@@ -226,7 +221,6 @@ func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.
 // waitingVoters returns the nodes that can form a cluster, sorted by their Raft ids.
 func (b *bootstrapper) waitingVoters() []gossipNode {
 	nodes := slices.DeleteFunc(b.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" || n.NonVoter })
-	sortByID(nodes)
 	return nodes[:min(len(nodes), MaxInitialVoters)]
 }
 

@@ -79,8 +79,8 @@ func TestNodesWithTheSameNameFormNoCluster(t *testing.T) {
 			t.Error("the message names no flag")
 		}
 		for _, n := range []*testNode{first, second} {
-			if n.identity.chosenCluster() != "" {
-				t.Errorf("a node has voted for cluster %s, want none", n.identity.chosenCluster())
+			if n.identity.ClusterID() != "" {
+				t.Errorf("a node has voted for cluster %s, want none", n.identity.ClusterID())
 			}
 		}
 	})
@@ -112,11 +112,11 @@ func TestBootstrapContinuesAfterARestart(t *testing.T) {
 		case <-testContext(t).Done():
 			t.Fatal("the third node was not asked for its vote")
 		}
-		clusterID := second.identity.chosenCluster()
+		clusterID := second.identity.ClusterID()
 		first.stop()
 		close(stopped)
-		if clusterID == "" || first.identity.chosenCluster() != clusterID {
-			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.identity.chosenCluster(), clusterID)
+		if clusterID == "" || first.identity.ClusterID() != clusterID {
+			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.identity.ClusterID(), clusterID)
 		}
 		err := second.finder.tryFindCluster(t.Context())
 		if _, waiting := errors.AsType[waitingError](err); !waiting || !strings.Contains(err.Error(), `node "n1"`) {
@@ -153,7 +153,7 @@ func TestBootstrapExcludesANodeThatVotedForAnotherCluster(t *testing.T) {
 		if len(first.logs.lines("voted to form cluster "+elsewhere.ClusterID)) == 0 {
 			t.Error("the message does not name the other cluster")
 		}
-		if first.identity.chosenCluster() != "" {
+		if first.identity.ClusterID() != "" {
 			t.Error("the first node has voted before it asked the others")
 		}
 	})
@@ -164,7 +164,7 @@ func TestInvalidBootstrapVotesAreRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		n := w.newNode("n1", func(c *Config) { c.BootstrapExpect = 3 }).open()
 		_, err := peer.JSONHandler(n.handleVote)(t.Context(), []byte(`{"cluster_id":"x","servers":[{"raft_id":"another"}]}`))
-		if err == nil || n.identity.chosenCluster() != "" {
+		if err == nil || n.identity.ClusterID() != "" {
 			t.Errorf("a vote for a cluster without this node: %v, want an error and no vote", err)
 		}
 		if _, err := peer.JSONHandler(n.handleVote)(t.Context(), []byte(`{`)); err == nil {
@@ -194,7 +194,7 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 			t.Fatal("the second node knows the cluster already")
 		}
 		if _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||
-			!strings.Contains(err.Error(), "GONE") || first.identity.chosenCluster() != "" {
+			!strings.Contains(err.Error(), "GONE") || first.identity.ClusterID() != "" {
 			t.Errorf("a cluster beside one that a node has heard of: %v, want a conflict that names GONE, and no vote", err)
 		}
 		formed, err := replica.InitCluster(testContext(t), true)

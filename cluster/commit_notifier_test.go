@@ -49,7 +49,8 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 			{"unknown entry", raft.Log{Index: index + 1000, Term: leader.Term()}, false},
 		} {
 			var answer raft.AppendEntriesResponse
-			err := leader.raft.transport.AppendEntries(raft.ServerID(follower.RaftID()), "", leader.notifier.request(a.entry), &answer)
+			id := raft.ServerID(follower.RaftID())
+			err := leader.raft.transport.AppendEntries(id, follower.self.address(), leader.notifier.request(a.entry), &answer)
 			if err != nil || answer.Success != a.success {
 				t.Errorf("%s: success %v, %v, want %t", a.name, answer.Success, err, a.success)
 			}

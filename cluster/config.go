@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -27,7 +28,7 @@ type Config struct {
 	Version    string
 	Meta       map[string]string // small: gossip carries 512 bytes for each node, names and addresses included
 
-	Join            []string // gossip addresses of other nodes
+	Join            []string // gossip addresses of other nodes; the node joins no cluster that has no member at one of them
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 only joins
 	NonVoter        bool     // join as a read replica, which never gets a vote
 
@@ -86,7 +87,8 @@ type Config struct {
 	// TuneRaft changes the configuration of Raft, in tests.
 	TuneRaft func(*raft.Config)
 
-	addressSettling time.Duration // tests replace defaultAddressSettling
+	addressSettling time.Duration                                           // tests replace defaultAddressSettling
+	resolve         func(context.Context, string) ([]netip.AddrPort, error) // tests replace [Resolve]
 }
 
 // Rejoin names the cluster that a node belonged to before it lost its files. The zero value names none.
@@ -113,6 +115,9 @@ func (c Config) withDefaults() Config {
 	c.ReadIndexInterval = cmp.Or(c.ReadIndexInterval, defaultReadIndexInterval)
 	c.BootstrapDelay *= time.Duration(c.RaftMultiplier)
 	c.addressSettling = cmp.Or(c.addressSettling, defaultAddressSettling)
+	if c.resolve == nil {
+		c.resolve = Resolve
+	}
 	if c.Unfit == nil {
 		c.Unfit = func() error { return nil }
 	}

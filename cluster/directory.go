@@ -6,43 +6,40 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// directory finds the names and addresses of nodes by their Raft ids, and calls them. Gossip has the current ones. The
-// configuration of Raft also has those of nodes that gossip has not found.
+// directory finds the names and addresses of nodes by their Raft ids, and calls them.
 type directory struct {
-	raft   *raftNode
-	gossip *gossip
-	port   *peer.Port
+	raft      *raftNode
+	gossip    *gossip
+	admission *admission
+	port      *peer.Port
 
-	self Server
+	self     Server
+	refusals sync.Map // the [peer.ErrRefused] with which a node has answered the last request for its status, by Raft id
 }
 
 // lookup returns the current name and address of a node. The error is a [peer.ErrUnreachable].
+//
+// Gossip has the current name, and the address of a node that is not in the configuration. It does not decide the address of
+// a member; see [admission].
 func (d *directory) lookup(raftID string) (Server, error) {
-	if n, ok := d.gossip.node(raftID); ok {
+	n, known := d.gossip.node(raftID)
+	s, isMember := serverIn(d.raft.servers(), raft.ServerID(raftID))
+	switch {
+	case isMember && raftID != d.raft.id:
+		member := d.admission.locate(serverOf(s))
+		member.Name = cmp.Or(n.Name, member.Name)
+		return member, nil
+	case known:
 		return n.server(), nil
 	}
-	if s, ok := serverIn(d.raft.servers(), raft.ServerID(raftID)); ok {
-		return serverOf(s), nil
-	}
 	return Server{}, fmt.Errorf("%w: node %s is unknown", peer.ErrUnreachable, raftID)
-}
-
-// addressProvider gives Raft the current addresses of the servers. Gossip follows a node that comes back at another address.
-type addressProvider struct{ gossip *gossip }
-
-// ServerAddr returns an error if gossip does not know the server. Raft uses the address in its configuration then.
-func (p addressProvider) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	n, ok := p.gossip.node(string(id))
-	if !ok {
-		return "", fmt.Errorf("gossip does not know node %s", id)
-	}
-	return Server{RaftID: n.RaftID, Name: n.Name, PeerAddr: n.PeerAddr}.address(), nil
 }
 
 // nameOf returns the name of a node, or its Raft id if the name is unknown.
@@ -79,11 +76,15 @@ func (d *directory) NodeNames() map[string]string {
 }
 
 // Voters returns the Raft ids of all voters.
-func (d *directory) Voters() []string {
-	voters := d.raft.voters()
-	ids := make([]string, len(voters))
-	for i, v := range voters {
-		ids[i] = string(v.ID)
+func (d *directory) Voters() []string { return idsOf(d.raft.voters()) }
+
+// OtherNodes returns the Raft ids of all other nodes, read replicas included.
+func (d *directory) OtherNodes() []string { return idsOf(d.raft.others()) }
+
+func idsOf(servers []raft.Server) []string {
+	ids := make([]string, len(servers))
+	for i, s := range servers {
+		ids[i] = string(s.ID)
 	}
 	return ids
 }

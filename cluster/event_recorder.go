@@ -68,6 +68,8 @@ type eventRecorder struct {
 	process     Run
 	events      EventLog
 	log         *slog.Logger
+
+	recoveredFrom string // see [identityRecord]
 }
 
 // run records what has happened to the cluster, until ctx ends. It compares what this leader sees with the recorded
@@ -142,6 +144,8 @@ type observation struct {
 	handover handover
 	servers  []observedServer
 	removals *removals
+
+	recoveredFrom string // the former cluster, if this leader has formed its cluster by a recovery
 }
 
 type observedServer struct {
@@ -157,7 +161,7 @@ type observedServer struct {
 }
 
 func (r *eventRecorder) observe() observation {
-	o := observation{term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals}
+	o := observation{term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals, recoveredFrom: r.recoveredFrom}
 	if h := r.transferrer.handover.Load(); h != nil && time.Since(h.at) < handoverValidity {
 		o.handover = *h
 	}
@@ -184,6 +188,13 @@ func (r *eventRecorder) observe() observation {
 
 // missingEvents returns the events that explain the difference between the recorded events and the observation.
 func (o observation) missingEvents(recorded store.ClusterEvents) (missing []store.ClusterEvent) {
+	last, _ := recorded.Latest("", store.Recovered)
+	recovered := o.recoveredFrom != "" && o.recoveredFrom != last.PreviousCluster
+	if recovered {
+		missing = append(missing, store.ClusterEvent{
+			Type: store.Recovered, Node: o.leader.Name, RaftID: o.leader.RaftID, PreviousCluster: o.recoveredFrom,
+		})
+	}
 	if last, ok := recorded.Latest("", store.LeaderElected); !ok || last.Term != o.term {
 		missing = append(missing, o.election(last))
 	}
@@ -201,6 +212,9 @@ func (o observation) missingEvents(recorded store.ClusterEvents) (missing []stor
 		if last, _ := recorded.Latest(e.RaftID, store.NodeJoined, store.NodeRemoved); last.Type == store.NodeJoined {
 			named, _ := recorded.Latest(e.RaftID, store.NodeJoined, store.NodeStarted) // A start may change the name.
 			why := o.removals.get(e.RaftID)
+			if recovered {
+				why = removal{store.CauseOperator, "the cluster was recovered without it"}
+			}
 			missing = append(missing, store.ClusterEvent{
 				Type: store.NodeRemoved, Node: named.Node, RaftID: e.RaftID, Cause: why.cause, Reason: why.reason,
 			})
@@ -247,8 +261,8 @@ func (s observedServer) missingEvents(recorded store.ClusterEvents, forming bool
 		add(store.ClusterEvent{Type: store.LostVote})
 	}
 
-	started, _ := recorded.Latest(id, store.NodeStarted)
-	if !s.run.StartedAt.IsZero() && !s.run.StartedAt.Equal(started.StartedAt) {
+	known, _ := recorded.Latest(id, store.NodeStarted, store.NodeStopped) // A short run may have recorded its stop already.
+	if !s.run.StartedAt.IsZero() && !s.run.StartedAt.Equal(known.StartedAt) {
 		add(s.run.startEvent())
 		return missing
 	}

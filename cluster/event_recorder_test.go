@@ -81,11 +81,18 @@ func TestMissingEvents(t *testing.T) {
 	// A crash, and an orderly stop.
 	e.server("n2").run = Run{StartedAt: at.Add(1), Version: "v2", PreviousVersion: "v1", PreviousSeen: at}
 	e.want("node_started n2 after_crash")
-	e.recorded = e.recorded.Add(store.ClusterEvent{Type: store.NodeStopped, Node: "n2", RaftID: "n2"})
+	e.recorded = e.recorded.Add(store.ClusterEvent{Type: store.NodeStopped, Node: "n2", RaftID: "n2", StartedAt: at.Add(1)})
 	e.server("n2").silentSince = at
 	e.want()
 	e.server("n2").silentSince = time.Time{}
 	e.server("n2").run = Run{StartedAt: at.Add(2), Version: "v2", PreviousSeen: at, PreviousStopped: true}
+	e.want("node_started n2 after_stop")
+
+	// A run ends before the leader has recorded its start. A later event of the start would hide the stop.
+	e.recorded = e.recorded.Add(store.ClusterEvent{Type: store.NodeStopped, Node: "n2", RaftID: "n2", StartedAt: at.Add(3)})
+	e.server("n2").run.StartedAt = at.Add(3)
+	e.want()
+	e.server("n2").run.StartedAt = at.Add(4)
 	e.want("node_started n2 after_stop")
 
 	// Changes of the members.

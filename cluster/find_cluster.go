@@ -33,6 +33,8 @@ type finder struct {
 	rejoin       Rejoin
 	log          *slog.Logger
 
+	waitedWith []gossipNode // the nodes with which this one was about to form a cluster; used only by run
+
 	notFound atomic.Pointer[error] // why this node has found no cluster; nil before the first try
 }
 
@@ -40,7 +42,7 @@ type finder struct {
 func (f *finder) run(ctx context.Context) {
 	f.joiner.awaitFirstJoin(ctx)
 	reasons := reasonFilter{start: time.Now()}
-	for f.identity.ClusterID() == "" {
+	for f.identity.joinedCluster() == "" {
 		if f.bootstrapper.deciding.Acquire(ctx, 1) != nil {
 			return
 		}
@@ -64,13 +66,11 @@ func (f *finder) tryFindCluster(ctx context.Context) error {
 	if identity.ClusterID != "" {
 		return nil // An operator has formed a cluster.
 	}
-	if vote != nil && len(f.raft.servers()) > 0 { // The cluster has formed.
+	nodes := f.gossip.aliveNodes()
+	if vote != nil && (len(f.raft.servers()) > 0 || len(membersOf(nodes, vote.ClusterID)) > 0) { // The cluster has formed.
 		return f.bootstrapper.setCluster(vote.ClusterID)
 	}
-	nodes := f.gossip.aliveNodes()
-	members := slices.DeleteFunc(slices.Clone(nodes), func(n gossipNode) bool {
-		return n.ClusterID == "" || f.rejoin.ClusterID != "" && n.ClusterID != f.rejoin.ClusterID
-	})
+	members := membersOf(nodes, f.joinableClusters(nodes)...)
 	switch {
 	case vote != nil && vote.Servers[0].RaftID == f.raft.id:
 		return f.bootstrapper.bootstrap(ctx, *vote) // It was interrupted.
@@ -82,8 +82,9 @@ func (f *finder) tryFindCluster(ctx context.Context) error {
 	case len(members) > 0:
 		return f.joinVia(ctx, members)
 	case len(identity.Heard) > 0 && f.rejoin.ClusterID == "":
-		return waitingError{f.heard.clusterNotFound(identity.Heard)}
+		return waitingError{f.heard.describe(identity.Heard)}
 	case f.bootstrapper.expect > 0:
+		f.waitedWith = nodes
 		return f.bootstrapper.tryBootstrap(ctx, nodes)
 	case f.rejoin.ClusterID != "":
 		return waitingError{fmt.Errorf("no node of cluster %s has been found, and this node was its member and joins no other: "+
@@ -94,9 +95,29 @@ func (f *finder) tryFindCluster(ctx context.Context) error {
 	}
 }
 
+// joinableClusters returns the clusters of those nodes that this node may join. It is not enough that gossip has found a node: this
+// node may have an address that a member of any cluster had before. An operator must have connected the two.
+func (f *finder) joinableClusters(nodes []gossipNode) (clusters []string) {
+	if f.rejoin.ClusterID != "" {
+		return []string{f.rejoin.ClusterID}
+	}
+	for _, n := range nodes {
+		// If more voters wait than are expected, some form the cluster and the others join it.
+		waited := slices.ContainsFunc(f.waitedWith, func(w gossipNode) bool { return w.RaftID == n.RaftID && w.ClusterID == "" })
+		if n.ClusterID != "" && (waited || f.joiner.isConfigured(n.ClusterID)) {
+			clusters = append(clusters, n.ClusterID)
+		}
+	}
+	return clusters
+}
+
+func membersOf(nodes []gossipNode, clusters ...string) []gossipNode {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n gossipNode) bool { return !slices.Contains(clusters, n.ClusterID) })
+}
+
 // waitsFor returns why this node has no servers yet, and what can be done about it.
 func (f *finder) waitsFor() string {
-	if id := f.identity.ClusterID(); id != "" {
+	if id := f.identity.joinedCluster(); id != "" {
 		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: if this persists, the leader can't "+
 			"connect to %s; check the firewall, and --peer-addr or --advertise-peer", id, f.directory.self.PeerAddr)
 	}

@@ -3,9 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/memberlist"
 )
 
 func TestWaitingForVotersIsLoggedOnceAfterADelay(t *testing.T) {
@@ -113,5 +116,46 @@ func TestMemberWarnsAboutItsLoopbackAddress(t *testing.T) {
 		}
 		n.stop()
 		n.start().logs.waitFor(t, "this node has a loopback address")
+	})
+}
+
+// forwardingTransport sends the connections for one address to another one, like a load balancer.
+type forwardingTransport struct {
+	memberlist.Transport
+	from, to string
+}
+
+func (f forwardingTransport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	if address == f.from {
+		address = f.to
+	}
+	return f.Transport.DialTimeout(address, timeout)
+}
+
+func TestNodeJoinsThroughAnAddressThatNoMemberAdvertises(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		const balancer = "127.0.9.9:7302"
+		c := w.startCluster(2)
+		n := c.add("n3", func(c *Config) { c.Join = []string{balancer} })
+		n.wrapGossip = func(t memberlist.Transport) memberlist.Transport {
+			return forwardingTransport{t, balancer, c.others(c.leaderOf(c.nodes[:2]...))[0].GossipAddr()}
+		}
+		n.start().waitForCluster()
+	})
+}
+
+// The node that the others name has no join addresses itself. It starts last, so the others form the cluster.
+func TestWaitingNodeJoinsTheClusterThatTheOthersForm(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		expecting := func(c *Config) { c.BootstrapExpect, c.BootstrapDelay = 2, 2*time.Second }
+		seed := w.newNode("seed", expecting)
+		for _, name := range []string{"n1", "n2"} {
+			w.newNode(name, expecting, func(c *Config) { c.Join = []string{seed.host + ":7302"} }).start()
+		}
+		if seed.start().waitForCluster().FormedCluster() {
+			t.Error("the seed has formed the cluster, want the two others")
+		}
 	})
 }

@@ -61,6 +61,9 @@ func (n *testNode) connect() {
 	transport := w.memory.NewTransport(n.host)
 	n.config.PeerAddr = fmt.Sprint(n.host, ":", simnet.PeerPort)
 	n.config.Network, n.config.GossipTransport = nodeNetwork{transport, w, n.config.Name}, transport
+	if n.wrapGossip != nil {
+		n.config.GossipTransport = n.wrapGossip(transport)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.owners[n.config.PeerAddr] = n.config.Name

@@ -13,6 +13,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/hashicorp/memberlist"
+
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -79,6 +81,8 @@ type testNode struct {
 	machine *testMachine
 	logs    *logRecorder
 	running bool
+
+	wrapGossip func(memberlist.Transport) memberlist.Transport // changes the network in memory; may be nil
 }
 
 // newNode returns a node that does not run yet. By default it forms a cluster of one node.
@@ -151,7 +155,7 @@ func joining(others ...*testNode) func(*Config) {
 func (n *testNode) waitForCluster() *testNode {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		if n.ClusterID() == "" {
+		if n.joinedCluster() == "" {
 			return fmt.Errorf("%s has no cluster", n.config.Name)
 		}
 		return nil
@@ -213,7 +217,7 @@ func (c *testCluster) leaderOf(nodes ...*testNode) *testNode {
 		for _, n := range nodes {
 			id, _ := n.Leader()
 			switch {
-			case n.ClusterID() == "":
+			case n.joinedCluster() == "":
 				return fmt.Errorf("%s has no cluster", n.config.Name)
 			case n.RaftID() == id:
 				leader = n

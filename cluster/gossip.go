@@ -11,10 +11,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/oklog/ulid/v2"
+
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // maxMeta is the size of the metadata that memberlist carries for each node.
@@ -48,6 +51,14 @@ func (m nodeMeta) encode() ([]byte, error) {
 	return b, nil
 }
 
+// decodeMeta returns the metadata of a node, or the zero value if it can't be read.
+func decodeMeta(node *memberlist.Node) (m nodeMeta) {
+	if json.Unmarshal(node.Meta, &m) != nil {
+		return nodeMeta{}
+	}
+	return m
+}
+
 // url returns the base URL of the node's API, or "" if it is unknown.
 func (m nodeMeta) url() string {
 	if m.HTTPAddr == "" {
@@ -68,6 +79,7 @@ type gossipNode struct {
 	nodeMeta
 	RaftID     string
 	GossipAddr string
+	alive      bool
 }
 
 func (n gossipNode) server() Server {
@@ -78,16 +90,19 @@ func (n gossipNode) server() Server {
 // may have the same name.
 type gossip struct {
 	raftID  string
-	list    *memberlist.Memberlist
-	address string // of this node
 	log     *slog.Logger
 	udp     udpMonitor
 	hear    func(clusterID, from string) // called for each member of a cluster
+	accepts func(peer.Address) bool      // see [admission.acceptsAddress]
+
+	// list is nil while gossip does not run; see [advertiser]. The lock keeps a change of the metadata from being lost in a start.
+	list     atomic.Pointer[memberlist.Memberlist]
+	starting sync.Mutex
 
 	mu     sync.Mutex
 	local  nodeMeta
-	known  map[string]gossipNode // by Raft id; includes nodes that are gone
-	logged map[string]bool       // foreign clusters and address conflicts that were logged
+	known  map[string]gossipNode // by Raft id; includes this node and nodes that are gone
+	logged map[string]bool       // other clusters that were logged
 }
 
 const (
@@ -97,59 +112,76 @@ const (
 	// pushPullInterval is how often two nodes exchange all that they know. This repeats updates that were refused, such as
 	// the new address of a node that seemed to be alive at the old one.
 	pushPullInterval = 5 * time.Second
+
+	// leaveTimeout limits how long a stop waits until other nodes are told of it.
+	leaveTimeout = time.Second
 )
 
-func newGossip(log *slog.Logger, raftID string, local nodeMeta, hear func(clusterID, from string)) *gossip {
+var errGossipStopped = errors.New("gossip does not run on this node")
+
+func newGossip(log *slog.Logger, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
 	return &gossip{
-		log: log, raftID: raftID, hear: hear, local: local, known: map[string]gossipNode{}, logged: map[string]bool{},
-		udp: udpMonitor{log: log, blocked: map[string]string{}},
+		log: log, raftID: raftID, hear: heard.hear, accepts: admission.acceptsAddress, local: local, logged: map[string]bool{},
+		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID, alive: true}},
+		udp:   udpMonitor{log: log, blocked: map[string]string{}},
 	}
 }
 
-// start opens the gossip port.
-func (g *gossip) start(c Config) error {
+// memberlistConfig returns the settings that all nodes must have in common, and the logger.
+func (g *gossip) memberlistConfig() *memberlist.Config {
 	config := memberlist.DefaultLANConfig()
 	config.Name = g.raftID
+	config.Logger = gossipLogger(g)
+	config.EnableCompression = false // The messages are small.
+	config.TCPTimeout = gossipTimeout
+	return config
+}
+
+// start opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
+func (g *gossip) start(c Config, advertised netip.AddrPort) error {
+	config := g.memberlistConfig()
 	config.Transport = c.GossipTransport
 	config.Delegate = gossipDelegate{g}
 	config.Events = gossipEvents{g}
-	config.Alive = foreignFilter{g}
-	config.Merge = foreignFilter{g}
-	config.Conflict = gossipEvents{g}
+	config.Alive = memberFilter{g}
+	config.Merge = memberFilter{g}
 	config.Ping = &g.udp
-	config.Logger = gossipLogger(g)
-	config.EnableCompression = false // The messages are small.
-	// A node may come back with another address. While it seems to be alive at the old one, the new address is refused, because
-	// then two processes use copies of one data directory.
-	config.DeadNodeReclaimTime = time.Second
+	config.DeadNodeReclaimTime = time.Second // Memberlist takes a new address of a node only this long after it was declared dead.
 	config.PushPullInterval = pushPullInterval
-	config.TCPTimeout = gossipTimeout
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(c.GossipAddr); err != nil {
 		return fmt.Errorf("--gossip-addr: %w", err)
 	}
-	if c.AdvertiseGossip != "" {
-		if config.AdvertiseAddr, config.AdvertisePort, err = resolveAddress(c.AdvertiseGossip); err != nil {
-			return fmt.Errorf("--advertise-gossip: %w", err)
-		}
+	if advertised.IsValid() {
+		config.AdvertiseAddr, config.AdvertisePort = advertised.Addr().String(), int(advertised.Port())
 	}
-	if g.list, err = memberlist.Create(config); err != nil {
+	g.starting.Lock()
+	defer g.starting.Unlock()
+	list, err := memberlist.Create(config)
+	if err != nil {
 		return fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
 	}
-	g.address = g.list.LocalNode().Address() // Reading it later would be a data race with memberlist.
+	g.list.Store(list)
 	return nil
 }
 
-// GossipAddr returns the address at which gossip reaches this node.
-func (g *gossip) GossipAddr() string { return g.address }
+// GossipAddr returns the address at which gossip reaches this node, or "" while its name can't be resolved.
+func (g *gossip) GossipAddr() string {
+	self, _ := g.node(g.raftID)
+	return self.GossipAddr
+}
 
 // updateMeta changes the metadata of this node.
 func (g *gossip) updateMeta(change func(*nodeMeta)) {
+	g.starting.Lock()
+	defer g.starting.Unlock()
 	g.mu.Lock()
 	change(&g.local)
 	g.mu.Unlock()
-	if err := g.list.UpdateNode(time.Second); err != nil {
-		g.log.Debug("the new metadata of this node has not been spread yet", "error", err)
+	if list := g.list.Load(); list != nil {
+		if err := list.UpdateNode(time.Second); err != nil {
+			g.log.Debug("the new metadata of this node has not been spread yet", "error", err)
+		}
 	}
 }
 
@@ -159,15 +191,18 @@ func (g *gossip) localMeta() nodeMeta {
 	return g.local
 }
 
-// aliveNodes returns the nodes that seem to be alive, this one included, without members of other clusters.
+// aliveNodes returns the nodes that seem to be alive, this one included, without members of other clusters. They are sorted by
+// their Raft ids.
 func (g *gossip) aliveNodes() []gossipNode {
-	members := g.list.Members()
-	nodes := make([]gossipNode, 0, len(members))
-	for _, m := range members {
-		if n, ok := g.node(m.Name); ok {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var nodes []gossipNode
+	for _, n := range g.known {
+		if n.alive {
 			nodes = append(nodes, n)
 		}
 	}
+	slices.SortFunc(nodes, func(a, b gossipNode) int { return strings.Compare(a.RaftID, b.RaftID) })
 	return nodes
 }
 
@@ -180,12 +215,22 @@ func (g *gossip) node(raftID string) (gossipNode, bool) {
 }
 
 func (g *gossip) isAlive(raftID string) bool {
-	return slices.ContainsFunc(g.aliveNodes(), func(n gossipNode) bool { return n.RaftID == raftID })
+	n, _ := g.node(raftID)
+	return n.alive
 }
 
 // join contacts the node at a gossip address.
 func (g *gossip) join(address string) error {
-	_, err := g.list.Join([]string{address})
+	list := g.list.Load()
+	if list == nil {
+		return errGossipStopped
+	}
+	return joinAt(list, address)
+}
+
+// joinAt exchanges the states of a memberlist and of the node at a gossip address.
+func joinAt(list *memberlist.Memberlist, address string) error {
+	_, err := list.Join([]string{address})
 	if all, ok := errors.AsType[interface {
 		error
 		WrappedErrors() []error
@@ -200,15 +245,23 @@ func (g *gossip) join(address string) error {
 	return err
 }
 
-// close tells the other nodes that this one leaves, and stops.
-func (g *gossip) close(timeout time.Duration) error {
-	if g.list == nil {
-		return nil // It has not started.
+// stop tells the other nodes that this one leaves, and closes the port.
+func (g *gossip) stop() error {
+	list := g.list.Swap(nil)
+	if list == nil {
+		return nil
 	}
-	if err := g.list.Leave(timeout); err != nil {
+	if err := list.Leave(leaveTimeout); err != nil {
 		g.log.Debug("the other nodes may not know yet that this node has stopped", "error", err)
 	}
-	return g.list.Shutdown()
+	err := list.Shutdown()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for id, n := range g.known {
+		n.alive = id == g.raftID
+		g.known[id] = n
+	}
+	return err
 }
 
 // gossipDelegate gives memberlist the metadata of this node.
@@ -227,7 +280,8 @@ func (gossipDelegate) NotifyMsg([]byte) {}
 
 func (gossipDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-func (gossipDelegate) LocalState(bool) []byte { return nil }
+// LocalState answers [gossip.clusterAt].
+func (d gossipDelegate) LocalState(bool) []byte { return []byte(d.g.localMeta().ClusterID) }
 
 func (gossipDelegate) MergeRemoteState([]byte, bool) {}
 
@@ -239,12 +293,19 @@ func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
 func (e gossipEvents) NotifyUpdate(n *memberlist.Node) { e.update(n) }
 
 // NotifyLeave keeps the node: it will probably come back at the same address.
-func (gossipEvents) NotifyLeave(*memberlist.Node) {}
+func (e gossipEvents) NotifyLeave(m *memberlist.Node) {
+	e.g.mu.Lock()
+	defer e.g.mu.Unlock()
+	if n, ok := e.g.known[m.Name]; ok {
+		n.alive = false
+		e.g.known[m.Name] = n
+	}
+}
 
 func (e gossipEvents) update(m *memberlist.Node) {
-	n := gossipNode{RaftID: m.Name, GossipAddr: m.Address()}
-	if err := json.Unmarshal(m.Meta, &n.nodeMeta); err != nil {
-		e.g.log.Debug("the metadata of a node can't be read", "node", m.Name, "address", m.Address(), "error", err)
+	n := gossipNode{nodeMeta: decodeMeta(m), RaftID: m.Name, GossipAddr: m.Address(), alive: true}
+	if n.Name == "" {
+		e.g.log.Debug("the metadata of a node can't be read", "node", m.Name, "address", m.Address())
 		return
 	}
 	if n.ClusterID != "" {
@@ -253,14 +314,6 @@ func (e gossipEvents) update(m *memberlist.Node) {
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
 	e.g.known[m.Name] = n
-}
-
-// NotifyConflict logs once that a node is at two addresses. Memberlist calls it with its lock held.
-func (e gossipEvents) NotifyConflict(known, other *memberlist.Node) {
-	if e.g.firstSeen(known.Name + known.Address() + other.Address()) {
-		e.g.log.Warn("a node is at two addresses: it has just moved after a crash, or two processes use copies of one data directory",
-			"node", e.g.withNames(known.Name), "address", known.Address(), "other_address", other.Address())
-	}
 }
 
 // withNames replaces the Raft ids in a text with the names of the nodes.
@@ -286,24 +339,17 @@ func (g *gossip) firstSeen(what string) bool {
 type Peer struct {
 	RaftID, Name                   string
 	HTTPAddr, PeerAddr, GossipAddr string // host:port
-	Alive                          bool
 }
 
 // Peers returns the nodes of this cluster that gossip has found since the start, this one and dead ones included. No
 // decision may depend on it alone.
 func (g *gossip) Peers() []Peer {
-	alive := map[string]bool{g.raftID: true}
-	for _, n := range g.aliveNodes() {
-		alive[n.RaftID] = true
-	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	peers := make([]Peer, 0, len(g.known))
 	for id, n := range g.known {
 		if id == g.raftID || g.local.ClusterID != "" && n.ClusterID == g.local.ClusterID {
-			peers = append(peers, Peer{
-				RaftID: id, Name: n.Name, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr, Alive: alive[id],
-			})
+			peers = append(peers, Peer{RaftID: id, Name: n.Name, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
 		}
 	}
 	return peers

@@ -16,12 +16,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
-	// The pause before the addresses in Config.Join are contacted again: short while this node is alone, long to find nodes
-	// again that gossip has lost in a long partition. Memberlist does not do this.
+	// The pause before the addresses in Config.Join are contacted again: short while this node is alone or has no cluster, long to
+	// find nodes again that gossip has lost in a long partition. Memberlist does not do this.
 	shortJoinPause = 250 * time.Millisecond
 	longJoinPause  = 10 * time.Second
 
@@ -34,11 +36,22 @@ const (
 
 // gossipJoiner introduces this node to the gossip of the nodes at the addresses in [Config.Join].
 type gossipJoiner struct {
-	gossip *gossip
-	join   []string
-	log    *slog.Logger
+	gossip    *gossip
+	join      []string
+	transport memberlist.Transport // see [Config.GossipTransport]
+	log       *slog.Logger
 
 	failures atomic.Pointer[[]joinFailure] // nil until all addresses were contacted once
+	clusters sync.Map                      // the ids of the clusters that have last answered at an address, as a []string
+}
+
+// isConfigured reports whether a member of a cluster answers at one of the addresses. It is only updated while this node has no
+// cluster.
+func (j *gossipJoiner) isConfigured(clusterID string) bool {
+	return slices.ContainsFunc(j.join, func(address string) bool {
+		clusters, ok := j.clusters.Load(address)
+		return ok && slices.Contains(clusters.([]string), clusterID)
+	})
 }
 
 // run contacts the join addresses until gossip knows the nodes there, until ctx ends.
@@ -53,14 +66,15 @@ func (j *gossipJoiner) run(ctx context.Context) {
 		j.failures.Store(&failures)
 		j.warnUnresolved(failures, unresolved)
 		interval := longJoinPause
-		if len(j.join) > 0 && len(j.gossip.aliveNodes()) < 2 {
+		alone := len(j.gossip.aliveNodes()) < 2
+		if len(j.join) > 0 && (alone || j.gossip.localMeta().ClusterID == "") {
 			interval = shortJoinPause
-			if time.Now().After(nextWarning) {
-				j.log.Warn("no node answers at the addresses to join: check that they are the gossip addresses of other nodes, "+
-					"that those nodes run, and that TCP and UDP are not blocked; still trying",
-					"join", j.join, "errors", describeFailures(failures))
-				nextWarning = time.Now().Add(6 * joinWarningDelay)
-			}
+		}
+		if len(j.join) > 0 && alone && time.Now().After(nextWarning) {
+			j.log.Warn("no node answers at the addresses to join: check that they are the gossip addresses of other nodes, "+
+				"that those nodes run, and that TCP and UDP are not blocked; still trying",
+				"join", j.join, "errors", describeFailures(failures))
+			nextWarning = time.Now().Add(6 * joinWarningDelay)
 		}
 		if !pause.For(ctx, interval) {
 			return
@@ -99,13 +113,8 @@ func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]
 	maps.Copy(logged, unresolved)
 }
 
-// joinGossip contacts all join addresses at which gossip knows no node, at the same time. It returns the failures in the order
-// of the addresses.
+// joinGossip contacts all join addresses at the same time. It returns the failures in the order of the addresses.
 func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
-	known := map[string]bool{}
-	for _, n := range j.gossip.aliveNodes() {
-		known[n.GossipAddr] = true
-	}
 	failures := make([][]joinFailure, len(j.join))
 	var calls sync.WaitGroup
 	for i, address := range j.join {
@@ -114,19 +123,36 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 			if err != nil {
 				failures[i] = append(failures[i], joinFailure{address, err})
 			}
+			var clusters []string
 			for _, endpoint := range endpoints {
-				if known[endpoint.String()] || ctx.Err() != nil {
-					continue
+				if ctx.Err() != nil {
+					return
 				}
-				if err := j.gossip.join(endpoint.String()); err != nil {
+				clusterID, err := j.contact(endpoint.String())
+				if err != nil {
 					j.log.Debug("a node to join did not answer", "address", endpoint, "error", err)
 					failures[i] = append(failures[i], joinFailure{address, err})
 				}
+				clusters = append(clusters, clusterID)
 			}
+			j.clusters.Store(address, clusters)
 		})
 	}
 	calls.Wait()
 	return slices.Concat(failures...)
+}
+
+// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it also
+// returns the cluster of that node.
+func (j *gossipJoiner) contact(endpoint string) (clusterID string, err error) {
+	if !slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.GossipAddr == endpoint }) {
+		err = j.gossip.join(endpoint)
+	}
+	foundMembers := slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" })
+	if err != nil || !foundMembers || j.gossip.localMeta().ClusterID != "" {
+		return "", err
+	}
+	return j.gossip.clusterAt(j.transport, endpoint)
 }
 
 // Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces. The error names the address.

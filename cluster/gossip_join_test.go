@@ -38,7 +38,7 @@ func TestResolve(t *testing.T) {
 func (w *testNetwork) newGossipOnly(join ...string) (*Member, *logRecorder) {
 	w.t.Helper()
 	n := w.newNode("n1", func(c *Config) { c.Join, c.BootstrapExpect = join, 3 }).open()
-	if err := n.gossip.start(n.config); err != nil {
+	if err := n.advertiser.start(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 	return n.Member, n.logs
@@ -94,7 +94,7 @@ func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		unresponsive := w.listenUnresponsive()
 		other, _ := w.newGossipOnly()
-		m, _ := w.newGossipOnly(unresponsive, "127.0.0.1:1", "no address", other.gossip.address)
+		m, _ := w.newGossipOnly(unresponsive, "127.0.0.1:1", "no address", other.GossipAddr())
 		began := time.Now()
 		joined := make(chan struct{})
 		go func() {
@@ -116,7 +116,7 @@ func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 		<-joined
 
 		// Known nodes are not contacted again.
-		m.joiner.join = []string{other.gossip.address}
+		m.joiner.join = []string{other.GossipAddr()}
 		began = time.Now()
 		m.joiner.joinGossip(t.Context())
 		if took := time.Since(began); took > 0 {

@@ -34,9 +34,11 @@ type identityRecord struct {
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
 	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
 
-	// Heard has the clusters that the node has heard of while it was a member of none. It joins any of them, but it does not
-	// form another beside them, even if their nodes are down: it may have lost its disk, and they may have its data.
+	// Heard has the clusters that the node has heard of while it was a member of none. It does not form another beside
+	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
 	Heard []string `json:"heard,omitempty"`
+
+	RecoveredFrom string `json:"recovered_from,omitempty"` // the former cluster, if this node has formed its cluster by a [Recovery]
 }
 
 // maxHeard limits identityRecord.Heard, because everyone who reaches the ports can name clusters. One is enough.
@@ -98,11 +100,12 @@ func (id *identity) get() identityRecord {
 // RaftID returns the id of this data directory in Raft.
 func (id *identity) RaftID() string { return id.get().RaftID }
 
-// ClusterID returns the id of the cluster, or "" if the node is no member yet.
-func (id *identity) ClusterID() string { return id.get().ClusterID }
+// joinedCluster returns the id of the cluster, or "" if the node is no member yet.
+func (id *identity) joinedCluster() string { return id.get().ClusterID }
 
-// chosenCluster returns the cluster that the node has joined or voted for.
-func (id *identity) chosenCluster() string {
+// ClusterID returns the id of the cluster that the node has joined, or has voted to form. It is "" before. The node has applied
+// no entry then.
+func (id *identity) ClusterID() string {
 	rec := id.get()
 	if rec.ClusterID == "" && rec.Vote != nil {
 		return rec.Vote.ClusterID
@@ -121,8 +124,7 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.Vote != nil && !r.Vote.equal(v):
 		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
 	case r.Vote == nil && len(r.Heard) > 0 && !v.Forced:
-		return refusef("the node has heard of cluster %s and forms no other beside it: start the nodes of that cluster, or, "+
-			"if all of them have lost their data, run 'muster cluster init --force'", strings.Join(r.Heard, " and "))
+		return refusef("the node has heard of cluster %s and forms no other beside it: %s", strings.Join(r.Heard, " and "), heardAdvice)
 	}
 	return nil
 }

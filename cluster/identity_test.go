@@ -74,7 +74,7 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 		if err := id.join("B"); err == nil {
 			t.Errorf("restarted %t: the node joined another cluster", restarted)
 		}
-		if got := id.get(); id.chosenCluster() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
+		if got := id.get(); id.ClusterID() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
 			t.Errorf("restarted %t: %+v, want only a vote for A", restarted, got)
 		}
 		id = newIdentity(t, dir)
@@ -243,5 +243,17 @@ func TestNodeThatHasHeardOfAClusterOnlyVotesByForce(t *testing.T) {
 	}
 	if id.hear("C") || len(id.get().Heard) > 0 {
 		t.Errorf("a member has heard of %v, want none", id.get().Heard)
+	}
+}
+
+// A voter gets entries as soon as the cluster has formed, which may be before it has stored its membership.
+func TestNodeNamesTheClusterThatItHasVotedFor(t *testing.T) {
+	t.Parallel()
+	id, err := openIdentity(t.TempDir(), func(error) {})
+	if err == nil {
+		err = id.vote(bootstrapVote{ClusterID: "A"})
+	}
+	if err != nil || id.ClusterID() != "A" || id.joinedCluster() != "" {
+		t.Errorf("the node names the cluster %q and has joined %q (%v), want A and none", id.ClusterID(), id.joinedCluster(), err)
 	}
 }

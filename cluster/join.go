@@ -18,7 +18,7 @@ const callJoin = "join"
 func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
-			return fmt.Errorf("gossip finds nodes of two clusters, %s (%q) and %s (%q): --join must name nodes of one cluster only; "+
+			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): it must name nodes of one cluster only; "+
 				"after 'muster recover', stop the nodes that have the data of the old cluster",
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
@@ -49,7 +49,7 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 		return nil, err
 	}
 	defer m.unlockServers()
-	if !m.raft.isLeader() || m.identity.ClusterID() == "" {
+	if !m.raft.isLeader() || m.identity.joinedCluster() == "" {
 		return nil, fault.ErrNotLeader
 	}
 	if err := m.checkJoin(node); err != nil {
@@ -61,7 +61,7 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 		return nil, appendError(err)
 	}
 	m.log.Info("a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr)
-	return json.Marshal(m.identity.ClusterID())
+	return json.Marshal(m.identity.joinedCluster())
 }
 
 // checkJoin returns why a node can't join, or nil.

@@ -88,7 +88,7 @@ func TestJoinWithAnOldCommandVersionIsRejected(t *testing.T) {
 		c := w.startCluster(1, supporting(5))
 		late := c.add("n2", supporting(4)).start()
 		late.logs.waitFor(t, "start a newer muster")
-		if late.ClusterID() != "" {
+		if late.joinedCluster() != "" {
 			t.Error("the node has joined")
 		}
 	})

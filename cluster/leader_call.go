@@ -78,7 +78,7 @@ func (r *router) send(ctx context.Context, to route, name string, request []byte
 		name, request = callForward, forwardRequest(name, request)
 	}
 	answer, err := r.directory.Call(ctx, to.next(), name, request)
-	if errors.Is(err, peer.ErrUnreachable) {
+	if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
 		return nil, fault.ErrNotLeader
 	}
 	if errors.Is(err, peer.ErrNoAnswer) {

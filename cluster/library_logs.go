@@ -99,7 +99,7 @@ var repeatedGossipMessages = []string{
 	"Refuting a",
 	"Was able to connect to",
 	"Conflicting address for",
-	errForeignCluster.Error(),
+	errNoMember.Error(),
 }
 
 func (w gossipWriter) Write(line []byte) (int, error) {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // Member is this process as a member of a cluster. It assembles, starts and closes the parts. No part knows the member.
@@ -25,6 +25,7 @@ type Member struct {
 	*directory
 	*bootstrapper
 	*removalWatcher
+	*voteWatcher
 	*transferrer
 	*diagnosis
 	*router
@@ -37,6 +38,9 @@ type Member struct {
 	batcher      *batcher
 	raft         *raftNode
 	heard        *heardClusters
+	admission    *admission
+	advertiser   *advertiser
+	repairer     *gossipRepairer
 	notifier     *commitNotifier
 	joiner       *gossipJoiner
 	finder       *finder
@@ -52,16 +56,18 @@ type Member struct {
 	cancel  context.CancelFunc // of the goroutines
 	wait    sync.WaitGroup     // for the goroutines
 	failed  chan error
+
+	stopAdvertiser func()
 }
 
 // New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
 func New(ctx context.Context, c Config) (*Member, error) {
-	m := &Member{config: c.withDefaults(), cancel: func() {}, failed: make(chan error, 1)}
+	m := &Member{config: c.withDefaults(), cancel: func() {}, stopAdvertiser: func() {}, failed: make(chan error, 1)}
 	var err error
 	if m.identity, err = openIdentity(c.DataDir, m.fail); err != nil {
 		return nil, err
 	}
-	if c.Rejoin.ClusterID != "" && m.identity.chosenCluster() == "" {
+	if c.Rejoin.ClusterID != "" && m.identity.ClusterID() == "" {
 		m.config.BootstrapExpect = 0
 		m.config.Join = append(slices.Clone(c.Join), c.Rejoin.Gossip...)
 	}
@@ -74,13 +80,19 @@ func New(ctx context.Context, c Config) (*Member, error) {
 	}
 	m.identity.hear(c.Rejoin.ClusterID)
 	m.heard = &heardClusters{identity: m.identity, log: c.Log}
+	m.raft = &raftNode{
+		id: m.RaftID(), multiplier: c.RaftMultiplier, storage: storage, started: make(chan struct{}), stopped: make(chan struct{}),
+	}
+	m.admission = newAdmission(m.raft, c.Log)
 	m.port, err = peer.Open(ctx, peer.Config{
-		Network: c.Network, Listen: c.PeerAddr, RaftID: m.RaftID(), ClusterID: m.identity.chosenCluster, Hear: m.heard.hearPeer, Log: c.Log,
+		Network: c.Network, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
+		Hear: m.heard.hearPeer, Admit: m.admission.admit, Log: c.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, storage.Close())
 	}
-	m.assemble(storage)
+	m.admission.port = m.port
+	m.assemble()
 	m.setHandlers()
 	if err := m.gossip.localMeta().fits(); err != nil {
 		return nil, errors.Join(err, m.Close(ctx))
@@ -89,17 +101,18 @@ func New(ctx context.Context, c Config) (*Member, error) {
 }
 
 // assemble creates the parts. Each depends only on parts that are created before it.
-func (m *Member) assemble(storage Storage) {
+func (m *Member) assemble() {
 	c, gate := m.config, newTransferGate()
 	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
-	m.raft = &raftNode{id: self.RaftID, multiplier: c.RaftMultiplier, storage: storage, stopped: make(chan struct{})}
-	m.gossip = newGossip(c.Log.With("part", "gossip"), self.RaftID, m.gossipMeta(), m.heard.hear)
+	m.gossip = newGossip(c.Log.With("part", "gossip"), self.RaftID, m.gossipMeta(), m.heard, m.admission)
 	m.leadership = newLeadership(m.raft)
-	m.directory = &directory{raft: m.raft, gossip: m.gossip, port: m.port, self: self}
+	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
 	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
 
 	// Finding a cluster, and leaving it.
-	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, log: c.Log}
+	m.advertiser = &advertiser{gossip: m.gossip, config: c, fail: m.fail, log: c.Log}
+	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, transport: c.GossipTransport, log: c.Log}
+	m.repairer = &gossipRepairer{gossip: m.gossip, directory: m.directory}
 	m.bootstrapper = &bootstrapper{
 		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
 		expect: c.BootstrapExpect, log: c.Log, deciding: semaphore.NewWeighted(1),
@@ -136,6 +149,7 @@ func (m *Member) assemble(storage Storage) {
 		identity: m.identity, raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis, log: c.Log,
 	}
 	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
+	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
 	m.proposer = &proposer{raft: m.raft, router: m.router, batcher: m.batcher, machine: c.Machine}
 	m.confirmer = &confirmer{raft: m.raft, leadership: m.leadership, directory: m.directory, machine: c.Machine}
 	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
@@ -155,7 +169,7 @@ func (m *Member) assemble(storage Storage) {
 	m.eventRecorder = &eventRecorder{
 		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts,
 		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, pilot: m.pilot, process: c.Run,
-		events: c.Events, log: c.Log,
+		recoveredFrom: m.identity.get().RecoveredFrom, events: c.Events, log: c.Log,
 	}
 }
 
@@ -167,7 +181,8 @@ func (m *Member) setHandlers() {
 	m.Handle(callVote, peer.JSONHandler(m.bootstrapper.handleVote))
 	m.Handle(callInit, peer.JSONHandler(m.bootstrapper.handleInit))
 	m.Handle(callJoin, peer.JSONHandler(m.membership.handleJoin))
-	m.Handle(callIsMember, peer.JSONHandler(m.membership.handleIsMember))
+	m.Handle(callRole, m.membership.handleRole)
+	m.Handle(callProcess, m.admission.handleProcess)
 	m.Handle(callPropose, m.proposer.handlePropose)
 	m.Handle(callFit, m.resigner.handleFit)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)
@@ -188,11 +203,13 @@ func (m *Member) HandleStream(name string, h peer.StreamHandler) { m.port.Handle
 func (m *Member) Start() error {
 	m.started = time.Now()
 	m.bootstrapper.listenUntil = m.started.Add(m.config.BootstrapDelay)
-	if err := m.gossip.start(m.config); err != nil {
+	var ctx context.Context
+	ctx, m.cancel = context.WithCancel(context.Background())
+	if err := m.advertiser.start(ctx); err != nil {
 		return err
 	}
 	machine := notifyingMachine{StateMachine: m.config.Machine, committed: m.notifier.committed}
-	if err := m.raft.start(m.config, m.port, addressProvider{m.gossip}, machine, m.leadership.changes); err != nil {
+	if err := m.raft.start(m.config, m.port, m.admission.locate, machine, m.leadership.changes); err != nil {
 		return err
 	}
 	m.leadership.observe()
@@ -200,8 +217,7 @@ func (m *Member) Start() error {
 		return err
 	}
 	m.finder.warnLoopback()
-	var ctx context.Context
-	ctx, m.cancel = context.WithCancel(context.Background())
+	m.stopAdvertiser = concurrent.Start(ctx, m.advertiser.run)
 	m.wait.Go(func() {
 		if err := m.port.Serve(); err != nil {
 			m.fail(fmt.Errorf("serve the peer port: %w", err))
@@ -209,7 +225,8 @@ func (m *Member) Start() error {
 	})
 	for _, run := range []func(context.Context){
 		m.watchLeadership, m.batcher.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
-		m.reader.keepFresh, m.joiner.run, m.finder.run, m.removalWatcher.run,
+		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
+		m.finder.run, m.removalWatcher.run, m.voteWatcher.run,
 	} {
 		m.wait.Go(func() { run(ctx) })
 	}
@@ -220,14 +237,14 @@ func (m *Member) Start() error {
 func (m *Member) gossipMeta() nodeMeta {
 	c := m.config
 	return nodeMeta{
-		Name: c.Name, ClusterID: m.ClusterID(), BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
+		Name: c.Name, ClusterID: m.joinedCluster(), BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
 		HTTPAddr: c.AdvertiseHTTP, PeerAddr: m.PeerAddr(),
 		Zone: c.Zone, DC: c.Datacenter, Version: c.Version, CommandVersion: c.CommandVersion, Extra: c.Meta,
 	}
 }
 
 // PeerAddr returns the address at which other nodes reach the peer port.
-func (m *Member) PeerAddr() string { return cmp.Or(m.config.AdvertisePeer, m.port.Addr()) }
+func (m *Member) PeerAddr() string { return m.port.Self().Addr }
 
 // Failed returns a channel with the error after which the process must end.
 func (m *Member) Failed() <-chan error { return m.failed }
@@ -239,16 +256,14 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// closeTimeout limits how long [Member.Close] waits until gossip has told other nodes of the stop.
-const closeTimeout = time.Second
-
 // Close stops the member and closes its files. The node stays in the cluster. Call [Member.StepDown] first. The context
 // limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
 func (m *Member) Close(ctx context.Context) error {
 	m.cancel()
+	m.stopAdvertiser() // It must not start gossip again.
 	m.reader.rounds.close()
 	m.confirmer.rounds.close()
-	err := errors.Join(m.gossip.close(closeTimeout), m.port.StopServing(ctx), m.raft.stop(m.port))
+	err := errors.Join(m.gossip.stop(), m.port.StopServing(ctx), m.raft.stop(m.port))
 	m.wait.Wait()
 	return errors.Join(err, m.raft.storage.Close())
 }

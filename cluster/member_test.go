@@ -29,8 +29,6 @@ func breakStart(t *testing.T, w *testNetwork, cause string, c *Config) {
 		c.PeerAddr = w.listenUnresponsive()
 	case "the gossip port":
 		c.GossipAddr = w.listenUnresponsive()
-	case "the advertised gossip address":
-		c.AdvertiseGossip = "no address"
 	case "the log":
 		c.Machine.(*testMachine).state.Applied = 7 // more than the log has
 	}
@@ -48,7 +46,6 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 		{"the identity", "is damaged", true},
 		{"the peer port", "open the peer port", false},
 		{"the gossip port", "open the gossip port", false},
-		{"the advertised gossip address", "missing port", false},
 		{"the log", "the log has no entries", false},
 	} {
 		t.Run(c.cause, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,7 @@ const callStatus = "status"
 type status struct {
 	Name           string        `json:"name"`
 	PeerAddr       string        `json:"peer"`
+	GossipAddr     string        `json:"gossip"` // "" while gossip does not run
 	CommandVersion int           `json:"command_version,omitempty"`
 	Replica        bool          `json:"replica,omitempty"` // the node must not become a voter
 	State          string        `json:"state"`
@@ -36,6 +38,7 @@ type status struct {
 	Disk diskspace.Usage `json:"disk"`
 
 	Term     uint64             `json:"term"`
+	Voters   []string           `json:"voters"`              // Raft ids, by the latest configuration of this node
 	Leader   string             `json:"leader,omitempty"`    // Raft id of the leader, if this node follows it and reaches it directly
 	NoWrites *peer.EncodedError `json:"no_writes,omitempty"` // the [Member.WriteError] of this node
 
@@ -56,7 +59,7 @@ func (m *Member) status() status {
 	st := status{
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
 		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: lastTerm,
-		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
+		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(), Voters: m.Voters(), GossipAddr: m.GossipAddr(),
 	}
 	if m.config.StateHash != nil {
 		st.StateHash = m.config.StateHash()
@@ -82,6 +85,11 @@ func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
 
 func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
 	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
+	if errors.Is(err, peer.ErrRefused) {
+		d.refusals.Store(raftID, err)
+	} else {
+		d.refusals.Delete(raftID)
+	}
 	return st, err
 }
 
@@ -128,13 +136,13 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 
 // describe returns what Raft and gossip know of a server.
 func (d *directory) describe(s raft.Server) api.Node {
-	at := serverOf(s)
+	at, _ := d.lookup(string(s.ID))
 	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: api.StateUnknown, GossipState: "dead"}
 	if s.Suffrage == raft.Voter {
 		node.Role = "voter"
 	}
 	if n, ok := d.gossip.node(node.RaftID); ok {
-		node.ID, node.HTTP, node.Peer, node.Gossip = n.Name, n.url(), n.PeerAddr, n.GossipAddr
+		node.HTTP, node.Gossip = n.url(), n.GossipAddr
 		node.Zone, node.Datacenter, node.Version, node.Meta = n.Zone, n.DC, n.Version, n.Extra
 	}
 	if d.gossip.isAlive(node.RaftID) {

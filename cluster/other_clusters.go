@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // heardClusters keeps a node from forming a cluster beside one that exists. The node may be a member that has lost its disk.
@@ -30,9 +31,9 @@ type heardNode struct {
 // recentlyHeard is how long after its last contact a node is taken for running.
 const recentlyHeard = 10 * time.Second
 
-// hear stores that a node at an address has named its cluster, if this node has none. From then on it joins and forms none.
+// hear stores that a node at an address has named its cluster, if this node has none. From then on it forms none.
 func (h *heardClusters) hear(clusterID, from string) {
-	if clusterID == "" || h.identity.ClusterID() != "" {
+	if clusterID == "" || h.identity.joinedCluster() != "" {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from)
@@ -41,7 +42,7 @@ func (h *heardClusters) hear(clusterID, from string) {
 	}
 	h.last.Store(&heardNode{host, time.Now()})
 	if h.identity.hear(clusterID) {
-		h.log.Info("this node has heard of a cluster: it will join that one and form no other", "cluster", clusterID, "from", from)
+		h.log.Info("this node has heard of a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
 	}
 }
 
@@ -52,65 +53,66 @@ func (h *heardClusters) hearPeer(clusterID, from, call string) {
 	}
 }
 
-// clusterNotFound says why this node waits for a cluster that it has heard of.
-func (h *heardClusters) clusterNotFound(heard []string) error {
-	clusterID := strings.Join(heard, " or ")
+// heardAdvice says what an operator can do about a node that has heard of a cluster.
+const heardAdvice = "to join that cluster, name a running node of it in --join; to form a new one, run 'muster cluster init --force'"
+
+// describe says why this node waits after it has heard of clusters.
+func (h *heardClusters) describe(heard []string) error {
+	found := "no node of it answers at the addresses in --join"
 	if last := h.last.Load(); last != nil && time.Since(last.at) < recentlyHeard {
-		return fmt.Errorf("a node of cluster %s runs on %s, and gossip has not found it yet: if this persists, start this node with "+
-			"--join and the gossip address of that node", clusterID, last.host)
+		found = fmt.Sprintf("a node of it runs on %s, but none answers at the addresses in --join; this node may have the address of "+
+			"a former member", last.host)
 	}
-	return fmt.Errorf("no node of cluster %s has been found, and this node forms no other beside it: start the nodes of that cluster, "+
-		"or, if all of them have lost their data, run 'muster cluster init --force'", clusterID)
+	return fmt.Errorf("this node has heard of cluster %s and forms no other beside it: %s: %s",
+		strings.Join(heard, " and "), found, heardAdvice)
 }
 
-var errForeignCluster = errors.New("the node is a member of another cluster")
+// errNoMember is why gossip ignores a node.
+var errNoMember = errors.New("the node is no member of this cluster")
 
-// isForeign reports whether two nodes are members of different clusters.
-func (m nodeMeta) isForeign(other nodeMeta) bool {
-	return m.ClusterID != "" && other.ClusterID != "" && m.ClusterID != other.ClusterID
-}
-
-// foreignFilter keeps members of other clusters out of gossip. Otherwise two clusters that know one address of each other
+// memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters that know one address of each other
 // would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
-type foreignFilter struct{ g *gossip }
+type memberFilter struct{ g *gossip }
 
-// NotifyAlive refuses a node of another cluster, and forgets what is known of it from before it had a cluster.
-func (f foreignFilter) NotifyAlive(node *memberlist.Node) error {
-	err := f.check(node)
-	if err != nil && node.Name != f.g.raftID { // After a recovery, the old nodes still spread the former cluster of this one.
-		f.g.forget(node.Name)
+// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and members at addresses where they have not been
+// admitted. A node without a cluster accepts all.
+func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
+	m, own := decodeMeta(node), f.g.localMeta().ClusterID
+	if err := f.checkCluster(node); err != nil {
+		if node.Name != f.g.raftID { // After a recovery, the old nodes still spread the former cluster of this one.
+			f.g.forget(node.Name) // It may be known from before it had a cluster.
+		}
+		return err
 	}
-	return err
+	if own == "" || node.Name == f.g.raftID || m.ClusterID == own && f.g.accepts(peer.Address{RaftID: node.Name, HostPort: m.PeerAddr}) {
+		return nil
+	}
+	return errNoMember
 }
 
 // NotifyMerge fails the exchange with a node that only knows members of other clusters. One of them is not enough for that:
 // a new node that knows two clusters must be able to talk to both.
-func (f foreignFilter) NotifyMerge(nodes []*memberlist.Node) error {
+func (f memberFilter) NotifyMerge(nodes []*memberlist.Node) error {
 	var refusal error
 	for _, node := range nodes {
-		err := f.check(node)
-		if err == nil {
+		if refusal = f.checkCluster(node); refusal == nil {
 			return nil
 		}
-		refusal = err
 	}
 	return refusal
 }
 
-func (f foreignFilter) check(node *memberlist.Node) error {
-	var m nodeMeta
-	if err := json.Unmarshal(node.Meta, &m); err != nil {
-		return nil //nolint:nilerr // gossipEvents ignores the node
-	}
-	local := f.g.localMeta()
-	if !m.isForeign(local) {
+// checkCluster returns an error if this node and another one are members of different clusters.
+func (f memberFilter) checkCluster(node *memberlist.Node) error {
+	m, own := decodeMeta(node), f.g.localMeta().ClusterID
+	if m.ClusterID == "" || own == "" || m.ClusterID == own {
 		return nil
 	}
 	if f.g.firstSeen(m.ClusterID) {
 		f.g.log.Warn("gossip has found a node of another cluster and ignores it: --join must name nodes of one cluster only",
-			"node", m.Name, "address", node.Address(), "cluster", m.ClusterID, "own_cluster", local.ClusterID)
+			"node", m.Name, "address", node.Address(), "cluster", m.ClusterID, "own_cluster", own)
 	}
-	return fmt.Errorf("%w: %s, not %s", errForeignCluster, m.ClusterID, local.ClusterID)
+	return fmt.Errorf("%w: it belongs to %s, not to %s", errNoMember, m.ClusterID, own)
 }
 
 func (g *gossip) forget(raftID string) {

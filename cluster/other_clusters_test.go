@@ -86,15 +86,18 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			if _, err := n.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) {
 				t.Errorf("%s forms a cluster: %v, want ErrConflict", n.config.Name, err)
 			}
-			if id := n.identity.chosenCluster(); id != "" {
+			if id := n.identity.ClusterID(); id != "" {
 				t.Errorf("%s is in cluster %s, want none", n.config.Name, id)
 			}
 		}
 
-		// They join the new cluster that is recovered from the old one.
+		// They join the new cluster that is recovered from the old one, when the join addresses of one of them lead there.
 		recovered := left[0].recoverNode()
 		left[0].start()
 		left[1].withoutDisk(func(*Config) {})
+		lost[0].stop()
+		joining(left[0])(&lost[0].config)
+		lost[0].start()
 		for _, n := range c.nodes {
 			if id := n.waitForCluster().ClusterID(); id != recovered {
 				t.Errorf("%s is in cluster %s, want %s", n.config.Name, id, recovered)
@@ -102,6 +105,40 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
 				t.Errorf("%s does not have the data: %v", n.config.Name, err)
 			}
+		}
+	})
+}
+
+// The old cluster keeps contacting the address of its lost node, by Raft and by gossip. Names do not tell the nodes apart.
+func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		old := w.startCluster(3)
+		lost := old.nodes[0] // The others have it in their join addresses.
+		lost.stop()
+		old.nodes = old.nodes[1:]
+		c := &testCluster{t: t, network: w}
+		for _, name := range []string{"n1", "n2", "n3"} {
+			n := c.add(name, func(c *Config) { c.BootstrapExpect, c.BootstrapDelay = 3, 15*time.Second })
+			if name == "n1" {
+				n.host = lost.host
+			}
+			n.start()
+		}
+		time.Sleep(40 * time.Second)
+		for _, n := range c.nodes {
+			if id := n.ClusterID(); id != "" {
+				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Name, id)
+			}
+			n.waitForReason("has heard of cluster " + lost.ClusterID())
+		}
+		waitForAlive(t, []*gossip{old.nodes[0].gossip, old.nodes[1].gossip}, 2, 2)
+
+		if _, err := c.nodes[0].InitCluster(testContext(t), true); err != nil {
+			t.Fatal(err)
+		}
+		if c.leader().ClusterID() == old.leader().ClusterID() || len(old.leader().raft.servers()) != 3 {
+			t.Errorf("the old cluster has the servers %v, want its own three", old.leader().raft.servers())
 		}
 	})
 }
@@ -115,8 +152,8 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.BootstrapDelay = 5 * time.Second })
 		first.logs.waitFor(t, "this node has heard of a cluster")
-		first.waitForReason("a node of cluster " + c.nodes[1].ClusterID() + " runs on " + c.nodes[1].host)
-		if id := first.identity.chosenCluster(); id != "" {
+		first.waitForReason("a node of it runs on " + c.nodes[1].host)
+		if id := first.identity.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}
 	})
@@ -137,8 +174,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			}
 			return nil
 		})
-		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errForeignCluster.Error()) {
-			t.Errorf("gossip with the other cluster: %v, want %v", err, errForeignCluster)
+		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errNoMember.Error()) {
+			t.Errorf("gossip with the other cluster: %v, want %v", err, errNoMember)
 		}
 		for _, n := range []*testNode{a, b} {
 			n.logs.waitFor(t, "gossip has found a node of another cluster")
@@ -161,13 +198,13 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 		}
 
 		late := w.newNode("late", joining(a, b)).start()
-		late.logs.waitFor(t, "finds nodes of two clusters")
+		late.logs.waitFor(t, "names nodes of two clusters")
 		for i, n := range []*testNode{a, b} {
 			if n.ClusterID() != ids[i] || len(n.raft.servers()) != 1 {
 				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Name, n.ClusterID(), ids[i], n.raft.servers())
 			}
 		}
-		if late.ClusterID() != "" {
+		if late.joinedCluster() != "" {
 			t.Errorf("a new node joined cluster %s", late.ClusterID())
 		}
 	})
@@ -181,7 +218,7 @@ func TestGossipForgetsNodesOfOtherClusters(t *testing.T) {
 			m, _ := w.newGossipOnly()
 			g := m.gossip
 			if len(nodes) > 0 {
-				if err := g.join(nodes[0].address); err != nil {
+				if err := g.join(nodes[0].GossipAddr()); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -214,8 +251,8 @@ func TestNodeDoesNotForgetItselfBecauseOfItsFormerCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		n := w.startCluster(1).leader()
 		former := &memberlist.Node{Name: n.RaftID(), Meta: []byte(`{"c":"FORMER"}`)}
-		if err := (foreignFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errForeignCluster) {
-			t.Errorf("the old metadata was answered with %v, want errForeignCluster", err)
+		if err := (memberFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errNoMember) {
+			t.Errorf("the old metadata was answered with %v, want errNoMember", err)
 		}
 		if self := n.Nodes(t.Context())[0]; self.GossipState != "alive" || self.HTTP == "" {
 			t.Errorf("the node shows itself as %q at %q, want alive with an address", self.GossipState, self.HTTP)

@@ -59,17 +59,16 @@ type raftNode struct {
 	multiplier int // [Config.RaftMultiplier]
 	storage    Storage
 	transport  *raft.NetworkTransport
+	started    chan struct{} // closed when Raft is set
 	stopped    chan struct{}
 }
 
 // start starts Raft. It sends to leading whether this node became or ceased to be the leader.
-func (r *raftNode) start(
-	c Config, port *peer.Port, addresses raft.ServerAddressProvider, machine StateMachine, leading chan<- bool,
-) error {
+// The function locate returns a server of the configuration with its current address.
+func (r *raftNode) start(c Config, port *peer.Port, locate func(Server) Server, machine StateMachine, leading chan<- bool) error {
 	r.transport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream:                port.RaftLayer(func(a raft.ServerAddress) peer.Address { return parseServer(string(a)).receiver() }),
-		ServerAddressProvider: addresses,
-		MaxPool:               3,
+		Stream:  port.RaftLayer(func(a raft.ServerAddress) peer.Address { return locate(parseServer(string(a))).receiver() }),
+		MaxPool: 3,
 
 		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
 		// entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining gains little.
@@ -82,8 +81,11 @@ func (r *raftNode) start(
 	if err != nil {
 		return err
 	}
-	r.Raft, err = r.storage.StartRaft(c.raftConfig(r.id, skipSnapshot, leading), machine, r.transport)
-	return err
+	if r.Raft, err = r.storage.StartRaft(c.raftConfig(r.id, skipSnapshot, leading), machine, r.transport); err != nil {
+		return err
+	}
+	close(r.started)
+	return nil
 }
 
 func (r *raftNode) isLeader() bool { return r.State() == raft.Leader }

@@ -92,7 +92,7 @@ func TestReadReplicasDoNotConfirmALeader(t *testing.T) {
 			if old.IsLeader() {
 				return nil
 			}
-			_ = c.leader().raft.LeadershipTransferToServer(raft.ServerID(old.RaftID()), raft.ServerAddress(old.PeerAddr())).Error()
+			_ = c.leader().raft.LeadershipTransferToServer(raft.ServerID(old.RaftID()), old.self.address()).Error()
 			return errors.New("n2 is not the leader")
 		})
 		c.commit("before")

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 
 	"github.com/hashicorp/raft"
-	"github.com/oklog/ulid/v2"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/store/raftlog"
 )
 
@@ -110,14 +110,15 @@ func (r *Recovery) Last() (index, term uint64) { return r.last, r.lastTerm }
 // machine must be empty; do not use it afterwards. After an error, Recover can be repeated. It first checks that the node
 // could start from its checkpoint, which is at index applied.
 //
-// The new id keeps the old nodes out: their logs may have other entries at the same indexes.
+// The new id keeps the old nodes out: their logs may have other entries at the same indexes. Clients see from the id that the
+// new cluster continues theirs.
 func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.FSM) (clusterID string, err error) {
 	if _, err := r.store.Recover(applied); err != nil {
 		return "", err
 	}
-	clusterID = ulid.Make().String()
+	clusterID = api.RecoveredClusterID(r.rec.ClusterID)
 	err = r.identity.change(func(rec *identityRecord) error {
-		*rec = identityRecord{RaftID: r.rec.RaftID, ClusterID: clusterID}
+		*rec = identityRecord{RaftID: r.rec.RaftID, ClusterID: clusterID, RecoveredFrom: r.rec.ClusterID}
 		return nil
 	})
 	if err != nil {

@@ -19,10 +19,8 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-const (
-	callRemove   = "remove"    // asks the leader to remove a node
-	callIsMember = "is-member" // asks the leader whether the node with a Raft id is a member; returns a bool
-)
+// callRemove asks the leader to remove a node.
+const callRemove = "remove"
 
 // quorumCheckTimeout is how long the other voters may take to answer before a voter is removed.
 const quorumCheckTimeout = 2 * time.Second
@@ -179,12 +177,12 @@ func (w *removalWatcher) run(ctx context.Context) {
 	leaderless := 0 // consecutive checks
 	for w.Removed() == nil && pause.For(ctx, checkInterval) {
 		leader, _ := w.leadership.Leader()
-		if leader != "" || w.identity.ClusterID() == "" {
+		if leader != "" || w.identity.joinedCluster() == "" {
 			leaderless = 0
 			continue
 		}
 		if leaderless++; leaderless > 1 && w.askRemoved(ctx) {
-			e := &removedError{w.identity.ClusterID()}
+			e := &removedError{w.identity.joinedCluster()}
 			w.removed.Store(e)
 			w.log.Warn(e.Error())
 			if err := w.raft.Shutdown().Error(); err != nil {
@@ -208,31 +206,12 @@ func (w *removalWatcher) askRemoved(ctx context.Context) bool {
 		if !isMember {
 			continue
 		}
-		if belongs, err := w.askIsMember(ctx, id); err == nil {
-			return !belongs
+		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+		answer, err := w.directory.Call(ctx, id, callRole, []byte(w.raft.id))
+		cancel()
+		if err == nil {
+			return role(answer) == roleNone
 		}
 	}
 	return false
-}
-
-func (w *removalWatcher) askIsMember(ctx context.Context, leader string) (isMember bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	err = w.directory.callJSON(ctx, leader, callIsMember, w.raft.id, &isMember)
-	return isMember, err
-}
-
-// handleIsMember answers only while no change is in progress, and if a majority confirms this leader afterwards, so that
-// there can't be a newer configuration.
-func (m *membership) handleIsMember(ctx context.Context, id raft.ServerID) ([]byte, error) {
-	if err := m.lockServers(ctx); err != nil {
-		return nil, err
-	}
-	defer m.unlockServers()
-	servers := m.raft.servers()
-	if _, err := m.confirmer.rounds.ask(ctx); err != nil {
-		return nil, fault.ErrNotLeader
-	}
-	_, isMember := serverIn(servers, id)
-	return json.Marshal(isMember)
 }

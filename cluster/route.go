@@ -146,7 +146,7 @@ func (w *routeWatcher) logView(view leaderView) {
 		text = view.noWrites.Error()
 	}
 	switch {
-	case w.identity.ClusterID() == "": // The finder logs why.
+	case w.identity.joinedCluster() == "": // The finder logs why.
 		w.failing = time.Now() // The wait for the first leader begins when there is a cluster.
 	case text == "" && w.logged != "":
 		w.logged = ""

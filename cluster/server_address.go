@@ -85,8 +85,8 @@ type addressChange struct {
 	since time.Time
 }
 
-// updateAddresses writes new addresses, names and command versions of the servers into the configuration. Gossip is enough
-// to reach a server at a new address, but a node that starts may not have gossip yet.
+// updateAddresses writes new addresses, names and command versions of the servers into the configuration. Running nodes
+// reach a server at its new address without that, but a node that starts has only the configuration.
 func (m *membership) updateAddresses(ctx context.Context) {
 	changes := map[raft.ServerID]addressChange{}
 	for pause.For(ctx, checkInterval) {

@@ -137,6 +137,9 @@ type Log interface {
 	// [fault.ErrNotReady] if other nodes receive new writes.
 	FollowError() error
 
+	// VoteError returns a [fault.ErrNotReady] if this node is meant to vote, and its promotion is not committed.
+	VoteError() error
+
 	// Term returns the newest term that this node knows.
 	Term() uint64
 

@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// Ready returns nil if the node should receive requests: it knows a leader, and has received everything that it had missed at
-// its start. Otherwise the error says what is missing.
+// Ready returns nil if an orchestrator may stop the next node: this one knows a leader, has received everything that it had
+// missed at its start, and votes unless it is a read replica. Otherwise the error says what is missing. Reads and writes do not
+// wait for the vote.
 func (n *Node) Ready() error {
 	if n.ShuttingDown() {
 		return ErrShuttingDown
@@ -21,7 +22,7 @@ func (n *Node) Ready() error {
 	if _, known := n.log.Age(); !known {
 		return fmt.Errorf("%w: the node is catching up and has applied index %d", fault.ErrNotReady, n.Applied())
 	}
-	return nil
+	return n.log.VoteError()
 }
 
 // MissesWrites returns an error if other nodes receive new writes, and this node does not.

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"log/slog"
+	"net"
 	"net/netip"
 	"time"
 
@@ -79,6 +80,11 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.BootstrapExpect == 0 && len(c.Join) == 0 && !c.NonVoter {
 		c.BootstrapExpect = 1
+	}
+	for _, address := range []*string{&c.AdvertiseHTTP, &c.AdvertisePeer} {
+		if host, port, err := net.SplitHostPort(*address); err == nil {
+			*address = net.JoinHostPort(host, port) // These become URLs, where only an IPv6 address may have brackets.
+		}
 	}
 	c.RaftMultiplier = cmp.Or(c.RaftMultiplier, 1)
 	c.Network = cmp.Or[peer.Network](c.Network, peer.TCP{})

@@ -38,6 +38,8 @@ type testNode struct {
 	log     *logBuffer
 	network *testNetwork // nil for real sockets
 	host    string       // in the network
+
+	gossipBlocked bool // in the network
 }
 
 // logBuffer keeps the log of a node. Memberlist may write to it after the end of a test.
@@ -137,9 +139,13 @@ func (n *testNode) tryStart() (err error) {
 	}
 	host := n.network.NewTransport(n.host)
 	n.conf.Network = host
+	gossip := host
+	if n.gossipBlocked {
+		gossip = simnet.New(rand.New(rand.NewPCG(1, 1))).NewTransport(n.host)
+	}
 	n.Server, err = start(n.t.Context(), n.conf, sockets{
 		listenHTTP: func(ctx context.Context, _, address string) (net.Listener, error) { return host.Listen(ctx, address) },
-		gossip:     host,
+		gossip:     gossip,
 	})
 	if err != nil {
 		_ = host.Shutdown()

@@ -17,15 +17,9 @@ func (s *Server) createChecker() {
 	})
 	s.checker = check.NewChecker(check.Config{
 		Name: s.config.ID, Cluster: s.member, Prober: s.prober,
-		Peers: func() (peers []string) {
-			nodes := s.member.Peers()
-			own.update(nodes)
-			for _, other := range nodes {
-				if other.Alive && other.RaftID != s.member.RaftID() {
-					peers = append(peers, other.RaftID)
-				}
-			}
-			return peers
+		Peers: func() []string {
+			own.update(s.member.Peers())
+			return s.member.OtherNodes()
 		},
 	})
 	s.member.Handle(check.CallPing, func(context.Context, []byte) ([]byte, error) {

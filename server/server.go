@@ -192,7 +192,7 @@ func (s *Server) close(ctx context.Context) error {
 // Node returns the node that answers callers.
 func (s *Server) Node() *node.Node { return s.node }
 
-// Ready returns nil if the node should receive requests; see [node.Node.Ready].
+// Ready returns nil if the node is ready; see [node.Node.Ready].
 func (s *Server) Ready() error { return s.node.Ready() }
 
 // HTTPAddr returns the address of the API for clients.

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
@@ -84,4 +86,40 @@ func freeAddr(t *testing.T) string {
 	}
 	defer func() { _ = l.Close() }()
 	return l.Addr().String()
+}
+
+// Like a StatefulSet, the test stops the next node as soon as the last one is ready.
+func TestClusterSurvivesTheReplacementOfAllNodes(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		nodes[0].register("p1")
+		for _, n := range nodes {
+			n.stop()
+			n.conf.DataDir = t.TempDir()
+			if err := n.tryStart(); err != nil {
+				t.Fatal(err)
+			}
+			testutil.Eventually(t, testTimeout, func() error {
+				_, err := n.node.Read(t.Context(), node.Caller{}, node.Consistency{})
+				return err
+			})
+			if err := n.Ready(); err == nil || !strings.Contains(err.Error(), "has no vote yet") {
+				t.Errorf("when %s answers its first read, it says %v, want that it has no vote yet", n.conf.ID, err)
+			}
+			testutil.Eventually(t, testTimeout, n.Ready)
+		}
+		nodes[0].register("p2")
+		if leader, _ := leaderOf(t, nodes); leader.machine.State().Registry.Len() != 2 {
+			t.Errorf("the cluster has %s, want 2 instances", leader.state())
+		}
+	})
+}
+
+func TestIPv4AddressMayHaveBrackets(t *testing.T) {
+	t.Parallel()
+	c := Config{AdvertiseHTTP: "[10.0.0.1]:7300", AdvertisePeer: "[fd00::1]:7301"}.withDefaults()
+	if c.AdvertiseHTTP != "10.0.0.1:7300" || c.AdvertisePeer != "[fd00::1]:7301" {
+		t.Errorf("the node advertises %s and %s, want brackets only for IPv6", c.AdvertiseHTTP, c.AdvertisePeer)
+	}
 }

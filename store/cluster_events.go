@@ -31,6 +31,7 @@ const (
 	LostVote        = "lost_vote"    // the node was unreachable for too long, or a new node takes its vote
 	NodeRemoved     = "node_removed" // Cause, Reason
 	Restored        = "restored"     // Reason; no node
+	Recovered       = "recovered"    // PreviousCluster; the node has become the only voter of a new cluster
 )
 
 // The causes of events.
@@ -65,6 +66,7 @@ type ClusterEvent struct {
 
 	PreviousLeader  string `json:"previous_leader,omitempty"` // name
 	PreviousVersion string `json:"previous_version,omitempty"`
+	PreviousCluster string `json:"previous_cluster,omitempty"` // id
 }
 
 // ClusterEvents holds the newest events of the cluster, and counts all of them.

@@ -20,13 +20,16 @@ var (
 	// ErrUnreachable means that there was no connection to send a call on. Nothing was done.
 	ErrUnreachable = errors.New("can't be reached")
 
+	// ErrRefused means that the other node takes no calls from this process. Nothing was done.
+	ErrRefused = errors.New("refuses this node")
+
 	// ErrNoAnswer means that a call was sent and no complete answer came. The other node may have handled the call.
 	ErrNoAnswer = errors.New("no answer")
 )
 
-// Call sends a request of up to 4 MiB to a node, and returns the answer of its [Handler]. After [fault.ErrNotLeader] and
-// [ErrUnreachable] nothing was done. After [ErrNoAnswer] the other node may have handled the call. Any other error is that
-// of the handler.
+// Call sends a request of up to 4 MiB to a node, and returns the answer of its [Handler]. After [fault.ErrNotLeader],
+// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoAnswer] the other node may have handled the call. Any other
+// error is that of the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	body, err := p.Stream(ctx, to, name, request)
 	if err != nil {
@@ -54,6 +57,7 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 		return nil, err
 	}
 	r.Header.Set(headerCluster, p.config.ClusterID())
+	r.Header.Set(headerFrom, p.self.String())
 	r.Header.Set(headerTo, to.RaftID)
 	response, err := p.client.Do(r)
 	switch {
@@ -70,6 +74,8 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 		return nil, err
 	case response.StatusCode == http.StatusMisdirectedRequest:
 		return nil, fault.ErrNotLeader
+	case response.StatusCode == http.StatusForbidden:
+		return nil, fmt.Errorf("node %s %w: %s", to.HostPort, ErrRefused, decodeError(answer).Error())
 	}
 	return nil, decodeError(answer)
 }
@@ -91,6 +97,7 @@ const (
 	pathPrefix = "/peer/v1/"
 
 	headerCluster = "Muster-Cluster" // the caller's cluster
+	headerFrom    = "Muster-From"    // the caller's [Process]
 	headerTo      = "Muster-To"      // the Raft id of the receiver, if the caller knows it
 
 	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
@@ -180,7 +187,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
 	if theirs != "" && own != "" && theirs != own {
-		writeError(w, http.StatusForbidden, fmt.Errorf("this node belongs to cluster %s, not to %s", own, theirs))
+		writeError(w, http.StatusForbidden, fmt.Errorf("it belongs to cluster %s, not to %s", own, theirs))
 		return
 	}
 	if own == "" {
@@ -193,6 +200,10 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 	handler, stream := p.handlers[name], p.streams[name]
 	if handler == nil && stream == nil || r.Method != http.MethodPost {
 		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
+		return
+	}
+	if err := p.config.Admit(r.Context(), parseProcess(r.Header.Get(headerFrom)), name); err != nil {
+		writeError(w, http.StatusForbidden, err)
 		return
 	}
 	if !p.startHandler() {

@@ -77,7 +77,8 @@ func openPortOn(t *testing.T, network Network, at, clusterID string, logs ...io.
 	t.Helper()
 	p, err := Open(t.Context(), Config{
 		Network: network, Listen: at, RaftID: "v", ClusterID: func() string { return clusterID }, Hear: func(_, _, _ string) {},
-		Log: slog.New(slog.NewTextHandler(io.MultiWriter(logs...), nil)),
+		Admit: func(context.Context, Process, string) error { return nil },
+		Log:   slog.New(slog.NewTextHandler(io.MultiWriter(logs...), nil)),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -1,20 +1,24 @@
 package peer
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 )
 
-// Config is the configuration of a [Port]. All fields are required. The functions are called concurrently.
+// Config is the configuration of a [Port]. All fields but Advertise are required. The functions are called concurrently.
 type Config struct {
 	Network   Network
 	Listen    string        // host:port; port 0 takes a free port
+	Advertise string        // host:port at which other nodes reach the port; default: the address that it listens on
 	RaftID    string        // of this node
 	ClusterID func() string // of this node; "" while it has none
 
@@ -22,7 +26,26 @@ type Config struct {
 	// the call, or "" for a Raft connection.
 	Hear func(clusterID, from, call string)
 
+	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of Hear.
+	Admit func(ctx context.Context, from Process, call string) error
+
 	Log *slog.Logger
+}
+
+// Process is the sender of a call or of a Raft connection.
+type Process struct {
+	RaftID string `json:"raft_id"`
+	ID     string `json:"id"`   // random; it tells two processes apart that use copies of one data directory
+	Addr   string `json:"addr"` // host:port of its peer port
+}
+
+// String returns the form in which a process names itself: raft-id/id/host:port.
+func (p Process) String() string { return p.RaftID + "/" + p.ID + "/" + p.Addr }
+
+func parseProcess(text string) (p Process) {
+	p.RaftID, text, _ = strings.Cut(text, "/")
+	p.ID, p.Addr, _ = strings.Cut(text, "/")
+	return p
 }
 
 // Address is the receiver of a call or of a Raft connection.
@@ -34,6 +57,7 @@ type Address struct {
 // Port is the peer port of a node. Its methods can be called concurrently, unless they say otherwise.
 type Port struct {
 	config      Config
+	self        Process
 	connections *connections
 	listener    net.Listener
 	raft, calls *connQueue // accepted connections
@@ -49,6 +73,8 @@ type Port struct {
 	running sync.WaitGroup // handlers; none starts after closed is set
 }
 
+const processIDLength = 10 // 50 bits
+
 // Open opens a port. Calls of other nodes wait for [Port.Serve]. The context is only for Open itself.
 func Open(ctx context.Context, c Config) (*Port, error) {
 	listener, err := c.Network.Listen(ctx, c.Listen)
@@ -57,6 +83,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	}
 	p := &Port{
 		config: c, connections: newConnections(c.Network), listener: listener,
+		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
 		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
 		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
 	}
@@ -81,8 +108,8 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	return p, nil
 }
 
-// Addr returns the address that the port listens on, as host:port.
-func (p *Port) Addr() string { return p.listener.Addr().String() }
+// Self returns this process as other nodes see it.
+func (p *Port) Self() Process { return p.self }
 
 func (p *Port) accept() {
 	for {

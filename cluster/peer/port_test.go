@@ -27,7 +27,7 @@ func TestClosePeerPort(t *testing.T) {
 			open = append(open, conn)
 		}
 		waiting := dial(t, network, "here:1") // Raft does not accept it.
-		if _, err := waiting.Write(preamble("A", "v")); err != nil {
+		if _, err := waiting.Write(preamble("A", "v", Process{})); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.connections.dial(t.Context(), "here:1"); err != nil {
@@ -119,7 +119,7 @@ func TestPeerPortSurvivesAcceptErrors(t *testing.T) {
 		p := openPortOn(t, network, "here:1", "A", &logs)
 		defer p.Close()
 		conn := dial(t, network, "here:1")
-		if _, err := conn.Write(preamble("A", "v")); err != nil {
+		if _, err := conn.Write(preamble("A", "v", Process{})); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.raft.Accept(); err != nil {

@@ -3,6 +3,7 @@ package peer
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"io"
 	"net"
 	"time"
@@ -22,7 +23,7 @@ const (
 //
 // The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection unless
 // both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose votes and
-// entries are lost.
+// entries are lost. The preamble also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn) {
 	_ = conn.SetReadDeadline(time.Now().Add(preambleTimeout))
 	var first [1]byte
@@ -35,10 +36,13 @@ func (p *Port) handshake(conn net.Conn) {
 		p.calls.put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn)})
 		return
 	}
-	clusterID, raftID, err := readPreamble(conn)
+	clusterID, raftID, from, err := readPreamble(conn)
 	own := p.config.ClusterID()
 	if err == nil && own == "" {
 		p.config.Hear(clusterID, conn.RemoteAddr().String(), "")
+	}
+	if err == nil && clusterID == own && raftID == p.config.RaftID {
+		err = p.config.Admit(p.connections.ctx, parseProcess(from), "")
 	}
 	if err != nil || own == "" || clusterID != own || raftID != p.config.RaftID {
 		p.config.Log.Debug("a Raft connection was refused", "from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", own,
@@ -49,28 +53,31 @@ func (p *Port) handshake(conn net.Conn) {
 	p.raft.put(&stallConn{Conn: conn})
 }
 
-// preamble returns the start of a Raft connection: the cluster, and the Raft id of the receiver.
-func preamble(clusterID, raftID string) []byte {
-	b := append([]byte{raftPreamble, byte(len(clusterID))}, clusterID...)
-	b = append(b, byte(len(raftID)))
-	return append(b, raftID...)
+// preamble returns the start of a Raft connection: the cluster, the Raft id of the receiver, and the sender.
+func preamble(clusterID, raftID string, from Process) []byte {
+	b := []byte{raftPreamble}
+	for _, s := range []string{clusterID, raftID, from.String()} {
+		b = append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...)
+	}
+	return b
 }
 
 // readPreamble reads the preamble after its first byte.
-func readPreamble(r io.Reader) (clusterID, raftID string, err error) {
-	if clusterID, err = readString(r); err != nil {
-		return "", "", err
+func readPreamble(r io.Reader) (clusterID, raftID, from string, err error) {
+	for _, s := range []*string{&clusterID, &raftID, &from} {
+		if *s, err = readString(r); err != nil {
+			return "", "", "", err
+		}
 	}
-	raftID, err = readString(r)
-	return clusterID, raftID, err
+	return clusterID, raftID, from, nil
 }
 
 func readString(r io.Reader) (string, error) {
-	var length [1]byte
+	var length [2]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {
 		return "", err
 	}
-	s := make([]byte, length[0])
+	s := make([]byte, binary.BigEndian.Uint16(length[:]))
 	_, err := io.ReadFull(r, s)
 	return string(s), err
 }
@@ -103,7 +110,7 @@ func (s raftStreamLayer) Dial(server raft.ServerAddress, timeout time.Duration) 
 	if err != nil {
 		return nil, err
 	}
-	if _, err := conn.Write(preamble(s.port.config.ClusterID(), to.RaftID)); err != nil {
+	if _, err := conn.Write(preamble(s.port.config.ClusterID(), to.RaftID, s.port.self)); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}

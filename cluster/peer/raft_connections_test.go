@@ -31,7 +31,7 @@ func TestRaftConnectionFromAnotherClusterIsRejected(t *testing.T) {
 				p, network := openTestPort(t, c.own)
 				defer p.Close()
 				conn := dial(t, network, "here:1")
-				if _, err := conn.Write(preamble(c.cluster, c.to)); err != nil {
+				if _, err := conn.Write(preamble(c.cluster, c.to, Process{})); err != nil {
 					t.Fatal(err)
 				}
 				if !c.accepted {
@@ -92,7 +92,7 @@ func TestSilentConnectionIsClosed(t *testing.T) {
 				}
 
 				other := dial(t, network, "here:1")
-				if _, err := other.Write(preamble("A", "v")); err != nil {
+				if _, err := other.Write(preamble("A", "v", Process{})); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := p.raft.Accept(); err != nil {
@@ -117,7 +117,7 @@ func TestIdleRaftConnectionStaysOpen(t *testing.T) {
 		p, network := openTestPort(t, "A")
 		defer p.Close()
 		conn := dial(t, network, "here:1")
-		if _, err := conn.Write(preamble("A", "v")); err != nil {
+		if _, err := conn.Write(preamble("A", "v", Process{})); err != nil {
 			t.Fatal(err)
 		}
 		taken, err := p.raft.Accept()

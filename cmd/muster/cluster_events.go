@@ -114,6 +114,8 @@ func describeEvent(e api.ClusterEvent) string {
 		return "was removed"
 	case store.Restored:
 		return withReason("a snapshot was restored", e.Reason)
+	case store.Recovered:
+		return "recovered the cluster with 'muster recover'; its former id was " + e.PreviousCluster
 	default: // from a newer server
 		return withReason(e.Type, e.Reason)
 	}

@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	// pingInterval and peerTimeout determine how soon the checks of a failed node move to others. Gossip alone would take
-	// up to 7 s to report the failure.
+	// pingInterval and peerTimeout determine how soon the checks of a failed node move to others.
 	pingInterval = 500 * time.Millisecond
 	pingTimeout  = time.Second
 	peerTimeout  = 2 * time.Second

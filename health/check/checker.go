@@ -29,7 +29,7 @@ type Cluster interface {
 type Config struct {
 	Name    string // of this node, for users
 	Cluster Cluster
-	Peers   func() []string // returns the Raft IDs of the other nodes that gossip considers alive
+	Peers   func() []string // returns the Raft IDs of the other nodes, also of those that are down
 	Prober  Prober
 }
 

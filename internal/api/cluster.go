@@ -108,6 +108,7 @@ type ClusterEvent struct {
 
 	PreviousLeader  string `json:"previous_leader,omitempty"` // label
 	PreviousVersion string `json:"previous_version,omitempty"`
+	PreviousCluster string `json:"previous_cluster,omitempty"` // id
 }
 
 // Self answers GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.

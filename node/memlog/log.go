@@ -197,6 +197,9 @@ func (m *Member) Age() (time.Duration, bool) {
 	return time.Since(m.pausedAt), true
 }
 
+// VoteError implements [node.Log].
+func (m *Member) VoteError() error { return nil }
+
 // FollowError implements [node.Log].
 func (m *Member) FollowError() error {
 	if leader, _ := m.log.leadership(); leader == nil {

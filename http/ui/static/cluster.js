@@ -193,6 +193,7 @@ const EVENTS = {
   became_voter: ['healthy', 'became a voter'],
   lost_vote: ['warning', 'lost its vote'],
   node_removed: ['absent', 'was removed'],
+  recovered: ['warning', 'recovered the cluster'],
   restored: ['warning', 'A snapshot was restored'],
 };
 

@@ -1,0 +1,169 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/pause"
+)
+
+// callProcess returns the [peer.Process] that runs a node.
+const callProcess = "process"
+
+// processTimeout is how long a member may take to answer at its address before another process can take its place.
+const processTimeout = 3 * time.Second
+
+// admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
+//
+// A new process is refused while another one answers at the address of that member. It stays refused, also when the other one
+// stops: each of them may have votes and entries that the other lacks. Otherwise the new process is the member from then on,
+// and its address is that of the member. This is the only way in which the address of a member changes.
+type admission struct {
+	raft *raftNode
+	port *peer.Port
+	log  *slog.Logger
+
+	checks singleflight.Group // by process
+
+	mu      sync.Mutex
+	members map[string]peer.Process // by Raft id
+	copies  map[peer.Process]error  // why they are refused
+	claims  map[peer.Address]bool   // addresses that gossip has named for members, and that have not been checked yet
+}
+
+func newAdmission(r *raftNode, log *slog.Logger) *admission {
+	return &admission{
+		raft: r, log: log, members: map[string]peer.Process{}, copies: map[peer.Process]error{}, claims: map[peer.Address]bool{},
+	}
+}
+
+// admit implements [peer.Config.Admit].
+func (a *admission) admit(ctx context.Context, from peer.Process, call string) error {
+	select {
+	case <-a.raft.started:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if call == callProcess || call == callJoin || strings.HasPrefix(call, bootstrapPrefix) {
+		return nil
+	}
+	if s, ok := serverIn(a.raft.servers(), raft.ServerID(from.RaftID)); ok {
+		return a.admitMember(ctx, from, serverOf(s))
+	}
+	// A node without a leader may have missed that the sender has joined. A removed node must be able to learn of its removal.
+	if _, leader := a.raft.LeaderWithID(); leader != "" && call != callRole {
+		return errors.New("the node is not a member of the cluster")
+	}
+	return nil
+}
+
+// admitMember decides about a process that has the Raft id of a server.
+func (a *admission) admitMember(ctx context.Context, p peer.Process, s Server) error {
+	a.mu.Lock()
+	admitted, refusal := a.members[p.RaftID] == p, a.copies[p]
+	a.mu.Unlock()
+	if admitted || refusal != nil {
+		return refusal
+	}
+	select { // The check may take longer than the sender waits. The sender's next call gets the result then.
+	case result := <-a.checks.DoChan(p.String(), func() (any, error) { return nil, a.check(context.WithoutCancel(ctx), p, s) }):
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// check asks who runs at the address of a server, and records whether a process is that server or a copy.
+func (a *admission) check(ctx context.Context, p peer.Process, s Server) error {
+	s = a.locate(s)
+	running, err := a.processAt(ctx, s.receiver())
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err != nil || running == p {
+		a.members[p.RaftID] = p
+		return nil
+	}
+	a.members[p.RaftID] = running
+	a.log.Warn("a process with a copy of the data directory of a running node is refused: stop that process",
+		"node", s.Name, "peer", s.PeerAddr, "copy", p.Addr)
+	a.copies[p] = fmt.Errorf("the process at %s uses a copy of the data directory of node %s, which runs at %s: stop the copy; "+
+		"to make a separate cluster of it, run 'muster recover' on it", p.Addr, s.Name, s.PeerAddr)
+	return a.copies[p]
+}
+
+// processAt returns the process that runs a node at an address. It fails if another node answers there, or none.
+func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Process, err error) {
+	ctx, cancel := context.WithTimeout(ctx, processTimeout)
+	defer cancel()
+	answer, err := a.port.Call(ctx, at, callProcess, nil)
+	for errors.Is(err, peer.ErrNoAnswer) && pause.For(ctx, leaderRetryInterval) { // The connection may have been an old one.
+		answer, err = a.port.Call(ctx, at, callProcess, nil)
+	}
+	if err != nil {
+		return p, err
+	}
+	return p, json.Unmarshal(answer, &p)
+}
+
+func (a *admission) handleProcess(context.Context, []byte) ([]byte, error) {
+	return json.Marshal(a.port.Self())
+}
+
+// locate returns a server of the configuration with the address of its process, if that is known.
+func (a *admission) locate(s Server) Server {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if p, ok := a.members[s.RaftID]; ok {
+		s.PeerAddr = p.Addr
+	}
+	return s
+}
+
+// acceptsAddress reports whether gossip may have a node with a peer address. Another address of a member is only a claim until
+// [admission.checkClaims] has admitted the process there. It does not block.
+func (a *admission) acceptsAddress(at peer.Address) bool {
+	select {
+	case <-a.raft.started:
+	default:
+		return false // Gossip repeats its messages.
+	}
+	s, isMember := serverIn(a.raft.servers(), raft.ServerID(at.RaftID))
+	if !isMember || a.locate(serverOf(s)).PeerAddr == at.HostPort {
+		return true
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.claims[at] = true
+	return false
+}
+
+// checkClaims decides about the processes at the addresses that gossip has named, until ctx ends. So the members find each other
+// after all of them have moved.
+func (a *admission) checkClaims(ctx context.Context) {
+	for pause.For(ctx, shortJoinPause) {
+		a.mu.Lock()
+		claims := maps.Clone(a.claims)
+		clear(a.claims)
+		a.mu.Unlock()
+		var checks sync.WaitGroup
+		for at := range claims {
+			checks.Go(func() {
+				if p, err := a.processAt(ctx, at); err == nil {
+					_ = a.admit(ctx, p, "") // It logs a refusal.
+				}
+			})
+		}
+		checks.Wait()
+	}
+}
