@@ -172,9 +172,9 @@ func (c *Client) roundTrip(
 	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 	switch {
 	case err != nil && !connected.Load():
-		return nil, &notSentError{rootCause(ctx, err)}
+		return nil, &notSentError{c.nameProxy(r, rootCause(ctx, err))}
 	case err != nil:
-		return nil, noResponse(ctx, node, call, err)
+		return nil, c.nameProxy(r, noResponse(ctx, node, call, err))
 	}
 	defer func() {
 		_ = response.Body.Close()
@@ -188,7 +188,7 @@ func (c *Client) roundTrip(
 	if response.StatusCode >= 200 && response.StatusCode <= 299 {
 		err = read(response)
 	} else {
-		err = readError(ctx, node, call, response)
+		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
 	if err == nil || !isNodeFailure(call, err) {
 		c.endpoints.answered(node, response.Header.Get(HeaderLeader))
