@@ -32,28 +32,42 @@ type Dir struct {
 }
 
 // BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually runs the node,
-// could not read the files that the process creates. If the directory does not exist, it gets the owner of its parent.
+// could not read the files that the process creates. If the directory does not exist, it gets the owner of its parent. If it
+// belongs to root, as volumes of containers do, the owner of its files counts.
+//
+// Root may lack the capability to change its user. It then stays root, unless the files are private to another user.
 //
 // Only the effective user and group of the process change. Call it before other goroutines depend on them.
 func BecomeOwner(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	info, err := os.Stat(path)
+	var owner, lock unix.Stat_t
+	_ = unix.Lstat(filepath.Join(path, lockName), &lock) // Without the file, lock.Uid stays 0.
+	err := unix.Stat(path, &owner)
 	for errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
 		path = filepath.Dir(path)
-		info, err = os.Stat(path)
+		err = unix.Stat(path, &owner)
 	}
 	if err != nil {
-		return accessError(err)
+		return accessError(&fs.PathError{Op: "stat", Path: path, Err: err})
 	}
-	owner, ok := info.Sys().(*syscall.Stat_t)
-	if !ok {
+	if owner.Uid == 0 {
+		owner = lock
+	}
+	if owner.Uid == 0 {
 		return nil
 	}
-	// The group comes first, because only root may change it.
-	if err := errors.Join(syscall.Setegid(int(owner.Gid)), syscall.Seteuid(int(owner.Uid))); err != nil {
-		return fmt.Errorf("continue as the owner of the data directory: %w; start muster as user %d", err, owner.Uid)
+	// The group comes first, because only root may change it. The owner can read new files with any group.
+	group := os.Getegid()
+	_ = syscall.Setegid(int(owner.Gid))
+	if err = syscall.Seteuid(int(owner.Uid)); err == nil {
+		return nil
+	}
+	_ = syscall.Setegid(group)
+	if lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0 {
+		return fmt.Errorf("continue as the owner of the files in %s: %w; start muster as user %d, or with the capability CAP_SETUID",
+			path, err, lock.Uid)
 	}
 	return nil
 }
