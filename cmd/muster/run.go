@@ -58,7 +58,8 @@ without a TCP port, use --watch-port=false. The program runs even if no node can
 instance over.
 
 Signals are forwarded to the program. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
---drain to notice that. The exit status is that of the program, or 128 plus the number of the signal that has ended it.`,
+--drain to notice that. The exit status is that of the program, or 128 plus the number of the signal that has ended it.
+As the first process of a container, the command also reaps orphaned processes.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -147,7 +148,7 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 		cancel()
 		return <-result
 	})
-	childErr := child.wait(sync.OnceFunc(func() {
+	childErr := child.wait(ctx, sync.OnceFunc(func() {
 		if r := stopServing(); r != nil {
 			draining, cancel := context.WithTimeout(ctx, flags.drain)
 			defer cancel()
@@ -293,7 +294,7 @@ func (p *program) startChild(ctx context.Context, line []string) (*childProcess,
 
 // wait forwards signals until the program exits, and calls beforeStop before it forwards SIGTERM or SIGINT. It returns a
 // [childError] if the status is not 0.
-func (c *childProcess) wait(beforeStop func()) error {
+func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	var forwarding sync.WaitGroup
 	forwarding.Go(func() {
 		for s := range c.signals {
@@ -305,18 +306,21 @@ func (c *childProcess) wait(beforeStop func()) error {
 			}
 		}
 	})
-	err := c.command.Wait()
+	status, err := waitForChild(ctx, c.command.Process.Pid)
+	_ = c.command.Wait() // The process is gone, so this only releases its resources.
 	signal.Stop(c.signals)
 	close(c.signals)
 	forwarding.Wait()
-	exit, ok := errors.AsType[*exec.ExitError](err)
-	if !ok {
-		return err
-	}
-	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+	switch {
+	case err != nil:
+		return fmt.Errorf("wait for the program: %w", err)
+	case status.Signaled():
 		return &childError{128 + int(status.Signal())}
+	case status.ExitStatus() != 0:
+		return &childError{status.ExitStatus()}
+	default:
+		return nil
 	}
-	return &childError{exit.ExitCode()}
 }
 
 // sentByTerminal reports whether the terminal sends a signal to the whole process group. The program has received it

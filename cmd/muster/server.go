@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
@@ -74,7 +75,8 @@ func (p *program) server() *cobra.Command {
 		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests and leaves.
 A second SIGINT or SIGTERM ends the process at once, without loss of acknowledged writes.
 
-If root starts the node and the data directory belongs to another user, the node runs as this user.`,
+If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
+its user.`,
 		Example: `  muster server --data-dir /var/lib/muster
 
   # on each of three machines, with its own address
@@ -122,6 +124,7 @@ If root starts the node and the data directory belongs to another user, the node
 			); err != nil {
 				return err
 			}
+			defer concurrent.Start(cmd.Context(), reapOrphans)()
 			return p.runServer(cmd.Context(), c)
 		},
 	}
