@@ -70,7 +70,7 @@ func (h *handler) routes() []route {
 		{"cluster_events", get, api.PathEvents, maxBody, h.clusterEvents},
 		{"transfer", post, api.PathLeadership, maxBody, noParams(h.transfer)},
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},
-		{"save_snapshot", get, api.PathSnapshot, maxBody, noParams(h.saveSnapshot)},
+		{"save_snapshot", get, api.PathSnapshot, maxBody, h.saveSnapshot},
 		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, noParams(h.restoreSnapshot)},
 		{"me", get, api.PathMe, maxBody, show(h.node.Me)},
 		{"healthz", get, api.PathHealthz, maxBody, noParams(h.healthz)},

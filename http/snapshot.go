@@ -16,9 +16,21 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// saveSnapshot streams the state, including every write that was acknowledged before.
+// saveSnapshot streams the state. Unlike other reads, it is linearizable unless the request accepts a stale state.
 func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
-	backup, err := h.node.Backup(r.Context(), callerOf(r))
+	p := newParams(r)
+	if slices.Equal(p.rest[api.ParamStale], []string{""}) { // Backup scripts for Consul send it without a value.
+		p.rest.Set(api.ParamStale, "true")
+	}
+	stale, c := p.flag(api.ParamStale), p.consistency()
+	if err := p.err(); err != nil {
+		return err
+	}
+	c.Linearizable = c.Linearizable || !stale && c.MaxStale == nil
+	backup, age, err := h.node.Backup(r.Context(), callerOf(r), c)
+	if err == nil || errors.Is(err, fault.ErrTooStale) {
+		w.setAge(age)
+	}
 	if err != nil {
 		return err
 	}

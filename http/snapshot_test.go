@@ -41,6 +41,22 @@ func TestSaveSnapshot(t *testing.T) {
 	})
 }
 
+func TestStaleSnapshot(t *testing.T) {
+	f := newFixture(t)
+	f.node.clusterErr, f.node.catchingUp = fault.ErrNoLeader, true
+	f.get(api.PathSnapshot + "?stale").wantProblem(api.CodeNotReady) // The snapshot would be empty.
+	f.register("payments", "payments-1")
+	f.get(api.PathSnapshot + "?stale").wantStatus(200) // Without a majority, a restarted node never catches up.
+	f.get(api.PathSnapshot + "?max_stale=1h").wantProblem(api.CodeTooStale)
+	f.node.catchingUp = false
+	for _, query := range []string{"?stale=true", "?max_stale=1h"} {
+		f.get(api.PathSnapshot+query).wantStatus(200).wantHeader(api.HeaderAge, "7")
+	}
+	for _, query := range []string{"?stale=false", "?min_index=1", "?stale&consistency=linearizable"} {
+		f.get(api.PathSnapshot + query).wantProblem(api.CodeNoLeader)
+	}
+}
+
 // registerMany registers enough instances for a snapshot of several hundred KiB.
 func (n *network) registerMany() {
 	for id := range 3000 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"time"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
@@ -13,12 +14,25 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Backup returns the state as a snapshot, including every write that was acknowledged before the call.
-func (n *Node) Backup(ctx context.Context, _ Caller) (fsm.Backup, error) {
-	if err := n.waitForReadIndex(ctx); err != nil {
-		return fsm.Backup{}, err
+// Backup returns a state that satisfies c as a snapshot, and its age. The errors are those of [Node.Read].
+//
+// Unlike a read, a backup that is not linearizable also works before the node has caught up since its start: without a majority,
+// it never does. Only a node without any state refuses, so that an empty snapshot does not replace a good one.
+func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.Backup, age time.Duration, _ error) {
+	hasState := n.Applied() > 0
+	if _, caughtUp := n.log.Age(); !c.Linearizable && !caughtUp && !hasState {
+		return fsm.Backup{}, 0, n.notCaughtUp()
 	}
-	return n.machine.Backup()
+	c.allowStaleStart = true
+	view, err := n.Read(ctx, caller, c)
+	if c.Linearizable && hasState && (errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)) {
+		err = fmt.Errorf("%w; to save the state of this node, which may miss writes, use --stale or the parameter stale", err)
+	}
+	if err != nil {
+		return fsm.Backup{}, view.Age, err
+	}
+	backup, err := n.machine.Backup()
+	return backup, view.Age, err
 }
 
 // Restore replaces the state of the cluster with a snapshot, which may take long. It reads and checks the whole snapshot before it

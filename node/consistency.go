@@ -30,6 +30,8 @@ type Consistency struct {
 	MinIndex uint64        // The state must include this index.
 	Wait     time.Duration // for MinIndex, at most 10 minutes
 	Cluster  string        // to which the caller's indexes belong; "" means any
+
+	allowStaleStart bool // like [Config.AllowStaleStart], for one read
 }
 
 // Read waits for a state that satisfies c and returns it. The error is one of package fault, or that of ctx. With
@@ -70,7 +72,7 @@ func (n *Node) view(c Consistency, confirmedAt time.Time) (View, error) {
 	age, ready := n.freshness()
 	if c.Linearizable { // The read index proves the age even if the node has just started.
 		age = min(age, time.Since(confirmedAt))
-	} else if !ready {
+	} else if !ready && !c.allowStaleStart {
 		return View{}, n.notCaughtUp()
 	}
 	if c.MaxStale != nil && age > *c.MaxStale {

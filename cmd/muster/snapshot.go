@@ -1,9 +1,12 @@
 package main
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -34,22 +37,37 @@ func (p *program) snapshot() *cobra.Command {
 }
 
 func (p *program) snapshotSave() *cobra.Command {
-	return &cobra.Command{
+	var stale bool
+	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save the state of the registry to a file",
 		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
 
-The snapshot includes every write that was acknowledged before. It is verified during the download, and FILE is only replaced
-by a complete snapshot. --timeout limits how long the node may send nothing.`,
+The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node that answers
+sends the state that it has. The snapshot is verified during the download, and a regular file is only replaced by a complete one.
+Symbolic links are followed. Pipes and devices receive the data as it arrives, so check the exit status. --timeout limits how
+long the node may send nothing.`,
 		Example: `  muster snapshot save backup.snapshot
-  muster snapshot save - | ssh backup-host 'cat > backup.snapshot'`,
+  muster snapshot save - | ssh backup-host 'cat > backup.snapshot'
+  muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return p.transferSnapshot(args[0], api.CurlSaveSnapshot, func(c *api.Client) error {
-				return p.saveSnapshot(cmd, c, args[0])
+			curl := func(c *api.Client, path string) string { return api.CurlSaveSnapshot(c, stale, path) }
+			return p.transferSnapshot(args[0], curl, func(c *api.Client) error {
+				return p.saveSnapshot(cmd.Context(), args[0], func(to io.Writer) (summary fsm.Summary, err error) {
+					err = api.SaveSnapshot(cmd.Context(), c, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
+						if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
+							return fmt.Errorf("save the snapshot to %s: %w", args[0], err)
+						}
+						return nil
+					})
+					return summary, err
+				})
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&stale, "stale", false, "save the state of one node, which needs no leader but may miss writes")
+	return cmd
 }
 
 // transferSnapshot calls transfer with a client. With --curl, it prints the command instead.
@@ -68,35 +86,64 @@ func (p *program) transferSnapshot(
 	return transfer(client)
 }
 
-func (p *program) saveSnapshot(cmd *cobra.Command, client *api.Client, path string) error {
-	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return usagef("%s is a directory; add the name of a file", path)
+// downloadFunc writes a snapshot and verifies it.
+type downloadFunc func(to io.Writer) (fsm.Summary, error)
+
+// saveSnapshot replaces a regular file, and writes into everything else.
+func (p *program) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {
+	if path == "-" {
+		return p.streamSnapshot(ctx, "standard output", p.stdout, download)
 	}
-	return api.SaveSnapshot(cmd.Context(), client, p.connection.timeout, func(snapshot io.Reader) error {
-		var summary fsm.Summary
-		var err error
-		if path == "-" {
-			if summary, err = fsm.Inspect(io.TeeReader(snapshot, p.stdout)); err == nil {
-				_, err = fmt.Fprintf(p.stderr, "saved %s\n", describeSnapshot(summary))
-			}
-		} else if summary, err = writeSnapshotFile(path, snapshot); err == nil {
-			return p.print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), path))
-		}
+	target, err := resolveFile(path)
+	if err != nil {
+		return err
+	}
+	switch info, err := os.Stat(path); {
+	case err == nil && info.IsDir():
+		return usagef("%s is a directory; add the name of a file", path)
+	case target.descriptor < 0 && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()):
+		summary, err := replaceSnapshotFile(target.path, download)
 		if err != nil {
-			return fmt.Errorf("save the snapshot to %s: %w", path, err)
+			return err
 		}
-		return nil
-	})
+		return p.printSaved(summary, path)
+	}
+	stream, err := interruptible(ctx, func() (*os.File, error) { return target.open(os.O_WRONLY) })
+	if err != nil {
+		return err
+	}
+	return errors.Join(p.streamSnapshot(ctx, path, stream, download), stream.Close())
 }
 
-// writeSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
-func writeSnapshotFile(path string, snapshot io.Reader) (fsm.Summary, error) {
+func (p *program) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
+	if isTerminal(stream) {
+		return usagef("%s is a terminal, which would damage the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
+	}
+	summary, err := interruptible(ctx, func() (fsm.Summary, error) { return download(stream) })
+	if err != nil {
+		return err
+	}
+	for _, messages := range []io.Writer{p.stdout, p.stderr} {
+		if !sameFile(messages, stream) { // A message after the snapshot would make it invalid.
+			p.stdout = messages
+			return p.printSaved(summary, name)
+		}
+	}
+	return nil
+}
+
+func (p *program) printSaved(summary fsm.Summary, name string) error {
+	return p.print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
+}
+
+// replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
+func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
 	temporary := path + ".part"
 	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fsm.Summary{}, err
+		return fsm.Summary{}, fmt.Errorf("save the snapshot: %w", err)
 	}
-	summary, err := fsm.Inspect(io.TeeReader(snapshot, file))
+	summary, err := download(file)
 	if err == nil {
 		err = file.Sync()
 	}
@@ -107,7 +154,8 @@ func writeSnapshotFile(path string, snapshot io.Reader) (fsm.Summary, error) {
 	if err != nil {
 		return fsm.Summary{}, errors.Join(err, os.Remove(temporary))
 	}
-	return summary, datadir.Sync(filepath.Dir(path))
+	dir, _ := filepath.Split(path) // filepath.Dir would remove "..", which is wrong after a link.
+	return summary, datadir.Sync(dir + ".")
 }
 
 func (p *program) snapshotRestore() *cobra.Command {
@@ -117,10 +165,11 @@ func (p *program) snapshotRestore() *cobra.Command {
 		Long: `Replace the state of the registry with a snapshot, which can also come from another cluster.
 
 All nodes change to the new state at the same index, and watches receive the difference. The command does not ask for
-confirmation and can't be undone, so save a snapshot first. The file is verified before anything is sent. --timeout limits
-how long the upload may make no progress.`,
+confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot is verified
+before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may make no progress.`,
 		Example: `  muster snapshot save before.snapshot
-  muster snapshot restore backup.snapshot`,
+  muster snapshot restore backup.snapshot
+  gunzip < backup.snapshot.gz | muster snapshot restore -`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return p.transferSnapshot(args[0], api.CurlRestoreSnapshot, func(c *api.Client) error {
@@ -131,33 +180,50 @@ how long the upload may make no progress.`,
 }
 
 func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, path string) error {
-	file, err := os.Open(path)
+	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	summary, err := fsm.Inspect(file)
-	if err != nil {
-		return fmt.Errorf("%s is not a valid snapshot, nothing was changed: %w", path, err)
+	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in memory, because
+	// a container may have no directory for temporary files.
+	var kept bytes.Buffer
+	limited := &io.LimitedReader{R: file, N: fsm.MaxSnapshotSize + 1}
+	var source io.Reader = limited
+	start, seekErr := file.Seek(0, io.SeekCurrent)
+	if seekErr != nil {
+		source = io.TeeReader(source, &kept)
 	}
-	response, err := api.RestoreSnapshot(cmd.Context(), client, p.connection.timeout, file, summary.Bytes)
+	summary, err := verifySnapshot(cmd.Context(), path, source)
+	if cmd.Context().Err() == nil && limited.N == 0 {
+		err = fmt.Errorf("%s has more than the %s that can be restored", inputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
+	}
+	if err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	var snapshot io.ReaderAt = io.NewSectionReader(file, start, summary.Bytes)
+	if seekErr != nil {
+		snapshot = bytes.NewReader(kept.Bytes())
+	}
+	response, err := api.RestoreSnapshot(cmd.Context(), client, p.connection.timeout, snapshot, summary.Bytes)
 	if err != nil {
 		return err
 	}
 	r := response.Body
 	return p.print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
-		countOf(r.Instances, "instance"), countOf(r.Services, "service"), path, r.Index))
+		countOf(r.Instances, "instance"), countOf(r.Services, "service"), inputName(path), r.Index))
 }
 
 func (p *program) snapshotInspect() *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
 		Short:   "Show the content of a snapshot file",
+		Long:    `Show the content of a snapshot file, or of standard input if FILE is -.`,
 		Example: `  muster snapshot inspect backup.snapshot -o json`,
 		Args:    exactArgs("FILE"),
 		PreRunE: p.refuseCurl,
-		RunE: func(_ *cobra.Command, args []string) error {
-			summary, err := inspectSnapshotFile(args[0])
+		RunE: func(cmd *cobra.Command, args []string) error {
+			summary, err := inspectSnapshotFile(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -168,18 +234,19 @@ func (p *program) snapshotInspect() *cobra.Command {
 
 func (p *program) snapshotVerify() *cobra.Command {
 	return &cobra.Command{
-		Use:     "verify FILE",
-		Short:   "Verify the checksums of a snapshot file",
-		Long:    `Verify the checksums of a snapshot file. If the file is damaged or incomplete, the exit status is 1.`,
+		Use:   "verify FILE",
+		Short: "Verify the checksums of a snapshot file",
+		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is damaged or incomplete, the
+exit status is 1.`,
 		Example: `  muster snapshot verify backup.snapshot && rm older.snapshot`,
 		Args:    exactArgs("FILE"),
 		PreRunE: p.refuseCurl,
-		RunE: func(_ *cobra.Command, args []string) error {
-			summary, err := inspectSnapshotFile(args[0])
+		RunE: func(cmd *cobra.Command, args []string) error {
+			summary, err := inspectSnapshotFile(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			return p.print(summary, args[0]+" is valid: "+describeSnapshot(summary)+"\n")
+			return p.print(summary, inputName(args[0])+" is valid: "+describeSnapshot(summary)+"\n")
 		},
 	}
 }
@@ -192,17 +259,37 @@ func (p *program) refuseCurl(cmd *cobra.Command, _ []string) error {
 	return nil
 }
 
-func inspectSnapshotFile(path string) (fsm.Summary, error) {
-	file, err := os.Open(path)
+func inspectSnapshotFile(ctx context.Context, path string) (fsm.Summary, error) {
+	file, err := openSnapshot(ctx, path)
 	if err != nil {
 		return fsm.Summary{}, err
 	}
 	defer func() { _ = file.Close() }()
-	summary, err := fsm.Inspect(file)
+	return verifySnapshot(ctx, path, file)
+}
+
+func openSnapshot(ctx context.Context, path string) (*os.File, error) {
+	file, err := interruptible(ctx, func() (*os.File, error) { return openInput(path) })
+	if err == nil && isTerminal(file) {
+		_ = file.Close()
+		return nil, usagef("%s is a terminal; use a file or a pipe, and no -t with docker or kubectl", inputName(path))
+	}
+	return file, err
+}
+
+func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (fsm.Summary, error) {
+	summary, err := interruptible(ctx, func() (fsm.Summary, error) { return fsm.Inspect(snapshot) })
 	if err != nil {
-		err = fmt.Errorf("%s is not a valid snapshot: %w", path, err)
+		err = fmt.Errorf("%s is not a valid snapshot: %w", inputName(path), err)
 	}
 	return summary, err
+}
+
+func inputName(path string) string {
+	if path == "-" {
+		return "standard input"
+	}
+	return path
 }
 
 func describeSnapshot(s fsm.Summary) string {

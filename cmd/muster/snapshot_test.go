@@ -2,14 +2,17 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	nethttp "net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/musterhq/muster/fsm"
@@ -184,5 +187,120 @@ func TestSnapshotErrors(t *testing.T) {
 	} {
 		refused := serveProblem(t, api.NewProblem(code, "the detail"))
 		run(t, refused, "snapshot restore "+path).wantError(status, "the detail")
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantSnapshotIn(t *testing.T, path string, want []byte) {
+	t.Helper()
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%s contains %q, %v, want %q", path, got, err, want)
+	}
+}
+
+// inherit returns a path for a descriptor of the file, like that of a redirection in a shell.
+func inherit(t *testing.T, file *os.File) string {
+	t.Helper()
+	descriptor, err := syscall.Dup(int(file.Fd()))
+	must(t, err)
+	t.Cleanup(func() { _ = syscall.Close(descriptor) })
+	return "/dev/fd/" + strconv.Itoa(descriptor)
+}
+
+func newFIFO(t *testing.T) (path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "fifo")
+	must(t, syscall.Mkfifo(path, 0o600))
+	return path
+}
+
+func TestSnapshotSaveFollowsLinks(t *testing.T) {
+	addr, dir := servePayments(t), t.TempDir()
+	want := []byte(run(t, addr, "snapshot save -").stdout)
+	must(t, os.MkdirAll(dir+"/backups/daily", 0o700))
+	must(t, os.Symlink("backups/daily", dir+"/daily"))
+	must(t, os.Symlink("../target", dir+"/daily/latest"))
+	for range 2 { // The target is missing at first.
+		run(t, addr, "snapshot save "+dir+"/daily/latest").wantSuccess()
+		wantSnapshotIn(t, dir+"/backups/target", want)
+	}
+	run(t, unusedAddress(t), "snapshot save "+dir+"/daily/latest").wantError(exitUnreachable)
+	wantSnapshotIn(t, dir+"/backups/target", want)
+	if _, err := os.Readlink(dir + "/daily/latest"); err != nil {
+		t.Errorf("the link was replaced: %v", err)
+	}
+	must(t, os.Symlink("loop", dir+"/loop"))
+	run(t, addr, "snapshot save "+dir+"/loop").wantError(exitFailed, "too many levels of symbolic links")
+}
+
+// The command is like: muster snapshot save /dev/stdout >>file 2>&1
+func TestSnapshotSaveToDescriptorAppendsOnlyTheSnapshot(t *testing.T) {
+	addr, dir := servePayments(t), t.TempDir()
+	want := "before" + run(t, addr, "snapshot save -").stdout
+	must(t, os.WriteFile(dir+"/file", []byte("before"), 0o600))
+	file, err := os.OpenFile(dir+"/file", os.O_WRONLY|os.O_APPEND, 0)
+	must(t, err)
+	defer func() { _ = file.Close() }()
+	must(t, os.Symlink(inherit(t, file), dir+"/stdout"))
+	p := program{stdout: file, stderr: file, environ: environment(addr)}
+	if status := p.run(t.Context(), []string{"snapshot", "save", dir + "/stdout"}); status != exitOK {
+		t.Errorf("exit status %d, want 0", status)
+	}
+	wantSnapshotIn(t, dir+"/file", []byte(want))
+	run(t, addr, fmt.Sprint("snapshot save /dev/fd/", file.Fd())).wantError(exitFailed, "bad file descriptor") // not inherited
+}
+
+func TestSnapshotSaveFailsIfThePipeIsClosed(t *testing.T) {
+	reader, writer, err := os.Pipe()
+	must(t, err)
+	path := inherit(t, writer)
+	must(t, errors.Join(reader.Close(), writer.Close()))
+	run(t, servePayments(t), "snapshot save "+path).wantError(exitFailed, "broken pipe")
+}
+
+func TestSnapshotThroughAPipe(t *testing.T) {
+	from, to, fifo := servePayments(t), serveCluster(t), newFIFO(t)
+	refusing := serveHandler(t, func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		problem := api.NewProblem(api.CodeNoLeader, "there is no leader")
+		problem.Outcome = api.NotApplied
+		w.WriteHeader(problem.Status)
+		_ = json.NewEncoder(w).Encode(problem)
+	})
+	t.Setenv("TMPDIR", "/missing")
+	for _, command := range []string{"verify", "inspect", "restore"} {
+		save := start(t, from, "snapshot save "+fifo)
+		run(t, refusing+","+to, "snapshot "+command+" "+fifo).wantSuccess()
+		save.wantStatus(exitOK)
+	}
+	run(t, to, "discover orders").wantSuccess()
+
+	save := start(t, unusedAddress(t), "snapshot save "+fifo)
+	run(t, to, "snapshot restore "+fifo).wantError(exitFailed, "is not a valid snapshot", "nothing was changed")
+	save.wantStatus(exitUnreachable)
+	run(t, to, "discover orders").wantSuccess()
+}
+
+func TestSnapshotCommandsCanBeInterruptedAtAPipe(t *testing.T) {
+	for _, command := range []string{"save", "verify", "restore"} {
+		fifo := newFIFO(t)
+		start(t, unusedAddress(t), "snapshot "+command+" "+fifo).stop(exitFailed)
+	}
+}
+
+func TestStaleSnapshotNeedsNoLeader(t *testing.T) {
+	log := newLog(t)
+	addr, path := serveNode(t, log.Join("n1", "")).URL, filepath.Join(t.TempDir(), "backup")
+	run(t, addr, "register payments --address 10.0.0.7 --port 80").wantSuccess()
+	log.SetLeader(nil)
+	run(t, addr, "snapshot save "+path).wantError(exitNoLeader, "--stale")
+	if got := run(t, addr, "snapshot save --stale "+path).wantSuccess().stdout; !strings.HasPrefix(got, "saved 1 instance") {
+		t.Errorf("got %q, want that 1 instance is saved", got)
 	}
 }

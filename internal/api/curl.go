@@ -26,12 +26,12 @@ func Curl[T any](c *Client, call Call[T]) (string, error) {
 }
 
 // CurlSaveSnapshot returns the curl command for [SaveSnapshot] to a file, or to the standard output if file is "-".
-func CurlSaveSnapshot(c *Client, file string) string {
+func CurlSaveSnapshot(c *Client, stale bool, file string) string {
 	words := append(curl(c.endpoints.first()), "--fail-with-body")
 	if file != "-" {
 		words = append(words, "-o", quote(file))
 	}
-	return strings.Join(append(words, quote(c.endpoints.first().String()+PathSnapshot)), " ")
+	return strings.Join(append(words, quote(saveRequest(stale).url(c.endpoints.first()))), " ")
 }
 
 // CurlRestoreSnapshot returns the curl command for [RestoreSnapshot] from a file.

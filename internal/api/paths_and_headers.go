@@ -107,6 +107,7 @@ const (
 	ParamFilter      = "filter"      // expression over the fields of an instance
 	ParamStatus      = "status"      // healthy, unhealthy, unknown or any
 	ParamMaxStale    = "max_stale"   // maximum age of the state
+	ParamStale       = "stale"       // of a snapshot: the state of the node itself, which needs no leader
 	ParamMinIndex    = "min_index"   // index that the node must have applied
 	ParamCluster     = "cluster"     // cluster that min_index belongs to
 	ParamWait        = "wait"        // how long to wait for min_index, or for a change after index

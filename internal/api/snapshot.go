@@ -13,28 +13,40 @@ import (
 )
 
 // SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another node only if the
-// first one does not answer at all. A transfer without progress for idleTimeout fails.
+// first one does not answer at all. It fails if a read waits for idleTimeout. For stale, see [ParamStale].
 //
 // The caller must verify the checksums of the snapshot, because the connection can end early without an error.
-func SaveSnapshot(ctx context.Context, c *Client, idleTimeout time.Duration, save func(snapshot io.Reader) error) error {
-	call := request{method: http.MethodGet, path: PathSnapshot, accept: TypeSnapshot, timeout: leaderTimeout}
+func SaveSnapshot(
+	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
+) error {
+	call := saveRequest(stale)
 	var saveErr error
 	err := c.tryNodes(ctx, call, func(node *url.URL) error {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
 		defer idle.stop()
 		_, err := c.roundTrip(ctx, node, call, func(response *http.Response) error {
-			saveErr = save(&observedReader{response.Body, func(err error) error {
+			saveErr = save(readerFunc(func(b []byte) (int, error) {
 				idle.reset(idleTimeout)
+				defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
+				n, err := response.Body.Read(b)
 				if err != nil && !errors.Is(err, io.EOF) {
-					return noResponse(ctx, node, call, err)
+					err = noResponse(ctx, node, call, err)
 				}
-				return err
-			}})
+				return n, err
+			}))
 			return nil // The node has answered, so do not try another one.
 		})
 		return err
 	})
 	return cmp.Or(err, saveErr)
+}
+
+func saveRequest(stale bool) request {
+	call := request{method: http.MethodGet, path: PathSnapshot, accept: TypeSnapshot, timeout: leaderTimeout}
+	if stale {
+		call.query = url.Values{ParamStale: {"true"}}
+	}
+	return call
 }
 
 // RestoreSnapshot replaces the state of the cluster with a snapshot of the given size. An upload without progress for
@@ -47,13 +59,15 @@ func RestoreSnapshot(
 	err := c.tryNodes(ctx, call, func(node *url.URL) (err error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
-		call.snapshot = &observedReader{io.NewSectionReader(snapshot, 0, size), func(err error) error {
+		upload := io.NewSectionReader(snapshot, 0, size)
+		call.snapshot = readerFunc(func(b []byte) (int, error) {
+			n, err := upload.Read(b)
 			idle.reset(idleTimeout)
 			if err != nil {
 				idle.reset(call.timeout) // The upload is complete; the restore begins.
 			}
-			return err
-		}}
+			return n, err
+		})
 		response, err = exchange[RestoreResponse](ctx, c, node, call)
 		return err
 	})
@@ -81,16 +95,9 @@ func (t *idleTimer) stop() {
 	t.cancel(nil)
 }
 
-// observedReader calls afterRead after each Read, with its error, and returns the result as the error.
-type observedReader struct {
-	io.Reader
-	afterRead func(err error) error
-}
+type readerFunc func(b []byte) (int, error)
 
-func (r *observedReader) Read(b []byte) (int, error) {
-	n, err := r.Reader.Read(b)
-	return n, r.afterRead(err)
-}
+func (read readerFunc) Read(b []byte) (int, error) { return read(b) }
 
 // RestoreResponse answers PUT /v1/cluster/snapshot.
 type RestoreResponse struct {

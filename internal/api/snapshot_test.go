@@ -20,7 +20,7 @@ const stall = 200 * time.Millisecond
 func save(t *testing.T, stall time.Duration, nodes ...string) (string, error) {
 	t.Helper()
 	var got []byte
-	err := SaveSnapshot(t.Context(), client(t, nodes...), stall, func(snapshot io.Reader) (err error) {
+	err := SaveSnapshot(t.Context(), client(t, nodes...), false, stall, func(snapshot io.Reader) (err error) {
 		got, err = io.ReadAll(snapshot)
 		return err
 	})
@@ -81,6 +81,21 @@ func TestSaveSnapshotAcceptsSlowProgress(t *testing.T) {
 		})
 		if got, err := save(t, stall, slow.url); err != nil || got != strings.Repeat("part ", 6) {
 			t.Errorf("got %q, error %v, want six parts", got, err)
+		}
+	})
+}
+
+func TestSaveSnapshotWaitsForASlowCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		large := serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1<<20)) })
+		err := SaveSnapshot(t.Context(), client(t, large.url), false, stall, func(snapshot io.Reader) error {
+			_, _ = snapshot.Read(make([]byte, 1))
+			time.Sleep(2 * stall)
+			_, err := io.Copy(io.Discard, snapshot)
+			return err
+		})
+		if err != nil {
+			t.Errorf("got %v, want no error", err)
 		}
 	})
 }
@@ -181,9 +196,9 @@ func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
 func TestCurlForSnapshots(t *testing.T) {
 	c := client(t, "http://[::1]:7300")
 	for got, want := range map[string]string{
-		CurlSaveSnapshot(c, "my file"): "curl --globoff --fail-with-body -o 'my file' 'http://[::1]:7300/v1/cluster/snapshot'",
-		CurlSaveSnapshot(c, "-"):       "curl --globoff --fail-with-body 'http://[::1]:7300/v1/cluster/snapshot'",
-		CurlRestoreSnapshot(c, "f"):    "curl --globoff --fail-with-body -T f 'http://[::1]:7300/v1/cluster/snapshot'",
+		CurlSaveSnapshot(c, false, "my file"): "curl --globoff --fail-with-body -o 'my file' 'http://[::1]:7300/v1/cluster/snapshot'",
+		CurlSaveSnapshot(c, true, "-"):        "curl --globoff --fail-with-body 'http://[::1]:7300/v1/cluster/snapshot?stale=true'",
+		CurlRestoreSnapshot(c, "f"):           "curl --globoff --fail-with-body -T f 'http://[::1]:7300/v1/cluster/snapshot'",
 	} {
 		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
