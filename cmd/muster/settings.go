@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -32,8 +31,11 @@ func (p *program) loadSettings(cmd *cobra.Command) error {
 			return
 		}
 		source, value := file.position(f.Name), file.values[f.Name]
-		if text := p.getenv(variableName(f.Name)); text != "" { // An empty variable counts as missing.
+		if text := p.getenv(variableName(f.Name)); isMeantFor(cmd, f, text) {
 			source, value = variableName(f.Name), text
+			if isFilter(f) { // The variable may be there for 'muster run' in the same container.
+				fmt.Fprintf(p.stderr, "muster: the result is filtered by %s=%s\n", source, text)
+			}
 		}
 		if value == nil {
 			return
@@ -52,6 +54,34 @@ func isSetting(cmd *cobra.Command, name string) bool {
 		return false
 	}
 	return cmd.Flags().Lookup(name) != nil && (cmd.GroupID != groupServer || !slices.Contains(connectionFlagNames, name))
+}
+
+// isMeantFor reports whether the value of a flag's variable applies to a command. It does not if it is empty, if the container
+// runtime has set it, or if a setting of the server would become a filter.
+func isMeantFor(cmd *cobra.Command, f *pflag.Flag, value string) bool {
+	// For a Service or a link named muster or muster-http, Kubernetes and Docker set MUSTER_PORT or MUSTER_HTTP_PORT to a URL.
+	protocol, _, isURL := strings.Cut(value, "://")
+	isLink := isURL && strings.HasSuffix(f.Name, "port") && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
+	return value != "" && !isLink && (!isFilter(f) || !isSetting(serverCommand(cmd), f.Name))
+}
+
+// filterAnnotation marks the flags that remove instances from a result.
+const filterAnnotation = "filter"
+
+func markFilters(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.Lookup(name).Annotations = map[string][]string{filterAnnotation: nil}
+	}
+}
+
+func isFilter(f *pflag.Flag) bool {
+	_, ok := f.Annotations[filterAnnotation]
+	return ok
+}
+
+func serverCommand(cmd *cobra.Command) *cobra.Command {
+	server, _, _ := cmd.Root().Find([]string{"server"}) // It always exists.
+	return server
 }
 
 func variableName(flag string) string {
@@ -114,7 +144,7 @@ func (p *program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	if path == "" {
 		return &configFile{}, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := readInput(path)
 	if err != nil {
 		return nil, usagef("read the configuration file: %w", err)
 	}
@@ -203,10 +233,7 @@ func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!
 // one file is enough for a machine. If the file comes from MUSTER_CONFIG, the settings of the server do not apply to other
 // commands: its zone is no filter for 'muster discover', and its data directory is not for 'muster dev'.
 func (c *configFile) selectKeys(cmd *cobra.Command) error {
-	server, _, err := cmd.Root().Find([]string{"server"})
-	if err != nil {
-		return err
-	}
+	server := serverCommand(cmd)
 	isKnown := func(key string) bool {
 		return isSetting(cmd, key) || isSetting(server, key) || slices.Contains(connectionFlagNames, key)
 	}

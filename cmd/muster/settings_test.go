@@ -171,6 +171,34 @@ func TestSharedConfigFile(t *testing.T) {
 	}
 }
 
+func TestVariablesOfServiceLinksAreIgnored(t *testing.T) {
+	environ := []string{
+		"MUSTER_PORT=tcp://10.96.0.5:7300", "MUSTER_HTTP_PORT=tcp://[fd00::5]:7300", "MUSTER_WATCH_PORT=udp://10.96.0.6:53",
+		"MUSTER_SERVICE_HOST=10.96.0.5", "MUSTER_SERVICE_PORT=7300", "MUSTER_PORT_7300_TCP_ADDR=10.96.0.5",
+	}
+	p := program{environ: func() []string { return environ }}
+	line := "run web --curl --address 10.0.0.7 --config " + writeConfig(t, "port: 8080") + " -- true"
+	if got := runProgram(t, p, line).wantSuccess().stdout; !strings.Contains(got, `"port":8080`) {
+		t.Errorf("got %s, want the port of the file", got)
+	}
+	runProgram(t, p, "dev --nodes -1").wantError(exitUsage, "--nodes")
+	environ = []string{"MUSTER_PORT=http"}
+	runProgram(t, p, line).wantError(exitUsage, "MUSTER_PORT")
+}
+
+func TestVariablesDoNotFilterSilently(t *testing.T) {
+	p := program{environ: func() []string { return []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2"} }}
+	for _, line := range []string{"services", "discover web", "watch web"} {
+		r := runProgram(t, p, line+" --curl").wantSuccess()
+		if strings.Contains(r.stdout, "eu-1a") || !strings.Contains(r.stdout, "tag=v2") || !strings.Contains(r.stderr, "MUSTER_TAG=v2") {
+			t.Errorf("%s: got %q and %q, want no zone, and the tag with a message", line, r.stdout, r.stderr)
+		}
+	}
+	if got := runProgram(t, p, "register web --address 10.0.0.7 --port 80 --curl").stdout; !strings.Contains(got, "eu-1a") {
+		t.Errorf("got %s, want an instance in the zone of the variable", got)
+	}
+}
+
 func TestServerFlags(t *testing.T) {
 	help := runProgram(t, program{}, "server --help").wantSuccess().stdout
 	for _, name := range []string{
