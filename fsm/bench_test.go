@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
@@ -34,7 +35,7 @@ func BenchmarkExpireManyLeases(b *testing.B) {
 
 // BenchmarkApplyTransition compares a health report that changes the status with one that changes only the output.
 func BenchmarkApplyTransition(b *testing.B) {
-	m, _ := leased(b, history.MaxTransitions, 1000, 512)
+	m, _ := leased(b, budget.MaxInstances, 1000, 512)
 	mustApply(b, m, entryOf(1_000, writeOf(registerOp("orders", "i1", "1"))))
 	index := uint64(1_000)
 	run := func(name string, report func() Write) {
@@ -54,7 +55,7 @@ func BenchmarkApplyTransition(b *testing.B) {
 func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of as many instances", func(b *testing.B) {
 		for b.Loop() {
-			m, entries := leased(b, history.MaxTransitions, 1000, 512)
+			m, entries := leased(b, budget.MaxInstances, 1000, 512)
 			for _, entry := range entries {
 				m.Apply(entry)
 			}
@@ -64,7 +65,7 @@ func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of a thousand instances", func(b *testing.B) {
 		for b.Loop() {
 			m := newMachine()
-			for index := range uint64(history.MaxTransitions) {
+			for index := range uint64(budget.MaxInstances) {
 				id := fmt.Sprint("10.0.0.1:", index%1000)
 				if index < 1000 {
 					m.Apply(entryOf(index+1, writeOf(registerOp("orders", id, "1"))))
@@ -129,7 +130,7 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 func BenchmarkApplyIdempotentWrite(b *testing.B) {
 	for _, name := range []string{"without a key", "with a key"} {
 		b.Run(name, func(b *testing.B) {
-			m := remembering(b, store.MaxIdempotencyRecords)
+			m := remembering(b, manyKeys)
 			index := uint64(0)
 			for b.Loop() {
 				index++
@@ -149,13 +150,16 @@ func BenchmarkIdempotencyMemory(b *testing.B) {
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
-		m := remembering(b, store.MaxIdempotencyRecords)
+		m := remembering(b, manyKeys)
 		runtime.GC()
 		runtime.ReadMemStats(&after)
-		b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/store.MaxIdempotencyRecords, "B/key")
+		b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/manyKeys, "B/key")
 		runtime.KeepAlive(m)
 	}
 }
+
+// manyKeys is more than the budget of a small registry allows.
+const manyKeys = 50_000
 
 // remembering returns a machine with n idempotency records.
 func remembering(tb testing.TB, n int) *Machine {
@@ -164,7 +168,7 @@ func remembering(tb testing.TB, n int) *Machine {
 	p := *m.current.Load()
 	var records store.IdempotencyRecords
 	for i := range n {
-		records, _ = records.Add(
+		records = records.Add(
 			&store.IdempotencyRecord{Key: fmt.Sprintf("before-%024d", i), Effects: []store.Effect{{Created: true}}},
 		)
 	}

@@ -8,7 +8,7 @@ import (
 
 // origin describes the current entry for the history.
 func (t *txn) origin(by codec.Client) history.Origin {
-	return history.Origin{Index: t.entry.index, Term: t.entry.term, ProposedAt: t.entry.time(), By: by}
+	return history.Origin{Index: t.entry.index, Term: t.entry.term, ProposedAt: t.entry.time(), By: by, Instances: t.registry.Len()}
 }
 
 // recordChanges adds the newest changes of instances to the history.

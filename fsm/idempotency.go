@@ -33,11 +33,18 @@ func (t *txn) remember(w Write, results []operation.Result, err error) {
 	for _, result := range results {
 		record.Effects = append(record.Effects, store.Effect{Created: result.Created, Changed: result.Changed})
 	}
-	records, forgotten := t.state.Idempotency().Add(record)
-	store.Set(&t.state, records)
+	store.Set(&t.state, t.state.Idempotency().Add(record))
 	t.machine.records[w.Key] = record
-	if forgotten != nil {
-		delete(t.machine.records, forgotten.Key)
+}
+
+// trimRecords keeps the idempotency records within their budget, which shrinks with the registry.
+func (t *txn) trimRecords() {
+	records, removed := t.state.Idempotency().Trim(t.registry.Len())
+	if len(removed) > 0 { // Set allocates memory.
+		store.Set(&t.state, records)
+	}
+	for _, record := range removed {
+		delete(t.machine.records, record.Key)
 	}
 }
 

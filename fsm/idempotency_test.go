@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
 )
 
 func keyed(key string, ops ...operation.Operation) Write { return Write{Key: key, Operations: ops} }
@@ -178,13 +177,11 @@ func TestRestoreClearsIdempotencyRecords(t *testing.T) {
 }
 
 func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
-	m := remembering(t, store.MaxIdempotencyRecords-1)
-	keyOf := func(n int) Write { return keyed(fmt.Sprint(n), createOp("orders", fmt.Sprint(n))) }
-	mustApply(t, m, entryOf(1, keyOf(1)))
-	mustApply(t, m, entryOf(2, keyOf(2))) // forgets the first of those before
-	if m.records[fmt.Sprintf("before-%024d", 0)] != nil || m.records[fmt.Sprintf("before-%024d", 1)] == nil ||
-		m.records["1"] == nil ||
-		len(m.records) != store.MaxIdempotencyRecords {
-		t.Errorf("%d keys are remembered; want all but the oldest", len(m.records))
+	m := remembering(t, manyKeys)
+	mustApply(t, m, entryOf(1, keyed("new", createOp("orders", "1"))))
+	kept := m.State().Idempotency().Len()
+	if m.records[fmt.Sprintf("before-%024d", manyKeys-kept)] != nil || m.records[fmt.Sprintf("before-%024d", manyKeys-kept+1)] == nil ||
+		m.records["new"] == nil || len(m.records) != kept || kept < 40_000 || kept >= manyKeys {
+		t.Errorf("%d keys are remembered of %d records; want the same, the newest 40,000 or some more", len(m.records), kept)
 	}
 }

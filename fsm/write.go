@@ -69,6 +69,7 @@ func (w Write) apply(t *txn) (Result, error) {
 	if w.Key != "" {
 		t.remember(w, results, err)
 	}
+	t.trimRecords()
 	t.recordChanges(w.By)
 	return Result{Results: results}, err
 }

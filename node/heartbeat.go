@@ -22,7 +22,8 @@ func (n *Node) Heartbeat(ctx context.Context, _ Caller, r api.HeartbeatRequest) 
 	if err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	n.traffic.Report(r.Calls) // The caller may repeat a failed request, so its reports must not count.
+	// The caller may repeat a failed request, so its reports must not count.
+	n.traffic.Report(r.Calls, n.state().Len())
 	return response, nil
 }
 

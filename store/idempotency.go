@@ -6,22 +6,24 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
 )
 
-// MaxIdempotencyRecords is how many writes with an idempotency key are remembered. Records do not expire by time,
-// because a leader whose clock is ahead would delete them on all nodes.
-const MaxIdempotencyRecords = 262_144
+// idempotencyBytes is the memory of a record without its key and its effects, with its entry in the index of the state machine.
+const idempotencyBytes = 160
 
-// IdempotencyRecords holds the results of writes with an idempotency key.
+// IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by time, because a leader whose
+// clock is ahead would delete them on all nodes.
 //
 // A value is immutable: its methods return a changed copy, which shares memory with the original. It can be read by any
 // number of goroutines, but only one at a time may call Add.
 type IdempotencyRecords struct {
 	table.Ring[IdempotencyRecord]
-	hash codec.Hash
+	hash  codec.Hash
+	bytes int
 }
 
 // Idempotency returns the results of recent writes with an idempotency key.
@@ -30,17 +32,24 @@ func (s State) Idempotency() IdempotencyRecords { return Get[IdempotencyRecords]
 // Hash returns the part of the state's hash. It is zero if there are no records.
 func (r IdempotencyRecords) Hash() codec.Hash { return r.hash }
 
-// Add adds a record. If there are too many, it removes the oldest one and returns it.
-func (r IdempotencyRecords) Add(added *IdempotencyRecord) (_ IdempotencyRecords, removed *IdempotencyRecord) {
+// Add adds a record.
+func (r IdempotencyRecords) Add(added *IdempotencyRecord) IdempotencyRecords {
 	r.hash.AddAll(idempotencyHash(r.Next(), added))
+	r.bytes += added.size()
 	r.Ring = r.Ring.Add(added)
-	if r.Len() <= MaxIdempotencyRecords {
-		return r, nil
+	return r
+}
+
+// Trim removes the oldest records that exceed the budget of a registry with a number of instances, and returns them.
+func (r IdempotencyRecords) Trim(instances int) (_ IdempotencyRecords, removed []*IdempotencyRecord) {
+	for r.bytes > budget.Idempotency.Bytes(instances) && r.Len() > 1 {
+		first := r.First()
+		oldest := r.At(first)
+		r.hash.RemoveAll(idempotencyHash(first, oldest))
+		r.bytes -= oldest.size()
+		r.Ring = r.Remove(first)
+		removed = append(removed, oldest)
 	}
-	first := r.First()
-	removed = r.At(first)
-	r.hash.RemoveAll(idempotencyHash(first, removed))
-	r.Ring = r.Remove(first)
 	return r, removed
 }
 
@@ -51,12 +60,12 @@ func (r IdempotencyRecords) Segments() iter.Seq[table.Segment] {
 
 // Load implements [Loadable].
 func (r IdempotencyRecords) Load(key, value []byte) (_ IdempotencyRecords, err error) {
-	if r.Ring, err = r.SkipTo(key, MaxIdempotencyRecords); err != nil {
+	if r.Ring, err = r.SkipTo(key, budget.Idempotency.Bytes(budget.MaxInstances)/idempotencyBytes); err != nil {
 		return r, err
 	}
 	record, err := decodeIdempotencyRecord(value)
 	if err == nil {
-		r, _ = r.Add(record)
+		r = r.Add(record)
 	}
 	return r, err
 }
@@ -78,6 +87,9 @@ type IdempotencyRecord struct {
 	FailedOperation int       // the position of the operation that caused the error
 	Effects         []Effect  // of each operation; empty after an error
 }
+
+// size estimates the memory of the record; see package budget.
+func (r *IdempotencyRecord) size() int { return idempotencyBytes + len(r.Key) + 2*len(r.Effects) }
 
 // RequestHash is the first half of a SHA-256.
 type RequestHash [16]byte

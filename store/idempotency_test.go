@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -16,7 +17,7 @@ import (
 
 func addRecords(r IdempotencyRecords, n int) IdempotencyRecords {
 	for range n {
-		r, _ = r.Add(newRecord(fmt.Sprint("k", r.Next())))
+		r = r.Add(newRecord(fmt.Sprint("k", r.Next())))
 	}
 	return r
 }
@@ -33,12 +34,18 @@ func recordKeys(r IdempotencyRecords) (keys []string) {
 }
 
 func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
-	full := addRecords(IdempotencyRecords{}, MaxIdempotencyRecords)
-	next, removed := full.Add(newRecord("one more"))
-	if removed == nil || removed.Key != "k0" || next.First() != 1 || next.Next() != MaxIdempotencyRecords+1 {
-		t.Fatalf("removed %+v, left are %d to %d; want only k0 removed", removed, next.First(), next.Next())
+	const records = 60_000
+	full := addRecords(IdempotencyRecords{}, records)
+	if _, removed := full.Trim(10_000); len(removed) != 0 {
+		t.Errorf("a large registry removes %d records, want none", len(removed))
 	}
-	next = addRecords(next, 1000)
+	next, removed := full.Trim(0)
+	if len(removed) == 0 || removed[0].Key != "k0" || next.First() != uint64(len(removed)) || next.Next() != records {
+		t.Fatalf("removed %d records, left are %d to %d; want the oldest removed", len(removed), next.First(), next.Next())
+	}
+	if free := budget.Idempotency.Bytes(0) - next.bytes; free < 0 || free >= removed[len(removed)-1].size() {
+		t.Errorf("%d bytes of the budget are free, want less than one record", free)
+	}
 	var want codec.Hash
 	for number, record := range next.Since(0) {
 		want.AddAll(idempotencyHash(number, record))
@@ -46,7 +53,7 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	if want != next.Hash() {
 		t.Error("the hash is wrong")
 	}
-	if full.First() != 0 || full.Next() != MaxIdempotencyRecords {
+	if full.First() != 0 || full.Next() != records {
 		t.Error("the original has changed")
 	}
 }
@@ -54,8 +61,8 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 func TestIdempotencyRecordsAreImmutable(t *testing.T) {
 	base := addRecords(IdempotencyRecords{}, 300)
 	want := recordKeys(base)
-	one, _ := base.Add(newRecord("one"))
-	other, _ := base.Add(newRecord("other"))
+	one := base.Add(newRecord("one"))
+	other := base.Add(newRecord("other"))
 	if !slices.Equal(recordKeys(base), want) || recordKeys(one)[300] != "300 one" || recordKeys(other)[300] != "300 other" {
 		t.Error("the copies share a changed slot")
 	}

@@ -17,6 +17,7 @@ type removals struct {
 	history func(service, id string, upTo uint64) []*history.Transition
 	loaded  map[string]bool // services whose history was read
 	groups  map[removalGroup]*groupRemovals
+	cleaned time.Time
 }
 
 type removalGroup struct{ service, zone string }
@@ -33,6 +34,7 @@ func newRemovals(history func(service, id string, upTo uint64) []*history.Transi
 
 // add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0.
 func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time) (limit int) {
+	r.clean(state, now)
 	r.load(state, i.Service, now)
 	g := r.group(i)
 	before := len(g.removed)
@@ -55,6 +57,23 @@ func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time
 	}
 	g.removed[i.ID] = now
 	return 0
+}
+
+// clean forgets services that are gone and groups without recent removals, at most once in a window.
+func (r *removals) clean(state *catalog.State, now time.Time) {
+	if now.Sub(r.cleaned) < removalWindow {
+		return
+	}
+	r.cleaned = now
+	maps.DeleteFunc(r.loaded, func(service string, _ bool) bool { return state.Service(service) == nil })
+	maps.DeleteFunc(r.groups, func(_ removalGroup, g *groupRemovals) bool {
+		for _, at := range g.removed {
+			if now.Sub(at) < removalWindow {
+				return false
+			}
+		}
+		return true
+	})
 }
 
 // load reads what earlier leaders have taken out of a service.

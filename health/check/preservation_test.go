@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -47,6 +48,16 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 				t.Error("instances that pass are preserved")
 			}
 		})
+	}
+}
+
+func TestRemovalsOfServicesThatAreGoneAreForgotten(t *testing.T) {
+	e := newEvaluatorTest(t)
+	e.register("east", "i1")
+	r, now := newRemovals(func(string, string, uint64) []*history.Transition { return nil }), time.Now()
+	r.add(e.state, e.state.Service("payments").Get("i1"), now)
+	if r.clean(catalog.NewState(), now.Add(removalWindow)); len(r.loaded)+len(r.groups) != 0 {
+		t.Errorf("%d services and %d groups are kept, want none", len(r.loaded), len(r.groups))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -21,8 +22,9 @@ const (
 	// slotLength is the time in which the reports about a pair are added up. They expire together.
 	slotLength = 30 * time.Second
 
-	// maxPairs limits the memory of a node to about 40 MB. Reports about further pairs are dropped.
-	maxPairs = 10_000
+	// The memory of a slot, and of a pair without its names and slots; see package budget.
+	slotBytes = 400
+	pairBytes = 128
 
 	// MaxReports is how many reports a request may have.
 	MaxReports = 1_000
@@ -79,6 +81,8 @@ type pair struct {
 	From string `json:"from"`
 	To   string `json:"to"`
 }
+
+func (p pair) size() int { return pairBytes + len(p.From) + len(p.To) }
 
 // sum is the sum of reports. Floats can't overflow, and 32 bits are exact enough for a percentile.
 type sum struct {
@@ -153,6 +157,7 @@ func summarize(all []*pairCalls) []api.CallSummary {
 type callStore struct {
 	mu      sync.Mutex
 	slots   map[pair][]*slot // the oldest first; never empty
+	bytes   int
 	cleaned time.Time
 }
 
@@ -163,8 +168,8 @@ type slot struct {
 	first, last time.Time // arrivals
 }
 
-// add stores valid reports.
-func (c *callStore) add(reports []api.CallReport) {
+// add stores valid reports, and drops those that exceed the budget of a registry with a number of instances.
+func (c *callStore) add(reports []api.CallReport, instances int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
@@ -172,10 +177,15 @@ func (c *callStore) add(reports []api.CallReport) {
 	for _, r := range reports {
 		key := pair{r.From, r.To}
 		slots := c.slots[key]
-		if len(slots) == 0 && len(c.slots) >= maxPairs {
-			continue
-		}
 		if len(slots) == 0 || now.Sub(slots[len(slots)-1].first) >= slotLength {
+			size := slotBytes
+			if len(slots) == 0 {
+				size += key.size()
+			}
+			if c.bytes+size > budget.CallReports.Bytes(instances) {
+				continue
+			}
+			c.bytes += size
 			slots = append(slots, &slot{begin: now, first: now})
 			c.slots[key] = slots
 		}
@@ -200,7 +210,9 @@ func (c *callStore) clean(now time.Time) {
 	c.cleaned = now
 	for key, slots := range c.slots {
 		c.slots[key] = slices.DeleteFunc(slots, func(s *slot) bool { return now.Sub(s.first) >= Window })
+		c.bytes -= slotBytes * (len(slots) - len(c.slots[key]))
 		if len(c.slots[key]) == 0 {
+			c.bytes -= key.size()
 			delete(c.slots, key)
 		}
 	}

@@ -53,10 +53,10 @@ func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{cluster: cluster, calls: callStore{slots: map[pair][]*slot{}}, watches: map[*watch]struct{}{}}
 }
 
-// Report stores reports that have passed [Validate].
-func (m *Monitor) Report(reports []api.CallReport) {
+// Report stores reports that have passed [Validate]. The number of registered instances determines how many are kept.
+func (m *Monitor) Report(reports []api.CallReport, instances int) {
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
-		m.calls.add(reports)
+		m.calls.add(reports, instances)
 	}
 }
 

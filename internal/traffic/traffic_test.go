@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -24,7 +25,7 @@ func TestRateOfClientsThatReportInTurn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewMonitor(singleNode{})
 			for n := range 10 * clients {
-				m.Report(reportOf("payments", 60))
+				m.Report(reportOf("payments", 60), 0)
 				got, want := m.Calls(t.Context(), "").Calls[0].Rate, float64(clients)
 				if (clients == 1 || n >= 5*clients) && math.Abs(got-want) > want/10 {
 					t.Errorf("after report %d: the rate is %f, want %f", n, got, want)
@@ -38,16 +39,23 @@ func TestRateOfClientsThatReportInTurn(t *testing.T) {
 func TestPairsAreLimitedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMonitor(singleNode{})
-		for n := range maxPairs + 1 {
-			m.Report(reportOf(fmt.Sprint("s", n), 1))
-		}
-		if got := len(m.Calls(t.Context(), "").Calls); got != maxPairs {
-			t.Errorf("got %d pairs, want %d", got, maxPairs)
+		for _, instances := range []int{0, 1000} {
+			want := budget.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
+			for n := range want + 1 {
+				m.Report([]api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Count: 1}}, instances)
+			}
+			if got := len(m.Calls(t.Context(), "").Calls); got != want {
+				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
+			}
 		}
 		time.Sleep(Window)
-		m.Report(reportOf("new", 1))
+		m.Report(reportOf("new", 1), 0)
 		if got := len(m.Calls(t.Context(), "").Calls); got != 1 {
 			t.Errorf("got %d pairs, want only the new one", got)
+		}
+		time.Sleep(Window)
+		if m.Calls(t.Context(), ""); m.calls.bytes != 0 {
+			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
 }
@@ -70,7 +78,7 @@ func (singleNode) NodeNames() map[string]string { return map[string]string{"r1":
 func TestQueryNamesSilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := NewMonitor(silentCluster{}), time.Now()
-		m.Report(reportOf("payments", 1))
+		m.Report(reportOf("payments", 1), 0)
 		got := m.Calls(t.Context(), "")
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != answerTimeout {
 			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), answerTimeout)

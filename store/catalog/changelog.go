@@ -8,20 +8,22 @@ import (
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
 // The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a delta.
 const (
-	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes. The
-	// latter holds until all services together remember maxSmallChanges.
+	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes. All
+	// services together are limited by [budget.ChangeLogs].
 	generationBytes = 32 << 10
-	maxSmallChanges = 65_536
 	minChangeBytes  = 1 << 10
 
 	// minChangedServices is how many changed services a [State] remembers at least.
 	minChangedServices = 1_024
 
+	// A tombstone without its change log takes less than 1 KiB.
 	maxTombstones = 4_096
 )
 
@@ -30,7 +32,7 @@ type stateLog struct {
 	floor      uint64
 	changed    changeLog[string]      // names of services
 	tombstones *iradix.Tree[*Service] // services without instances, by name
-	changes    int                    // in the logs of all services and tombstones
+	bytes      int                    // in the logs of all services and tombstones
 }
 
 // instanceChange is a change in the change log of a [Service].
@@ -123,7 +125,7 @@ func (s *Service) IndexAt(index uint64) (uint64, bool) {
 }
 
 func (t *Txn) setChangeLog(s *serviceTxn, log changeLog[instanceChange]) {
-	t.next.log.changes += log.len() - s.changes.len()
+	t.next.log.bytes += log.bytes() - s.changes.bytes()
 	s.changes = log
 }
 
@@ -133,13 +135,10 @@ func (t *Txn) resetChangeLog(s *serviceTxn, index uint64) {
 	t.setChangeLog(s, changeLog[instanceChange]{floor: s.index})
 }
 
-// generationLimit bounds the memory for old versions: for a large service by that for the current ones.
-func (t *Txn) generationLimit(s *serviceTxn) limit {
-	l := limit{count: max(s.len/2, 1)}
-	if t.next.log.changes-s.changes.len() < maxSmallChanges {
-		l.bytes = generationBytes
-	}
-	return l
+// logChange adds a visible change to the change log of its service.
+func (t *Txn) logChange(s *serviceTxn, c operation.Change) {
+	change := instanceChange{id: strings.Clone(c.Instance().ID), old: c.Old} // The ID is a part of a whole registration.
+	t.setChangeLog(s, s.changes.add(s.index, change, sizeOf(c.Old), limit{count: max(s.len/2, 1), bytes: generationBytes}))
 }
 
 // sizeOf estimates the memory that an old version of an instance takes.
@@ -147,21 +146,52 @@ func sizeOf(i *registry.Instance) int {
 	if i == nil {
 		return minChangeBytes
 	}
-	size := len(i.Address) + len(i.Zone) + len(i.Reported.Output) + len(i.Maintenance.Reason)
+	const instanceBytes, textBytes, pairBytes = 512, 16, 64 // without the content of the texts
+	size := instanceBytes + len(i.Service) + 2*len(i.ID) + len(i.Address) + len(i.Zone) + len(i.Reported.Output) +
+		len(i.Maintenance.Reason)
 	for _, tag := range i.Tags {
-		size += len(tag)
+		size += textBytes + len(tag)
 	}
 	for key, value := range i.Metadata {
-		size += len(key) + len(value)
+		size += pairBytes + len(key) + len(value)
 	}
 	for n := range i.Checks {
 		c := &i.Checks[n]
-		size += minChangeBytes/4 + len(c.Output) + len(c.Path) + len(c.ExpectBody)
+		size += minChangeBytes/4 + len(c.Name) + len(c.Output) + len(c.Path) + len(c.ExpectBody) + len(c.GRPCService)
 		for name, value := range c.Headers {
-			size += len(name) + len(value)
+			size += pairBytes + len(name) + len(value)
 		}
 	}
 	return max(size, minChangeBytes)
+}
+
+// limitChangeLogs shortens the change logs if they exceed their budget, first those of the services that have not changed for
+// the longest time. It frees a quarter of the budget, because it has to visit all services.
+func (s *State) limitChangeLogs() {
+	limit := budget.ChangeLogs.Bytes(s.instances)
+	if s.log.bytes <= limit {
+		return
+	}
+	oldest := slices.AppendSeq(slices.Collect(s.Services()), values(s.log.tombstones))
+	oldest = slices.DeleteFunc(oldest, func(service *Service) bool { return service.changes.bytes() == 0 })
+	slices.SortFunc(oldest, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
+	services, tombstones := s.services.Txn(), s.log.tombstones.Txn()
+	for _, old := range oldest {
+		short := &Service{serviceInfo: old.serviceInfo, instances: old.instances}
+		for s.log.bytes > limit-limit/4 && short.changes.bytes() > 0 {
+			s.log.bytes -= short.changes.bytes()
+			short.changes = short.changes.withoutOldest()
+			s.log.bytes += short.changes.bytes()
+		}
+		switch {
+		case short.changes == old.changes:
+		case short.len > 0:
+			services.Insert([]byte(short.name), short)
+		default:
+			tombstones.Insert([]byte(short.name), short)
+		}
+	}
+	s.services, s.log.tombstones = services.CommitOnly(), tombstones.CommitOnly()
 }
 
 func (h *stateLog) serviceChanged(s *Service, services int) {
@@ -181,7 +211,7 @@ func (h *stateLog) limitTombstones() {
 	for _, service := range oldest {
 		if service.index <= h.floor {
 			txn.Delete([]byte(service.name))
-			h.changes -= service.changes.len()
+			h.bytes -= service.changes.bytes()
 		}
 	}
 	h.tombstones = txn.CommitOnly()
@@ -223,7 +253,15 @@ func (l changeLog[T]) add(index uint64, change T, size int, full limit) changeLo
 	return l
 }
 
-func (l changeLog[T]) len() int { return l.newer.count + l.older.count }
+// withoutOldest returns the log without its oldest generation. The log must not be empty.
+func (l changeLog[T]) withoutOldest() changeLog[T] {
+	if l.older.last == nil {
+		return changeLog[T]{floor: l.newer.last.index}
+	}
+	return changeLog[T]{newer: l.newer, floor: l.older.last.index}
+}
+
+func (l changeLog[T]) bytes() int { return l.newer.bytes + l.older.bytes }
 
 // reaches reports whether the log has all changes after an index.
 func (l changeLog[T]) reaches(index uint64) bool { return index >= l.floor }

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
@@ -180,7 +181,7 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 }
 
 func TestChangeLogIsLimited(t *testing.T) {
-	const services, rounds = 1_500, 70
+	const services, rounds = 1_500, 10
 	s := catalog.NewState()
 	applyToAll := func(operation func(service string) operation.Operation) {
 		txn := s.Txn()
@@ -196,9 +197,21 @@ func TestChangeLogIsLimited(t *testing.T) {
 			return sample.Register(registry.Instance{Service: service, ID: "1", Port: round + 1})
 		})
 	}
-	counted, changes, changedServices := s.ChangeLogLen()
-	if counted != changes || changes > catalog.MaxSmallChanges+2*services {
-		t.Errorf("%d changes counted, %d in the change log; want the same, within the limit", counted, changes)
+	counted, changes, changedServices := s.ChangeLogSize()
+	if counted != changes || changes > budget.ChangeLogs.Bytes(services) {
+		t.Errorf("%d bytes counted, %d in the change log; want the same, within the limit", counted, changes)
+	}
+	newest := s.Service(fmt.Sprint(services - 1))
+	if _, known := newest.DiffSince(newest.Index() - 1); !known {
+		t.Error("the newest change is missing, want that only old ones are removed")
+	}
+	for service := range s.Services() {
+		for round := range uint64(rounds) {
+			diffs, known := service.DiffSince(service.Index() - round*services)
+			if known && round > 0 && (len(diffs) != 1 || len(diffs[0].Previous) != int(round)) {
+				t.Fatalf("service %s, %d changes back: got %q, want all of them or none", service.Name(), round, describe(diffs))
+			}
+		}
 	}
 	if changedServices > 2*max(services/2, catalog.MinChangedServices) {
 		t.Errorf("%d changed services in the change log; want at most two generations", changedServices)
@@ -210,8 +223,8 @@ func TestChangeLogIsLimited(t *testing.T) {
 		s, _ = apply(t, s, sample.Register(sample.Named(service, "1")))
 		s, _ = apply(t, s, operation.Deregister{Service: service, ID: "1"})
 	}
-	if counted, changes, _ := s.ChangeLogLen(); counted != changes {
-		t.Errorf("after deregistrations, %d changes counted, %d in the change log; want the same", counted, changes)
+	if counted, changes, _ := s.ChangeLogSize(); counted != changes {
+		t.Errorf("after deregistrations, %d bytes counted, %d in the change log; want the same", counted, changes)
 	}
 }
 

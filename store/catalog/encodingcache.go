@@ -36,6 +36,9 @@ type encodings struct {
 
 // EncodedAs is like [Service.Encoded] for several encodings. Concurrent calls with the same key wait for one result.
 func (s *Service) EncodedAs(key EncodingKey, encode func(*Service) []byte) []byte {
+	if s.len == 0 { // A tombstone never changes, so it would keep its encodings for a long time.
+		return encode(s)
+	}
 	e := &s.encodings
 	e.mu.Lock()
 	get, ok := e.byKey[key]

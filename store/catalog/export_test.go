@@ -3,24 +3,23 @@ package catalog
 // The limits of the change log, for tests.
 const (
 	MaxTombstones      = maxTombstones
-	MaxSmallChanges    = maxSmallChanges
 	MinChangedServices = minChangedServices
 )
 
-// ChangeLogLen returns how many changes the services and tombstones remember: as the state counts them, and in fact. It
-// also returns how many changed services the state remembers.
-func (s *State) ChangeLogLen() (counted, changes, changedServices int) {
+// ChangeLogSize returns how many bytes the change logs of the services and tombstones have: as the state counts them, and in
+// fact. It also returns how many changed services the state remembers.
+func (s *State) ChangeLogSize() (counted, bytes, changedServices int) {
 	for service := range s.Services() {
-		changes += service.ChangeLogLen()
+		bytes += service.changes.bytes()
 	}
 	for service := range values(s.log.tombstones) {
-		changes += service.ChangeLogLen()
+		bytes += service.changes.bytes()
 	}
-	return s.log.changes, changes, s.log.changed.len()
+	return s.log.bytes, bytes, s.log.changed.newer.count + s.log.changed.older.count
 }
 
 // ChangeLogLen returns how many changes the service remembers.
-func (s *Service) ChangeLogLen() int { return s.changes.len() }
+func (s *Service) ChangeLogLen() int { return s.changes.newer.count + s.changes.older.count }
 
 // Len returns how many subscriptions and waiters the catalog holds. A subscription to several services counts for each.
 func (c *Catalog) Len() (subscriptions, waiters int) {

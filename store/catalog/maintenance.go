@@ -8,13 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
-
-// MaxRetained limits the number of retained maintenances. Beyond it, the one that ends first is removed.
-const MaxRetained = 10_000
 
 // RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in
 // time, so that the restart of a program does not undo the decision of an operator.
@@ -23,6 +21,9 @@ type RetainedMaintenance struct {
 	Reason      string
 	Until       registry.Time
 }
+
+// size estimates the memory of the maintenance; see package budget.
+func (m *RetainedMaintenance) size() int { return 96 + len(m.Service) + len(m.ID) + len(m.Reason) }
 
 // Compare orders retained maintenances by service and ID.
 func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
@@ -74,17 +75,27 @@ func (t *Txn) updateRetained(c operation.Change) {
 		t.release(c.Op)
 	case c.New == nil && c.Old.Maintenance.Enabled:
 		t.removeRetained(func(m *RetainedMaintenance) bool { return m.Until <= t.now })
-		if len(t.next.retained) >= MaxRetained {
-			first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
-			t.removeRetained(func(m *RetainedMaintenance) bool { return m == first })
-		}
 		m := &RetainedMaintenance{ // The texts may be parts of a whole registration.
 			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
 			Until: t.now + registry.Time(cmp.Or(t.retention, registry.DefaultMaintenanceRetention).Milliseconds()),
 		}
+		t.makeRoomFor(m)
 		n, _ := t.findRetained(c.Op)
 		t.next.retained = slices.Insert(t.next.retained, n, m)
 		t.next.hashes.maintenances.AddAll(m.hash())
+	}
+}
+
+// makeRoomFor removes the retained maintenances that end first, until one more fits into the budget.
+func (t *Txn) makeRoomFor(added *RetainedMaintenance) {
+	size := added.size()
+	for _, m := range t.next.retained {
+		size += m.size()
+	}
+	for size > budget.Maintenances.Bytes(t.Len()) && len(t.next.retained) > 0 {
+		first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
+		t.removeRetained(func(m *RetainedMaintenance) bool { return m == first })
+		size -= first.size()
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"weak"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -132,7 +133,9 @@ type Loader struct {
 	instances int
 	services  []ServiceSummary // of the instances
 	complete  int              // number of services whose own record was added
-	retained  []*RetainedMaintenance
+
+	retained      []*RetainedMaintenance
+	retainedBytes int
 }
 
 // ServiceSummary describes a service in a snapshot.
@@ -206,12 +209,15 @@ func (l *Loader) errMissingService() error {
 
 // AddMaintenance adds a record of [MaintenanceTable].
 func (l *Loader) AddMaintenance(key, value []byte) error {
-	if len(l.retained) == MaxRetained || len(value) > 4*registry.MaxReasonBytes {
-		return errors.New("a retained maintenance is too large, or there are too many")
+	if len(value) > 4*registry.MaxReasonBytes {
+		return errors.New("a retained maintenance is too large")
 	}
 	m := new(RetainedMaintenance)
 	if err := codec.Decode(value, m.fields); err != nil {
 		return err
+	}
+	if l.retainedBytes += m.size(); l.retainedBytes > budget.Maintenances.Bytes(budget.MaxInstances) {
+		return errors.New("there are too many retained maintenances")
 	}
 	l.retained = append(l.retained, m)
 	return checkKey(key, m.Service, m.ID)

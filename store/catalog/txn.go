@@ -6,6 +6,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
@@ -76,8 +77,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		if c.Visible() {
 			s.index, s.changedAt = max(s.index, index), t.now
 			t.hashService(s)
-			change := instanceChange{id: c.Instance().ID, old: c.Old}
-			t.setChangeLog(s, s.changes.add(s.index, change, sizeOf(c.Old), t.generationLimit(s)))
+			t.logChange(s, c)
 		}
 	}
 	return results, nil
@@ -119,6 +119,9 @@ func (t *Txn) Instance(service, id string) *registry.Instance {
 	}
 	return nil
 }
+
+// Len returns the current number of instances in the transaction.
+func (t *Txn) Len() int { return t.next.instances }
 
 // ChangesFrom yields all changes in order, without the first n.
 func (t *Txn) ChangesFrom(n int) iter.Seq[operation.Change] { return slices.Values(t.changes[n:]) }
@@ -191,6 +194,7 @@ func (t *Txn) Commit() *State {
 	}
 	next.services, next.log.tombstones = services.CommitOnly(), tombstones.CommitOnly()
 	next.log.limitTombstones()
+	next.limitChangeLogs()
 	return &next
 }
 
@@ -209,7 +213,7 @@ func (t *Txn) service(name string) *serviceTxn {
 		s = &serviceTxn{serviceInfo: old.serviceInfo, instances: old.instances.Txn()}
 	} else {
 		s = &serviceTxn{instances: iradix.New[*registry.Instance]().Txn()}
-		s.name, s.changes.floor = name, t.base.log.floor
+		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
 	}
 	t.services[name] = s
 	return s

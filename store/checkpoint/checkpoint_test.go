@@ -245,7 +245,7 @@ func TestLoadReturnsAllParts(t *testing.T) {
 
 // A Raft snapshot replaces the state with one that shares no memory, but may have the same numbers and IDs.
 func TestSaveUnrelatedState(t *testing.T) {
-	other, _ := recordsFrom(10).Add(newRecord("another"))
+	other := recordsFrom(10).Add(newRecord("another"))
 	staging := store.RestoreStaging{}.Add("a", []byte("one")).Add("a", []byte("two"))
 	for name, next := range map[string]struct {
 		idempotency store.IdempotencyRecords

@@ -123,7 +123,7 @@ func requireState(t testing.TB, got, want store.State) {
 
 func addRecords(r store.IdempotencyRecords, n int) store.IdempotencyRecords {
 	for range n {
-		r, _ = r.Add(newRecord(fmt.Sprint("k", r.Next())))
+		r = r.Add(newRecord(fmt.Sprint("k", r.Next())))
 	}
 	return r
 }

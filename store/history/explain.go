@@ -67,7 +67,12 @@ func Explain(change operation.Change) (cause Cause) {
 			}
 		}
 	}
-	cause.Evidence = truncate(cause.Evidence, MaxEvidenceBytes)
+	// The texts are parts of the whole operation, which must not stay in memory.
+	cause.Check, cause.Evidence = strings.Clone(cause.Check), truncate(cause.Evidence, MaxEvidenceBytes)
+	cause.SeenBy = slices.Clone(cause.SeenBy)
+	for n, node := range cause.SeenBy {
+		cause.SeenBy[n] = strings.Clone(node)
+	}
 	return cause
 }
 
@@ -89,9 +94,7 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 		return nil
 	}
 	add := func(field, from, to string) {
-		// The values may be parts of a whole registration.
-		from, to = strings.Clone(truncate(from, maxFieldChangeBytes)), strings.Clone(truncate(to, maxFieldChangeBytes))
-		changes = append(changes, FieldChange{field, from, to})
+		changes = append(changes, FieldChange{field, truncate(from, maxFieldChangeBytes), truncate(to, maxFieldChangeBytes)})
 	}
 	if old.Address != next.Address {
 		add("address", old.Address, next.Address)
@@ -134,7 +137,7 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 	}
 	slices.SortFunc(changes[metadata:], func(a, b FieldChange) int { return strings.Compare(a.Field, b.Field) })
 	if len(changes) > maxFieldChanges {
-		changes = append(changes[:maxFieldChanges:maxFieldChanges], FieldChange{Field: "…"})
+		changes = slices.Concat(changes[:maxFieldChanges], []FieldChange{{Field: "…"}})
 	}
 	return changes
 }
@@ -146,10 +149,11 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// truncate shortens a text without cutting a character into pieces.
+// truncate shortens a text without cutting a character into pieces. It returns a copy, because the text may be a part of a whole
+// registration.
 func truncate(text string, maxBytes int) string {
-	if len(text) <= maxBytes {
-		return text
+	if len(text) > maxBytes {
+		text = strings.ToValidUTF8(text[:maxBytes], "")
 	}
-	return strings.Clone(strings.ToValidUTF8(text[:maxBytes], "")) // A slice would keep the whole text in memory.
+	return strings.Clone(text)
 }

@@ -41,6 +41,11 @@ func (h History) Add(t *Transition, cause Cause) History {
 	return h
 }
 
+func (h History) truncated() bool {
+	newest := h.Newest()
+	return newest != nil && newest.Truncated
+}
+
 // Remove removes the transition with the given number, which must exist and must not be the newest.
 func (h History) Remove(number uint64) History {
 	h.hash.RemoveAll(transitionHash(number, h.At(number)))
@@ -53,7 +58,7 @@ func (h History) Segments() iter.Seq[table.Segment] { return h.Pages(appendTrans
 
 // Load checks a record of [History.Segments], and returns the history with it.
 func (h History) Load(key, value []byte) (_ History, err error) {
-	if h.Ring, err = h.SkipTo(key, MaxTransitions+MaxUpdates); err != nil {
+	if h.Ring, err = h.SkipTo(key, maxRecords()); err != nil {
 		return h, err
 	}
 	t, err := decodeTransition(value)
@@ -74,7 +79,12 @@ type Transition struct {
 	Index       uint64 // of the log entry
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
-	Cause       *Cause // transitions may share it
+
+	// Truncated means that the oldest changes of conditions were removed for the budget, now or earlier. The newest transition is
+	// never removed, so a node that has loaded the history knows it too.
+	Truncated bool
+
+	Cause *Cause // transitions may share it
 }
 
 // IsUpdate reports whether something else than the condition has changed, such as the port of the instance.
@@ -149,6 +159,7 @@ func (t *Transition) fields(c *codec.Coder) {
 		codec.Text(c, 2, "old", &change.Old)
 		codec.Text(c, 3, "new", &change.New)
 	})
+	codec.Bool(c, 13, "truncated", &t.Truncated)
 }
 
 func appendTransition(b []byte, t *Transition) []byte { return codec.Append(b, t.fields) }

@@ -21,7 +21,7 @@ type Index struct {
 	instances map[instanceKey]*instanceHistory
 	full      map[instanceKey]*instanceHistory // with MaxTransitionsPerInstance, so that older ones may have been removed
 	totals    [numKinds]struct {
-		count  int
+		bytes  int
 		oldest uint64 // no transition of the kind has a lower number
 	}
 }
@@ -43,6 +43,7 @@ func (x *Index) Reset(history History) {
 	clear(x.totals[:])
 	for number, t := range history.Since(0) {
 		x.add(x.instance(t.Service, t.ID), kindOf(t), number)
+		x.totals[kindOf(t)].bytes += sizeOf(t, t.Cause)
 	}
 }
 
@@ -58,7 +59,6 @@ func (x *Index) instance(service, id string) *instanceHistory {
 
 func (x *Index) add(of *instanceHistory, k kind, number uint64) {
 	of.numbers[k] = append(of.numbers[k], number)
-	x.totals[k].count++
 	if k == kindCondition && len(of.numbers[k]) == MaxTransitionsPerInstance {
 		x.full[of.key] = of
 	}
@@ -69,7 +69,7 @@ func (x *Index) remove(history History, number uint64) History {
 	k, of := kindOf(t), x.instances[instanceKey{t.Service, t.ID}]
 	n, _ := slices.BinarySearch(of.numbers[k], number)
 	of.numbers[k] = slices.Delete(of.numbers[k], n, n+1)
-	x.totals[k].count--
+	x.totals[k].bytes -= sizeOf(t, t.Cause)
 	if k == kindCondition && len(of.numbers[k]) < MaxTransitionsPerInstance {
 		delete(x.full, of.key)
 	}
@@ -84,6 +84,7 @@ type Origin struct {
 	Index, Term uint64
 	ProposedAt  time.Time
 	By          codec.Client
+	Instances   int // in the registry after the change, for the budgets
 }
 
 // Record adds a change to the newest history if it changes the condition of the instance, its registration or the reason
@@ -104,12 +105,13 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 	defer x.mu.Unlock()
 	return x.addWithinLimits(history, Transition{
 		Service: instance.Service, ID: instance.ID, Index: o.Index, Time: o.ProposedAt.UnixNano(), From: from, To: to,
-	}, cause)
+	}, cause, o.Instances)
 }
 
 // RecordRestore adds the differences between two states to the newest history.
 func (x *Index) RecordRestore(history History, o Origin, before, next *catalog.State) History {
 	old, restored := before.Txn(), next.Txn()
+	o.Instances = next.Len()
 	for service := range before.Services() {
 		for i := range service.Instances() {
 			history = x.Record(history, o, operation.Change{Old: i, New: restored.Instance(i.Service, i.ID)})
@@ -197,7 +199,7 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	var oldest []uint64
-	if x.totals[kindCondition].count == MaxTransitions {
+	if history.truncated() {
 		oldest = append(oldest, x.oldest(history, kindCondition))
 	}
 	for key, of := range x.full {

@@ -1,20 +1,21 @@
 package history
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/musterhq/muster/internal/budget"
+)
 
 const (
-	// MaxTransitions is how many transitions of all instances are kept, without updates.
-	MaxTransitions = 100_000
-
 	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the history of the others.
 	MaxTransitionsPerInstance = 100
 
-	// MaxUpdates is how many updates of all instances are kept; see [Transition.IsUpdate]. They have limits of their own,
-	// because some clients register again with new metadata every few seconds.
-	MaxUpdates = 25_000
-
-	// MaxUpdatesPerInstance is how many updates of one instance are kept.
+	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.IsUpdate]. Updates have limits of
+	// their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
+
+	// transitionBytes is the memory of a transition without its texts, with a cause and an entry in the [Index] of its own.
+	transitionBytes = 384
 )
 
 // kind separates transitions with different limits.
@@ -33,30 +34,58 @@ func kindOf(t *Transition) kind {
 	return kindCondition
 }
 
-var historyLimits = [numKinds]struct{ perInstance, total int }{
-	kindCondition: {MaxTransitionsPerInstance, MaxTransitions},
-	kindUpdate:    {MaxUpdatesPerInstance, MaxUpdates},
+var historyLimits = [numKinds]struct {
+	perInstance int
+	total       budget.Budget
+}{
+	kindCondition: {MaxTransitionsPerInstance, budget.Transitions},
+	kindUpdate:    {MaxUpdatesPerInstance, budget.Updates},
 }
 
-// addWithinLimits adds a transition. If there are too many of its kind, it removes one of the same instance, or the
-// oldest of all.
-func (x *Index) addWithinLimits(history History, t Transition, cause Cause) History {
+// maxRecords returns how many transitions can fit into the largest budgets.
+func maxRecords() int {
+	return (budget.Transitions.Bytes(budget.MaxInstances) + budget.Updates.Bytes(budget.MaxInstances)) / transitionBytes
+}
+
+// sizeOf estimates the memory of a transition; see package budget.
+func sizeOf(t *Transition, c *Cause) int {
+	size := transitionBytes + len(t.Service) + len(t.ID) + len(c.By.Address) + len(c.By.UserAgent) + len(c.Check) + len(c.Evidence)
+	for _, node := range c.SeenBy {
+		size += 16 + len(node)
+	}
+	for _, change := range c.Changes {
+		size += 48 + len(change.Field) + len(change.Old) + len(change.New)
+	}
+	return size
+}
+
+// addWithinLimits adds a transition to the history of a registry with a number of instances. It removes the oldest transitions
+// that exceed a budget, and one of the same instance if that has too many.
+func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
+	k := kindOf(&t)
+	t.Truncated = history.truncated()
+	x.totals[k].bytes += sizeOf(&t, &cause)
+	for each := range numKinds { // Both budgets shrink with the registry.
+		for x.totals[each].bytes > historyLimits[each].total.Bytes(instances) {
+			oldest := x.oldest(history, each)
+			if oldest+1 >= history.Next() {
+				break // The newest transition must stay.
+			}
+			history = x.remove(history, oldest)
+			t.Truncated = t.Truncated || each == kindCondition
+		}
+	}
 	of := x.instance(t.Service, t.ID)
 	t.Service, t.ID = of.key.service, of.key.id
-	k := kindOf(&t)
 	x.add(of, k, history.Next())
 	history = history.Add(&t, cause)
-	switch {
-	case len(of.numbers[k]) > historyLimits[k].perInstance:
-		number := of.numbers[k][0]
-		if k == kindUpdate {
-			number = mostRepeated(history, of.numbers[k])
-		}
-		return x.remove(history, number)
-	case x.totals[k].count > historyLimits[k].total:
-		return x.remove(history, x.oldest(history, k))
+	if len(of.numbers[k]) <= historyLimits[k].perInstance {
+		return history
 	}
-	return history
+	if k == kindUpdate {
+		return x.remove(history, mostRepeated(history, of.numbers[k]))
+	}
+	return x.remove(history, of.numbers[k][0])
 }
 
 // mostRepeated returns the oldest update of those fields that changed most often. So a field that changes all the time does

@@ -1,21 +1,23 @@
 package history
 
 import (
+	"fmt"
 	"maps"
 	"math"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
 // recorder records changes of numbered instances. Change n has the index n, and is proposed in second n.
 type recorder struct {
-	index   Index
-	history History
+	index     Index
+	history   History
+	instances int // in the registry
 }
 
 func newRecorder() *recorder {
@@ -24,21 +26,25 @@ func newRecorder() *recorder {
 	return r
 }
 
+// idOf returns IDs of the same length, so that all transitions have the same size.
+func idOf(n int) string { return fmt.Sprintf("%06d", n) }
+
 // version returns an instance with a port, or nil for port 0.
 func version(n, port int) *registry.Instance {
 	if port == 0 {
 		return nil
 	}
-	return &registry.Instance{Service: "orders", ID: strconv.Itoa(n), Port: port, ModifyIndex: uint64(port)}
+	return &registry.Instance{Service: "orders", ID: idOf(n), Port: port, ModifyIndex: uint64(port)}
 }
 
 func (r *recorder) record(op operation.Operation, old, next *registry.Instance) {
 	n := r.history.Next() + 1
-	r.history = r.index.Record(r.history, Origin{Index: n, ProposedAt: time.Unix(int64(n), 0)}, operation.Change{Old: old, New: next, Op: op})
+	origin := Origin{Index: n, ProposedAt: time.Unix(int64(n), 0), Instances: r.instances}
+	r.history = r.index.Record(r.history, origin, operation.Change{Old: old, New: next, Op: op})
 }
 
 func (r *recorder) rules(n int) (rules []Rule) {
-	for _, t := range r.index.OfInstance(r.history, "orders", strconv.Itoa(n), math.MaxUint64) {
+	for _, t := range r.index.OfInstance(r.history, "orders", idOf(n), math.MaxUint64) {
 		rules = append(rules, t.Cause.Rule)
 	}
 	return rules
@@ -66,15 +72,24 @@ func (r *recorder) wantConsistent(t *testing.T, transitions int) {
 	if !maps.EqualFunc(fresh.instances, r.index.instances, same) {
 		t.Errorf("the index has %d instances, want the same %d as a new one", len(r.index.instances), len(fresh.instances))
 	}
+	for k := range numKinds {
+		if got, want := r.index.totals[k].bytes, fresh.totals[k].bytes; got != want {
+			t.Errorf("the index counts %d bytes of kind %d, want %d like a new one", got, k, want)
+		}
+	}
 }
 
 func TestHistoryRemovesOldestTransitions(t *testing.T) {
 	r := newRecorder()
-	for n := range MaxTransitions {
+	fit := budget.Transitions.Bytes(0) / (transitionBytes + len("orders") + len(idOf(0)))
+	for n := range fit {
 		r.record(operation.Register{}, nil, version(n, 1))
 	}
 	if got := r.rules(0); len(got) != 1 {
 		t.Fatalf("the first instance has the transitions %v, want its registration", got)
+	}
+	if got := r.index.Select(r.history, Query{}).CompleteSince; !got.IsZero() {
+		t.Errorf("the history is complete since %s, want always", got)
 	}
 	for n := 512; n < 1024; n++ {
 		r.record(operation.Deregister{}, version(n, 1), nil)
@@ -92,19 +107,47 @@ func TestHistoryRemovesOldestTransitions(t *testing.T) {
 		}
 	}
 	r.record(operation.Register{}, version(0, 1), version(0, 2)) // Updates come on top of the limit.
-	r.wantConsistent(t, MaxTransitions+1)
+	r.wantConsistent(t, fit+1)
+
+	r.instances = 1000
+	r.record(operation.Register{}, nil, version(fit, 1))
+	if got := r.index.Select(r.history, Query{}).CompleteSince; !got.Equal(begin) {
+		t.Errorf("with a larger budget, the history is complete since %s, want %s", got, begin)
+	}
+}
+
+func TestHistoryGrowsAndShrinksWithRegistry(t *testing.T) {
+	r := newRecorder()
+	const instances = 20_000
+	for n := range instances {
+		r.instances++
+		r.record(operation.Register{}, nil, version(n, 1))
+	}
+	if r.history.Len() != instances {
+		t.Errorf("%d transitions are kept, want the registrations of all %d instances", r.history.Len(), instances)
+	}
+	r.instances = 0
+	r.record(operation.Deregister{}, version(0, 1), nil)
+	if got := r.history.Len() * transitionBytes; got > budget.Transitions.Bytes(0) {
+		t.Errorf("the history of an empty registry has %d bytes, want at most %d", got, budget.Transitions.Bytes(0))
+	}
 }
 
 func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
 	r := newRecorder()
-	const instances = MaxUpdates/MaxUpdatesPerInstance + 100
-	for port := range MaxUpdatesPerInstance + 1 {
+	const instances = 1000
+	for port := range 9 { // All ports have one digit.
 		for n := range instances {
 			r.record(operation.Register{}, version(n, port), version(n, port+1))
 		}
 	}
-	if n := len(r.rules(0)); n != MaxUpdatesPerInstance { // One of its updates was the oldest.
-		t.Errorf("%d transitions of the first instance are kept, want %d", n, MaxUpdatesPerInstance)
+	newest := r.history.Newest()
+	updates := budget.Updates.Bytes(0) / sizeOf(newest, newest.Cause)
+	if n := len(r.rules(0)); n < 2 || n >= 9 {
+		t.Errorf("%d transitions of the first instance are kept, want its registration and only its last updates", n)
 	}
-	r.wantConsistent(t, MaxUpdates+instances)
+	if r.history.truncated() {
+		t.Error("the history is truncated, want all changes of conditions")
+	}
+	r.wantConsistent(t, updates+instances)
 }

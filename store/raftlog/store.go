@@ -21,9 +21,6 @@ import (
 const (
 	// fileFormat is the version of raft.db and of the checksum files of snapshots.
 	fileFormat = 1
-
-	// cachedEntries is how many log entries stay in memory for followers that are slightly behind. An entry can have 512 KiB.
-	cachedEntries = 64
 )
 
 // Config configures a [Store].
@@ -119,7 +116,7 @@ func (s *Store) Snapshots() raft.SnapshotStore { return s.snapshots }
 // StartRaft starts Raft on this storage. Call [Store.Recover] first.
 func (s *Store) StartRaft(config *raft.Config, fsm raft.BatchingFSM, transport raft.Transport) (r *raft.Raft, err error) {
 	failStop := failStopStore{s.log, s.stable}
-	cached, err := raft.NewLogCache(cachedEntries, failStop)
+	cached, err := newLogCache(failStop)
 	if err != nil {
 		return nil, err
 	}

@@ -146,7 +146,7 @@ func (r Ring[T]) removeFirst() Ring[T] {
 	r.skip++
 	r.count--
 	if len(r.slots(0)) == 0 {
-		r.pages, r.skip = r.pages[1:], 0
+		r.pages, r.skip = slices.Clone(r.pages[1:]), 0 // A slice would keep the page in memory.
 	}
 	return r
 }

@@ -1,0 +1,36 @@
+// Package budget limits the memory for what a node keeps about the past, such as the history of instances that are gone.
+//
+// A budget depends only on the number of registered instances, like the memory that docs/operations.md names. It never depends
+// on the settings or the machine of a node, because all nodes must remove the same records from the replicated state. For the
+// same reason, the size of a record is an estimate: a constant plus the length of its texts. A change of such a budget or
+// estimate changes the hash of the state; see fsm.CommandVersion.
+package budget
+
+// Budget is the limit for one kind of record.
+type Budget int
+
+// The budgets. The first four are for the replicated state.
+const (
+	Transitions  Budget = iota // changes of the condition in the history
+	Updates                    // other changes in the history
+	Idempotency                // results of writes with an idempotency key
+	Maintenances               // of deregistered instances
+	ChangeLogs                 // earlier versions of instances, for watches
+	CallReports
+)
+
+// MaxInstances is the number of instances beyond which the budgets do not grow.
+const MaxInstances = 100_000
+
+// Bytes returns the limit for a registry with a number of instances.
+func (b Budget) Bytes(instances int) int {
+	limit := [...]struct{ base, perInstance int }{
+		Transitions:  {5 << 20, 512},
+		Updates:      {1 << 20, 128},
+		Idempotency:  {8 << 20, 256},
+		Maintenances: {2 << 20, 0},
+		ChangeLogs:   {4 << 20, 1024},
+		CallReports:  {3 << 20, 384},
+	}[b]
+	return limit.base + limit.perInstance*min(instances, MaxInstances)
+}
