@@ -34,10 +34,10 @@ func TestConsistencyUnderRandomFaults(t *testing.T) {
 		t.Skip("SKIPPED: this machine does not allow network namespaces")
 	}
 	duration := time.Duration(testutil.EnvNumber(t, "MUSTER_CHAOS_SECONDS", 40)) * time.Second
-	c := startCluster(t)
+	c := startCluster(t, duration)
 	r := &run{cluster: c, versions: consistency.NewVersions(), injected: map[string]int{}}
 	for _, p := range append(slices.Clone(c.Nodes), c.spare) {
-		r.urls = append(r.urls, p.HTTP)
+		r.names = append(r.names, p.Name)
 	}
 	t.Cleanup(r.running.Wait)
 	r.observeLeaders()
@@ -52,7 +52,7 @@ func TestConsistencyUnderRandomFaults(t *testing.T) {
 // run is one run of the test.
 type run struct {
 	*cluster
-	urls     []string // of all nodes, including the spare one
+	names    []string // of all nodes, including the spare one
 	versions *consistency.Versions
 	running  sync.WaitGroup // see [run.background]
 
@@ -113,12 +113,12 @@ func (r *run) compareWatchers(want map[string]string) error {
 // notices the isolation.
 func (r *run) observeLeaders() {
 	r.leaders.restart()
-	for _, url := range r.urls {
+	for _, name := range r.names {
 		leading := false
 		r.background(func() {
 			ctx, cancel := context.WithTimeout(r.t.Context(), time.Second) // A paused node does not answer.
 			defer cancel()
-			status, err := testcluster.NodeStatus(ctx, url)
+			status, err := testcluster.NodeStatus(ctx, r.addresses.url(name))
 			isLeader := err == nil && status.State == "leader"
 			if isLeader {
 				r.leaders.add()

@@ -66,11 +66,16 @@ func (c *clients) stop() {
 
 // newClient returns a client that tries the nodes in a random order.
 func (r *run) newClient() *api.Client {
-	var urls []string
-	for _, n := range rand.Perm(len(r.urls)) {
-		urls = append(urls, r.urls[n])
+	var names []string
+	for _, n := range rand.Perm(len(r.names)) {
+		names = append(names, r.names[n])
 	}
-	client, err := api.New(urls...)
+	return r.clientOf(names, r.addresses.dial)
+}
+
+// clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
+func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *api.Client {
+	client, err := api.NewWith(api.Options{Addresses: names, Transport: &http.Transport{DialContext: dial}})
 	if err != nil {
 		panic(err) // The addresses are valid.
 	}
@@ -139,7 +144,7 @@ func (c *clients) readAll() map[string]string {
 func (c *clients) readNodes() func(context.Context, *api.Client, *rand.Rand, int) {
 	index := uint64(0)
 	return func(ctx context.Context, _ *api.Client, random *rand.Rand, number int) {
-		url, service := c.run.urls[random.IntN(len(c.run.urls))], c.history.NextService(random)
+		url, service := c.run.addresses.url(c.run.names[random.IntN(len(c.run.names))]), c.history.NextService(random)
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		query := fmt.Sprintf("?status=any&wait=1s&min_index=%d", index)
@@ -168,23 +173,18 @@ func (c *clients) readNodes() func(context.Context, *api.Client, *rand.Rand, int
 
 // watcher follows all services. It continues on another node when its node fails.
 type watcher struct {
-	replica *consistency.Replica
-	speed   atomic.Int32 // a readSpeed
+	addresses *addressBook
+	replica   *consistency.Replica
+	speed     atomic.Int32 // a readSpeed
 }
 
 // startWatchers starts watchers that run until the test ends.
 func (r *run) startWatchers(n int) {
 	for i := range n {
-		w := &watcher{replica: consistency.NewReplica(fmt.Sprintf("watcher %d", i), r.versions)}
+		w := &watcher{addresses: &r.addresses, replica: consistency.NewReplica(fmt.Sprintf("watcher %d", i), r.versions)}
 		r.watchers = append(r.watchers, w)
-		first := i % len(r.urls)
-		urls := slices.Concat(r.urls[first:], r.urls[:first])
-		transport := &http.Transport{DialContext: w.dial}
-		r.t.Cleanup(transport.CloseIdleConnections)
-		client, err := api.NewWith(api.Options{Addresses: urls, Transport: transport})
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		first := i % len(r.names)
+		client := r.clientOf(slices.Concat(r.names[first:], r.names[:first]), w.dial)
 		r.t.Cleanup(client.Close)
 		r.background(func() {
 			interrupted := func(api.Interruption) {
@@ -213,7 +213,7 @@ const (
 )
 
 func (w *watcher) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, network, address)
+	conn, err := w.addresses.dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ var diskFaults = []fault{
 		c.t.Log(p.Name, testutil.CorruptFile(c.t, c.random, p.DataDir))
 		return func() { c.startOrReplace(p) }
 	})},
-	{"disk replaced by an empty one", on(anyNode, func(c *cluster, p *testcluster.Process) func() {
+	{"disk exchanged for an empty one", on(anyNode, func(c *cluster, p *testcluster.Process) func() {
 		p.Kill()
 		return func() { c.replace(p) }
 	})},

@@ -27,19 +27,26 @@ type fault struct {
 // cluster is the cluster under test.
 type cluster struct {
 	*testcluster.NamespaceCluster
-	t        *testing.T
-	random   *rand.Rand
-	disks    map[*testcluster.Process]*testcluster.Disk // nil if the test can't mount disks
-	spare    *testcluster.Process                       // joins the cluster and leaves it again
-	watchers []*watcher
-	faults   []fault // that this machine allows and MUSTER_CHAOS_ONLY selects
+	t         *testing.T
+	random    *rand.Rand
+	disks     map[*testcluster.Process]*testcluster.Disk // nil if the test can't mount disks
+	spare     *testcluster.Process                       // joins the cluster and leaves it again
+	watchers  []*watcher
+	faults    []fault // that this machine allows and MUSTER_CHAOS_ONLY selects
+	addresses addressBook
 }
 
 // startCluster starts three nodes. Raft takes snapshots much more often than usual.
-func startCluster(t *testing.T) *cluster {
+func startCluster(t *testing.T, duration time.Duration) *cluster {
 	t.Helper()
 	c := &cluster{t: t, random: testutil.NewRand(t)}
-	c.faults = slices.Concat(processFaults, networkFaults, membershipFaults, watcherFaults, doubleFaults)
+	c.faults = slices.Concat(processFaults, networkFaults, membershipFaults, moveFaults, watcherFaults, doubleFaults)
+	only := os.Getenv("MUSTER_CHAOS_ONLY")
+	if duration >= minReplacementRun || only != "" {
+		c.faults = append(c.faults, rollingReplacement)
+	} else {
+		t.Logf("NOT TESTED: %s, which needs a run of %s", rollingReplacement.name, minReplacementRun)
+	}
 	flags := []string{"--snapshot-threshold", "200", "--trailing-logs", "50"}
 	if os.Geteuid() == 0 {
 		c.faults = append(c.faults, diskFaults...)
@@ -60,20 +67,31 @@ func startCluster(t *testing.T) *cluster {
 		c.NamespaceCluster = testcluster.StartInNamespaces(t, 3, flags...)
 	}
 	c.spare = c.Prepare(flags...)
+	c.addresses.update(c.spare)
+	c.addresses.update(c.Nodes...)
 	if err := c.EnablePacketFaults(); err != nil {
 		t.Logf("NOT TESTED: bad links: %v", err)
 	} else {
 		c.faults = append(c.faults, linkFaults...)
 	}
-	if only := os.Getenv("MUSTER_CHAOS_ONLY"); only != "" {
-		c.faults = slices.DeleteFunc(c.faults, func(f fault) bool {
-			return !slices.ContainsFunc(strings.Split(only, ","), func(word string) bool { return strings.Contains(f.name, word) })
-		})
-	}
-	if len(c.faults) == 0 {
-		t.Fatal("MUSTER_CHAOS_ONLY selects no fault that this machine allows")
+	if only != "" {
+		c.selectFaults(strings.Split(only, ","))
 	}
 	return c
+}
+
+// selectFaults keeps the faults whose names have a word that begins with one of the texts.
+func (c *cluster) selectFaults(texts []string) {
+	c.t.Helper()
+	matches := func(f fault, text string) bool { return strings.Contains(" "+f.name, " "+text) }
+	for _, text := range texts {
+		if !slices.ContainsFunc(c.faults, func(f fault) bool { return matches(f, text) }) {
+			c.t.Fatalf("%q in MUSTER_CHAOS_ONLY selects no fault that this machine allows", text)
+		}
+	}
+	c.faults = slices.DeleteFunc(c.faults, func(f fault) bool {
+		return !slices.ContainsFunc(texts, func(text string) bool { return matches(f, text) })
+	})
 }
 
 // awaitHealthy waits until all nodes are ready. It fails the test if a node has exited.
@@ -143,11 +161,38 @@ func killAll(c *cluster, nodes []*testcluster.Process) func() {
 	for _, p := range nodes {
 		p.Kill()
 	}
+	return startAll(c, nodes)
+}
+
+// startAll returns a function that starts nodes in a random order.
+func startAll(c *cluster, nodes []*testcluster.Process) func() {
 	return func() {
 		for _, n := range c.random.Perm(len(nodes)) {
 			nodes[n].Start()
 		}
 	}
+}
+
+// stopOrKill ends a process with SIGTERM or SIGKILL.
+func (c *cluster) stopOrKill(p *testcluster.Process) {
+	c.t.Helper()
+	if c.random.IntN(2) == 0 {
+		c.t.Logf("SIGKILL for %s", p.Name)
+		p.Kill()
+		return
+	}
+	c.t.Logf("SIGTERM for %s", p.Name)
+	if err := p.Stop(); err != nil {
+		c.t.Errorf("stop %s: %v", p.Name, err)
+	}
+}
+
+// shuffled returns the nodes in a random order.
+func (c *cluster) shuffled() (nodes []*testcluster.Process) {
+	for _, n := range c.random.Perm(len(c.Nodes)) {
+		nodes = append(nodes, c.Nodes[n])
+	}
+	return nodes
 }
 
 func pauseProcess(_ *cluster, p *testcluster.Process) func() {

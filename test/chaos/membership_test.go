@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -33,6 +34,43 @@ var membershipFaults = []fault{
 		}
 	})},
 }
+
+// rollingReplacement does what an orchestrator does: it goes on as soon as /readyz of the last node is 200.
+var rollingReplacement = fault{"all nodes replaced one after the other", func(c *cluster) func() {
+	var clusterID string
+	c.awaitStatus(func(status api.Cluster) error {
+		clusterID = status.ID
+		return nil
+	})
+	var ready []string
+	for _, p := range c.shuffled() {
+		c.stopOrKill(p)
+		p.Wipe()
+		p.Start()
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+		err := p.AwaitReady(ctx)
+		cancel()
+		if err != nil {
+			c.t.Fatalf("the replacement of %s is not ready after a minute. If the cluster has lost its majority, an earlier "+
+				"replacement was ready before it voted: %q\n%v\n%s", p.Name, ready, err, tail(p.Log()))
+		}
+		ready = append(ready, fmt.Sprintf("%s was ready after %s", p.Name, time.Since(start).Round(time.Millisecond)))
+	}
+	c.t.Log(strings.Join(ready, ", "))
+	return func() {
+		c.awaitVoters("")
+		c.awaitStatus(func(status api.Cluster) error {
+			if status.ID != clusterID {
+				c.t.Fatalf("the replacements have formed the new cluster %s, and all writes of %s are lost", status.ID, clusterID)
+			}
+			return nil
+		})
+	}
+}}
+
+// minReplacementRun is the shortest run that includes [rollingReplacement] by default. Each node takes 10 to 15 s to get its vote.
+const minReplacementRun = 2 * time.Minute
 
 // remove removes a node from the cluster, and returns its Raft ID. The process still runs, and must reject all requests.
 func (c *cluster) remove(p *testcluster.Process) (raftID string) {

@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -107,6 +108,7 @@ type NamespaceCluster struct {
 
 	t       testing.TB
 	numbers map[*Process]int // from 1
+	moved   map[*Process]int // the last byte of the addresses, after [NamespaceCluster.Move]
 	hosts   []*Host
 	faults  *packetForwarder // nil until [NamespaceCluster.EnablePacketFaults]
 }
@@ -124,7 +126,7 @@ func StartInNamespacesWithData(t testing.TB, data []string, flags ...string) *Na
 	if !InNamespace() {
 		t.Fatal("TestMain has not called EnterNamespace")
 	}
-	c := &NamespaceCluster{Processes: &Processes{t: t}, t: t, numbers: map[*Process]int{}}
+	c := &NamespaceCluster{Processes: &Processes{t: t}, t: t, numbers: map[*Process]int{}, moved: map[*Process]int{}}
 	c.ip("", "link add switch type bridge", fmt.Sprintf("addr add %s%d/24 dev switch", peerNet, testAddress), "link set switch up")
 	t.Cleanup(func() { c.ip("", "link del switch") })
 	var gossip []string
@@ -155,16 +157,48 @@ func (c *NamespaceCluster) Prepare(flags ...string) *Process {
 func (c *NamespaceCluster) newNode(logs, data string, number int, flags []string) *Process {
 	c.t.Helper()
 	c.addNamespace(number)
-	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addresses{
-		http:   fmt.Sprintf("%s%d:7300", peerNet, number),
-		peer:   fmt.Sprintf("%s%d:7301", peerNet, number),
-		gossip: fmt.Sprintf("%s%d:7302", gossipNet, number),
-	}, flags)
+	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), flags)
 	// Not "ip netns exec": it would keep file systems mounted that a test unmounts.
 	p.prefix = []string{"nsenter", "--net=/run/netns/" + p.Name}
 	c.numbers[p] = number
 	return p
 }
+
+func addressesAt(address int) addresses {
+	return addresses{
+		http:   fmt.Sprintf("%s%d:7300", peerNet, address),
+		peer:   fmt.Sprintf("%s%d:7301", peerNet, address),
+		gossip: fmt.Sprintf("%s%d:7302", gossipNet, address),
+	}
+}
+
+// Address returns the last byte of a node's IP addresses.
+func (c *NamespaceCluster) Address(p *Process) int { return cmp.Or(c.moved[p], c.numbers[p]) }
+
+// Move gives stopped nodes other IP addresses, by their last byte from 1 to 100. No two nodes may have the same afterwards. From
+// its next start, each node joins the current addresses of the others in Nodes. Move ends all network faults.
+func (c *NamespaceCluster) Move(to map[*Process]int) {
+	c.t.Helper()
+	for p, address := range to {
+		c.ip(p.Name, "addr flush dev eth0",
+			fmt.Sprintf("addr add %s%d/24 dev eth0", peerNet, address), fmt.Sprintf("addr add %s%d/24 dev eth0", gossipNet, address))
+		at := addressesAt(address)
+		c.moved[p], p.HTTP, p.Gossip = address, "http://"+at.http, at.gossip
+		p.setFlag("--http-addr", at.http)
+		p.setFlag("--peer-addr", at.peer)
+		p.setFlag("--gossip-addr", at.gossip)
+	}
+	c.ip("", "neigh flush dev switch")
+	for p := range c.numbers {
+		c.ip(p.Name, "neigh flush dev eth0 nud all")
+		others := Processes{Nodes: c.Others(p)}
+		p.setFlag("--join", strings.Join(others.gossip(), ","))
+	}
+	c.Heal()
+}
+
+// setFlag changes the value of a flag that the process has, for the next start.
+func (p *Process) setFlag(name, value string) { p.args[slices.Index(p.args, name)+1] = value }
 
 // addNamespace creates a namespace and connects it to the bridge.
 func (c *NamespaceCluster) addNamespace(number int) {
@@ -241,7 +275,7 @@ func (c *NamespaceCluster) route(from, to *Process, hardware string, nets ...str
 	c.t.Helper()
 	var commands []string
 	for _, net := range nets {
-		commands = append(commands, fmt.Sprintf("neigh replace %s%d lladdr %s dev eth0 nud permanent", net, c.numbers[to], hardware))
+		commands = append(commands, fmt.Sprintf("neigh replace %s%d lladdr %s dev eth0 nud permanent", net, c.Address(to), hardware))
 	}
 	c.ip(from.Name, commands...)
 }
