@@ -176,6 +176,8 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- b
 	}
 	config.NoSnapshotRestoreOnStart = skipSnapshot
 	config.NoLegacyTelemetry = true
+	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
+	config.MaxAppendEntries = 16
 	config.NotifyCh = leadership
 	config.Logger = raftLogger(c.Log.With("part", "raft"))
 	if c.TuneRaft != nil {
