@@ -54,15 +54,7 @@ long the node may send nothing.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			curl := func(c *api.Client, path string) string { return api.CurlSaveSnapshot(c, stale, path) }
 			return p.transferSnapshot(args[0], curl, func(c *api.Client) error {
-				return p.saveSnapshot(cmd.Context(), args[0], func(to io.Writer) (summary fsm.Summary, err error) {
-					err = api.SaveSnapshot(cmd.Context(), c, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
-						if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
-							return fmt.Errorf("save the snapshot to %s: %w", args[0], err)
-						}
-						return nil
-					})
-					return summary, err
-				})
+				return p.saveSnapshot(cmd.Context(), args[0], p.downloadSnapshot(cmd.Context(), c, stale, args[0]))
 			})
 		},
 	}
@@ -88,6 +80,18 @@ func (p *program) transferSnapshot(
 
 // downloadFunc writes a snapshot and verifies it.
 type downloadFunc func(to io.Writer) (fsm.Summary, error)
+
+func (p *program) downloadSnapshot(ctx context.Context, client *api.Client, stale bool, path string) downloadFunc {
+	return func(to io.Writer) (summary fsm.Summary, err error) {
+		err = api.SaveSnapshot(ctx, client, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
+			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
+				return fmt.Errorf("save the snapshot to %s: %w", path, err)
+			}
+			return nil
+		})
+		return summary, err
+	}
+}
 
 // saveSnapshot replaces a regular file, and writes into everything else.
 func (p *program) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {

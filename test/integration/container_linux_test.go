@@ -75,7 +75,8 @@ func TestRootWithoutCapabilities(t *testing.T) {
 			t.Fatal(err)
 		}
 		args := slices.Concat(dropAll[1:], []string{testcluster.Binary(t), "recover", "--data-dir", dir})
-		if output, _ := exec.CommandContext(t.Context(), dropAll[0], args...).CombinedOutput(); !strings.Contains(string(output), test.want) {
+		output, _ := exec.CommandContext(t.Context(), dropAll[0], args...).CombinedOutput()
+		if !strings.Contains(string(output), test.want) {
 			t.Errorf("%s: got %s, want %q", name, output, test.want)
 		}
 	}
