@@ -61,7 +61,7 @@ const maxNameLength = 128
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without a scheme, HTTP is
 	// used. The client discovers the other nodes, but several addresses help if a node is down when the program
-	// starts.
+	// starts. An address may also be that of a load balancer, with a path prefix: https://tools.example/muster.
 	Addrs []string
 
 	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random, so that the

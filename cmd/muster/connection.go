@@ -25,7 +25,7 @@ var connectionFlagNames = []string{"addr", "format", "curl", "timeout"}
 
 func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	c.format = choice{value: formatTable, allowed: []string{formatTable, formatJSON, formatYAML}}
-	flags.StringSliceVar(&c.addr, "addr", []string{"http://127.0.0.1:7300"}, "addresses of nodes, tried in this order")
+	flags.StringSliceVar(&c.addr, "addr", []string{"http://127.0.0.1:7300"}, "addresses of nodes or load balancers, tried in this order")
 	flags.VarP(&c.format, "format", "o", "output format")
 	flags.BoolVar(&c.curl, "curl", false, "print the equivalent curl command instead of sending the request")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "time limit for the request, including retries")

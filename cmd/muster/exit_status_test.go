@@ -92,7 +92,7 @@ func TestUsageErrors(t *testing.T) {
 		"watch payments --addr ftp://x":                            "--addr",
 		"services -o xml":                                          "must be table, json or yaml",
 		"services --addr ftp://x":                                  `"ftp://x" is not a node address`,
-		"services --addr http://h:1/v1":                            "end after the port",
+		"services --addr http://h:1?v1":                            "no user, query or fragment",
 		"server":                                                   "--data-dir is missing",
 		"server --data-dir x --addr http://h":                      "--addr has no effect on 'muster server'",
 		"server --data-dir x --log-level loud":                     "must be debug, info, warn or error",

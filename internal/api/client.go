@@ -52,7 +52,7 @@ type Options struct {
 }
 
 // New returns a client for the nodes at these addresses, which it asks in this order. An address is a base URL such as
-// http://127.0.0.1:7300, or a host and a port for HTTP.
+// http://127.0.0.1:7300, or a host and a port for HTTP. It may be that of a load balancer, and end with a path prefix.
 func New(addresses ...string) (*Client, error) { return NewWith(Options{Addresses: addresses}) }
 
 // NewPinned returns a client for questions about one node. Other clients turn to the leader if their nodes fail.
@@ -142,9 +142,9 @@ func ParseAddress(address string) (*url.URL, error) {
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, fmt.Errorf("%q is not a node address such as http://127.0.0.1:7300", address)
 	}
-	u.Path = strings.TrimSuffix(u.Path, "/")
-	if u.Path != "" || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.User != nil {
-		return nil, fmt.Errorf("%q is not a node address: it must end after the port", address)
+	u.Path, u.RawPath = strings.TrimRight(u.Path, "/"), strings.TrimRight(u.RawPath, "/")
+	if u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.User != nil {
+		return nil, fmt.Errorf("%q is not a node address: it must have no user, query or fragment", address)
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	if strings.HasSuffix(u.Host, ":") || u.Port() != "" && (err != nil || port == 0) {

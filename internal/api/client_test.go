@@ -18,15 +18,16 @@ func TestParseAddress(t *testing.T) {
 		"ftp://h:1":                 "is not a node address such as",
 		"http://":                   "is not a node address such as",
 		"http://h:port":             "is not a node address such as",
-		"http://h:1/v1/services":    "must end after the port",
-		"http://h:1?x=y":            "must end after the port",
-		"http://h:1?":               "must end after the port",
+		"h/muster":                  "http://h/muster",
+		"http://h:1/a%2Fb/muster//": "http://h:1/a%2Fb/muster",
+		"http://h:1?x=y":            "no user, query or fragment",
+		"http://h:1?":               "no user, query or fragment",
 		"http://h:":                 "the port must be",
 		"h:0":                       "the port must be",
 		"h:65536":                   "the port must be",
 		"http://[::1]:-1":           "is not a node address such as",
 		"n1:7300,n2:7300":           "is not a node address such as",
-		"http://user:secret@h:7300": "must end after the port",
+		"http://user:secret@h:7300": "no user, query or fragment",
 	} {
 		c, err := New(address)
 		switch {

@@ -131,7 +131,7 @@ func (e *endpoints) answered(node *url.URL, leader string) {
 // over HTTP. The caller must hold e.mu.
 func (e *endpoints) add(address string) *endpoint {
 	u, err := ParseAddress(address)
-	if err != nil || !slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
+	if err != nil || u.Path != "" || !slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
 		return nil
 	}
 	for _, n := range e.all() {

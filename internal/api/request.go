@@ -227,6 +227,16 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	if call.isRead() {
 		problem.Outcome = ""
 	}
+	switch response.StatusCode {
+	case http.StatusRequestEntityTooLarge:
+		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
+		problem = NewProblem(CodeTooLarge, fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
+		problem.Outcome = NotApplied
+		return problem
+	case http.StatusBadGateway, http.StatusGatewayTimeout:
+		return fmt.Errorf("a proxy at %s got no answer from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
+			node, response.StatusCode, problem)
+	}
 	return fmt.Errorf("%s answered HTTP %d, but not like a Muster node; is it one? %w", node, response.StatusCode, problem)
 }
 
