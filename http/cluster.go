@@ -16,6 +16,22 @@ func show[T any](method func(context.Context, node.Caller) T) handlerFunc {
 	})
 }
 
+// showOfNode is like show, for a method that describes the node in the parameter node.
+func showOfNode[T any](method func(context.Context, node.Caller, string) (T, error)) handlerFunc {
+	return func(w *response, r *nethttp.Request) error {
+		p := newParams(r)
+		name, _ := p.text(api.ParamNode)
+		if err := p.err(); err != nil {
+			return err
+		}
+		result, err := method(r.Context(), callerOf(r), name)
+		if err != nil {
+			return err
+		}
+		return w.writeJSON(nethttp.StatusOK, result)
+	}
+}
+
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)

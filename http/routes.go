@@ -65,8 +65,8 @@ func (h *handler) routes() []route {
 
 		{"cluster", get, api.PathCluster, maxBody, show(h.node.Cluster)},
 		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},
-		{"self", get, api.PathSelf, maxBody, show(h.node.Self)},
-		{"diagnosis", get, api.PathDiagnosis, maxBody, show(h.node.Diagnose)},
+		{"self", get, api.PathSelf, maxBody, showOfNode(h.node.SelfOf)},
+		{"diagnosis", get, api.PathDiagnosis, maxBody, showOfNode(h.node.Diagnose)},
 		{"cluster_events", get, api.PathEvents, maxBody, h.clusterEvents},
 		{"transfer", post, api.PathLeadership, maxBody, noParams(h.transfer)},
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},
@@ -118,7 +118,20 @@ func redirectToDashboard(w *response, _ *nethttp.Request) error {
 }
 
 func (h *handler) notFound(_ *response, r *nethttp.Request) error {
-	return api.NewProblem(api.CodeNotFound, fmt.Sprintf("the API has no path %s", r.URL.EscapedPath()))
+	path := r.URL.EscapedPath()
+	detail := "the API has no path " + path
+	switch {
+	case strings.HasPrefix(path, api.PathServices+"/"):
+		detail += `; a "/" in a name must be written as %2F, and a proxy must not decode it`
+	case strings.Index(path, "/v1/") > 0:
+		detail += "; its paths begin with /v1/, so check the address, and that a proxy removes its path prefix"
+	}
+	return api.NewProblem(api.CodeNotFound, detail)
+}
+
+// relativeTo returns a path of the API as a reference from the URL of a request, so that it keeps the path prefix of a proxy.
+func relativeTo(r *nethttp.Request, path string) string {
+	return strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1) + strings.TrimPrefix(path, "/")
 }
 
 func (h *handler) methodNotAllowed(w *response, r *nethttp.Request) error {

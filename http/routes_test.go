@@ -184,6 +184,12 @@ func TestInvalidPaths(t *testing.T) {
 	}
 }
 
+func TestPathThatAProxyHasChangedIsExplained(t *testing.T) {
+	f := newFixture(t)
+	f.get("/v1/services/team/payments").wantProblem(api.CodeNotFound, "proxy", "%2F")
+	f.get("/muster/v1/services").wantProblem(api.CodeNotFound, "proxy", "prefix")
+}
+
 func TestEncodedNamesInPath(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "a:1")

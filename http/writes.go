@@ -68,7 +68,7 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 	if !result.Created {
 		return w.writeJSON(nethttp.StatusOK, result.Instance)
 	}
-	header.Set("Location", api.PathInstance(result.Instance.Service, result.Instance.ID))
+	header.Set("Location", relativeTo(r, api.PathInstance(result.Instance.Service, result.Instance.ID)))
 	return w.writeJSON(nethttp.StatusCreated, result.Instance)
 }
 

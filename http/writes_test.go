@@ -25,7 +25,7 @@ import (
 func TestRegister(t *testing.T) {
 	f := newFixture(t)
 	first := f.call("PUT", instance1, minimalInstance).wantStatus(201)
-	first.wantHeader("Location", instance1)
+	first.wantHeader("Location", "../../../.."+instance1)
 	created := decode[registry.Instance](first)
 	want := registry.Instance{
 		Service: "payments", ID: "payments-1", Address: "10.0.0.7", Port: 8080, Weight: 100, Status: registry.Healthy,
@@ -101,7 +101,7 @@ func TestRegisterWithPost(t *testing.T) {
 		`{"address": "10.0.0.7", "port": 80}`:            "/v1/services/web/instances/10.0.0.7:80",
 		`{"address": "::1", "port": 80}`:                 "/v1/services/web/instances/::1:80",
 	} {
-		f.call("POST", "/v1/services/web/instances", body).wantStatus(201).wantHeader("Location", path)
+		f.call("POST", "/v1/services/web/instances", body).wantStatus(201).wantHeader("Location", "../../.."+path)
 		f.get(path).wantStatus(200)
 	}
 }

@@ -41,6 +41,12 @@ func (n *Node) Self(context.Context, Caller) api.Self {
 	}
 }
 
+// SelfOf is [Node.Self] of the node with a name or Raft ID, or of this node for "". The error is [fault.ErrNodeNotFound], or
+// [fault.ErrTimeout] if the node does not answer.
+func (n *Node) SelfOf(ctx context.Context, _ Caller, node string) (api.Self, error) {
+	return n.calls.self.on(ctx, n.raftIDOf(node), struct{}{})
+}
+
 // Cluster describes all nodes. It asks each for its status, and needs no leader.
 func (n *Node) Cluster(ctx context.Context, _ Caller) api.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -63,9 +69,10 @@ func (n *Node) ClusterEvents(_ context.Context, _ Caller, since, until time.Time
 	return events
 }
 
-// Diagnose measures the disk of this node and contacts the other nodes. It may take some seconds, and needs no leader.
-func (n *Node) Diagnose(ctx context.Context, _ Caller) api.Diagnosis {
-	return n.config.Admin.Diagnose(ctx)
+// Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader. The parameter
+// node and the errors are those of [Node.SelfOf].
+func (n *Node) Diagnose(ctx context.Context, _ Caller, node string) (api.Diagnosis, error) {
+	return n.calls.diagnose.on(ctx, n.raftIDOf(node), struct{}{})
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have heard

@@ -51,6 +51,7 @@ type Node struct {
 	watchers   *drain.Watchers
 	drainer    *drain.Drainer
 	traffic    *traffic.Monitor
+	calls      nodeCalls
 
 	restoring sync.Mutex // held while this node restores a snapshot
 
@@ -77,6 +78,8 @@ func New(c Config) *Node {
 	n.traffic = traffic.NewMonitor(c.Peers)
 	c.Peers.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
 	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
+
+	n.calls = newNodeCalls(n)
 
 	for _, o := range []fsm.Observer{lessor, c.Observer} {
 		if o != nil {

@@ -3,13 +3,17 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
@@ -165,7 +169,8 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 // start waits for it, or resets the watch if the index is not in the log.
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
-		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: w.ack.ID()})); err != nil {
+		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
+		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id})); err != nil {
 			return err
 		}
 	}
@@ -221,16 +226,44 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch
 	return slices.Insert(events, max(firstID, 0), e)
 }
 
-// Acknowledge records the index that the caller of an acknowledging watch has applied. The error is [api.ErrWatchNotFound] if the
-// watch is not open on this node, and [fault.ErrConflict] if the index was not sent.
-func (n *Node) Acknowledge(_ context.Context, _ Caller, watchID string, index uint64) error {
-	return n.watchers.Acknowledge(watchID, index)
+// Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error
+// is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and [fault.ErrTimeout] if the
+// node of the watch does not answer.
+func (n *Node) Acknowledge(ctx context.Context, _ Caller, watchID string, index uint64) error {
+	return n.updateWatch(ctx, watchID, watchUpdate{Index: index})
 }
 
-// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. The error is
-// [api.ErrWatchNotFound].
-func (n *Node) EndWatch(_ context.Context, _ Caller, watchID string) error {
-	return n.watchers.Remove(watchID)
+// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. It has the
+// errors of [Node.Acknowledge].
+func (n *Node) EndWatch(ctx context.Context, _ Caller, watchID string) error {
+	return n.updateWatch(ctx, watchID, watchUpdate{End: true})
+}
+
+// watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its node, and the Raft ID of the node.
+const watchIDSeparator = "."
+
+// watchUpdate is what the caller of an acknowledging watch tells the node of the watch.
+type watchUpdate struct {
+	ID    string `json:"id"` // on that node
+	Index uint64 `json:"index"`
+	End   bool   `json:"end"`
+}
+
+func (n *Node) updateWatch(ctx context.Context, watchID string, update watchUpdate) error {
+	var raftID string
+	update.ID, raftID, _ = strings.Cut(watchID, watchIDSeparator)
+	_, err := n.calls.watch.on(ctx, raftID, update)
+	if errors.Is(err, fault.ErrNodeNotFound) {
+		return fmt.Errorf("%w: its id names no node of this cluster; resume the watch, and use its new id", api.ErrWatchNotFound)
+	}
+	return err
+}
+
+func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, error) {
+	if update.End {
+		return struct{}{}, n.watchers.Remove(update.ID)
+	}
+	return struct{}{}, n.watchers.Acknowledge(update.ID, update.Index)
 }
 
 // Watchers returns the open watches of a service on all nodes. The service may have no instances.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	nethttp "net/http"
@@ -12,8 +13,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -179,5 +182,42 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+func TestCallsAboutOneNodeAreForwarded(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		ctx, caller := t.Context(), node.Caller{}
+		nodes := network.startCluster()
+		owner, other := nodes[0], nodes[1].node
+		opened, err := owner.node.Watch(ctx, caller, node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "w"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer opened.Close()
+		var hello api.Hello
+		_ = opened.Run(ctx, func(events ...watch.Event) error { return errors.Join(io.EOF, json.Unmarshal(events[0].Data, &hello)) })
+		want := func(what string, got, want error) {
+			t.Helper()
+			if !errors.Is(got, want) {
+				t.Errorf("%s: %v, want %v", what, got, want)
+			}
+		}
+		want("acknowledge", other.Acknowledge(ctx, caller, hello.Watch, 0), nil)
+		want("acknowledge too much", other.Acknowledge(ctx, caller, hello.Watch, 1000), fault.ErrConflict)
+		want("end", other.EndWatch(ctx, caller, hello.Watch), nil)
+		want("end again", other.EndWatch(ctx, caller, hello.Watch), api.ErrWatchNotFound)
+		want("watch of no member", other.EndWatch(ctx, caller, hello.Watch+"X"), api.ErrWatchNotFound)
+
+		for _, name := range []string{"n1", owner.member.RaftID()} {
+			if self, err := other.SelfOf(ctx, caller, name); err != nil || self.ID != "n1" {
+				t.Errorf("%s is %q, error %v; want n1", name, self.ID, err)
+			}
+		}
+		_, err = other.Diagnose(ctx, caller, "n4")
+		want("diagnose no member", err, fault.ErrNodeNotFound)
+		owner.stop()
+		want("acknowledge to a stopped node", other.Acknowledge(ctx, caller, hello.Watch, 0), fault.ErrTimeout)
 	})
 }

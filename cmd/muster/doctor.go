@@ -16,7 +16,7 @@ func (p *program) doctor() *cobra.Command {
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
 		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, clocks, free disk
-space and disk sync time. The address of one node is enough, and the cluster needs no leader.
+space and disk sync time. The address of one node or of a load balancer is enough, and the cluster needs no leader.
 
 The exit status is 1 if a check fails, and 4 if no node answers. Warnings do not change it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300

@@ -189,14 +189,16 @@ func GetCluster() Call[Cluster] {
 	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout}}
 }
 
-// GetSelf describes the node that answers.
-func GetSelf() Call[Self] {
-	return Call[Self]{request{method: http.MethodGet, path: PathSelf, timeout: localTimeout}}
+// GetSelf describes the node with a label or Raft id. If node is empty, it describes the node that answers.
+func GetSelf(node string) Call[Self] {
+	query := queryOf(map[string]string{ParamNode: node})
+	return Call[Self]{request{method: http.MethodGet, path: PathSelf, query: query, timeout: localTimeout}}
 }
 
-// GetDiagnosis makes the node that answers measure its disk and contact the other nodes.
-func GetDiagnosis() Call[Diagnosis] {
-	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, timeout: 2 * localTimeout}}
+// GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
+func GetDiagnosis(node string) Call[Diagnosis] {
+	query := queryOf(map[string]string{ParamNode: node})
+	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, query: query, timeout: 2 * localTimeout}}
 }
 
 // GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339

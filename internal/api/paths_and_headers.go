@@ -69,7 +69,7 @@ func PathWatchID(watch string) string {
 	return PathWatch + "/" + url.PathEscape(watch)
 }
 
-// PathWatchAck returns the path for acknowledgements of a watch. Only the node that serves the watch knows it.
+// PathWatchAck returns the path for acknowledgements of a watch.
 func PathWatchAck(watch string) string {
 	return PathWatchID(watch) + "/ack"
 }
@@ -122,6 +122,7 @@ const (
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
 	ParamCaller      = "caller"      // of a watch: the name of the program, for the list of watchers
+	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that answers
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
 

@@ -170,7 +170,7 @@ func (ws *Watchers) Remove(id string) error {
 func (ws *Watchers) find(id string) (*Watch, error) {
 	w := ws.watches[id]
 	if w == nil {
-		return nil, fmt.Errorf("%w on this node: it may have ended, or belong to another node", api.ErrWatchNotFound)
+		return nil, fmt.Errorf("%w: it has ended", api.ErrWatchNotFound)
 	}
 	return w, nil
 }

@@ -71,7 +71,7 @@ func (n *Node) Ready(ctx context.Context) bool {
 func (n *Node) isLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	self, err := api.Do(ctx, n.client, api.GetSelf())
+	self, err := api.Do(ctx, n.client, api.GetSelf(""))
 	return err == nil && self.Body.State == "leader"
 }
 

@@ -109,15 +109,18 @@ func (s *survey) report() Report {
 }
 
 func (s *survey) checkReachability() (f findings) {
+	// If no node answers at its own address, this machine is outside their network. That is not a fault.
+	inside := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.directErr == nil })
 	for _, n := range s.nodes {
-		silent := fmt.Sprintf("%s does not answer at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.err)
+		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID }) // maybe by a tunnel
+		silent := fmt.Sprintf("%s does not answer at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
 		switch {
 		case !n.running() && n.Health == api.NodeStopped:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
 		case !n.running():
 			f.add(Failed, n.ID, silent, "Start the node, or check its network. If it is lost, replace it with a new node.")
-		case n.err != nil:
+		case n.err != nil, n.directErr != nil && inside && !isSeed:
 			f.add(Failed, n.ID, silent,
 				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
 		case n.diagnosisErr != nil:
@@ -139,6 +142,9 @@ func (s *survey) checkReachability() (f findings) {
 				fmt.Sprintf("%s at %s is not a member of cluster %s", seed.self.ID, seed.address, s.cluster.ID),
 				"Correct --addr, or run 'muster cluster --addr "+seed.address+"' to see the state of this node.")
 		}
+	}
+	if !inside {
+		return f.orOK("all nodes answer through --addr; this machine does not reach the addresses that they advertise")
 	}
 	return f.orOK("all nodes answer")
 }

@@ -51,8 +51,11 @@ func TestChecks(t *testing.T) {
 		},
 		"no leader":        {func(s *survey) { s.nodes[0].self.State = "candidate" }, "failed quorum, skipped replication"},
 		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum"},
-		"closed HTTP port": {func(s *survey) { s.nodes[1].err = refused }, "failed reachability n2"},
-		"wrong address":    {func(s *survey) { s.seeds = []seed{{address: "a:1", err: refused}} }, "warning reachability"},
+		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
+		"tunnel to one node": {func(s *survey) {
+			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
+		}, ""},
+		"wrong address": {func(s *survey) { s.seeds = []seed{{address: "a:1", err: refused}} }, "warning reachability"},
 		"other cluster": {
 			func(s *survey) { s.seeds = []seed{{address: "a:1", self: api.Self{ID: "x", RaftID: "x"}}} },
 			"failed reachability x",

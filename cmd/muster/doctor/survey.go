@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -23,11 +25,12 @@ const (
 	confirmDelay = 1500 * time.Millisecond
 
 	clockSamples = 3
+	maxAttempts  = 10 // of a request that is refused at once
 )
 
-// Run checks the cluster of the nodes at these addresses. One address is enough, and the cluster needs no leader. If a check
-// fails, Run checks everything again and returns the second report, so that an election or a lost packet is not reported.
-// It returns an error if no address answers or ctx ends.
+// Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster
+// needs no leader. If a check fails, Run checks everything again and returns the second report, so that an election or a lost
+// packet is not reported. It returns an error if no address answers or ctx ends.
 func Run(ctx context.Context, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, addresses)
 	if err != nil {
@@ -50,7 +53,7 @@ type survey struct {
 	nodes   []*node     // the members in that view
 }
 
-// seed is an address that the user has given.
+// seed is an address that the user has given. Each request to it may reach another node.
 type seed struct {
 	address string
 	err     error
@@ -61,7 +64,8 @@ type seed struct {
 // node is a member of the cluster. The fields after err are valid if err is nil.
 type node struct {
 	api.Node
-	err error
+	directErr error // why it does not answer at the address that it advertises
+	err       error // why it does not answer through the seeds either
 
 	self         api.Self
 	clockOffset  time.Duration // how far the clock is ahead of this machine's
@@ -87,15 +91,36 @@ func takeSurvey(ctx context.Context, addresses []string) (*survey, error) {
 	for _, member := range s.cluster.Nodes {
 		n := &node{Node: member}
 		s.nodes = append(s.nodes, n)
-		for _, seed := range s.seeds {
-			if seed.err == nil && seed.self.RaftID == n.RaftID {
-				n.HTTP = seed.address // It may be a tunnel to an address that this machine can't reach.
-			}
-		}
-		requests.Go(func() { n.err = n.ask(ctx, s.cluster.CommitIndex) })
+		requests.Go(func() { n.err = s.askNode(ctx, n) })
 	}
 	requests.Wait()
 	return s, ctx.Err()
+}
+
+// askNode asks a node at its own address. If that fails, it asks the seeds, which forward the requests to the node.
+func (s *survey) askNode(ctx context.Context, n *node) error {
+	forward := ""
+	if s.sharesAddress() {
+		forward = n.RaftID
+	}
+	if n.directErr = n.ask(ctx, n.HTTP, forward, s.cluster.CommitIndex); n.directErr == nil {
+		return nil
+	}
+	for _, seed := range s.seeds {
+		// Do not wait for a node again that the others can't reach either.
+		mayAnswer := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
+		if seed.err == nil && mayAnswer && n.ask(ctx, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
+			return nil
+		}
+	}
+	return n.directErr
+}
+
+// sharesAddress reports whether several nodes all advertise the same address, which is then that of a load balancer.
+func (s *survey) sharesAddress() bool {
+	nodes := s.cluster.Nodes
+	differs := func(n api.Node) bool { return n.HTTP != nodes[0].HTTP }
+	return len(nodes) > 1 && !slices.ContainsFunc(nodes, differs)
 }
 
 // chooseView chooses among the views of the first cluster that a seed belongs to.
@@ -122,47 +147,58 @@ func (s *seed) ask(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
-	if s.self, err = get(ctx, client, api.GetSelf()); err != nil {
+	if s.self, err = get(ctx, client, api.GetSelf("")); err != nil {
 		return err
 	}
 	s.view, err = get(ctx, client, api.GetCluster())
 	return err
 }
 
-// ask collects the reports of the node, and waits up to maxLag until the node has applied the commit index.
-func (n *node) ask(ctx context.Context, commitIndex uint64) error {
-	if n.HTTP == "" {
+// ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
+// forward is empty, the node itself must answer at the address. Otherwise it is the Raft id of the node.
+func (n *node) ask(ctx context.Context, address, forward string, commitIndex uint64) error {
+	if address == "" {
 		return errors.New("gossip has not found its address")
 	}
-	client, err := api.NewPinned(n.HTTP)
+	client, err := api.NewPinned(address)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	start := time.Now()
-	if err := n.readClock(ctx, client); err != nil {
+	if err := n.readClock(ctx, client, forward); err != nil {
 		return err
 	}
-	n.diagnosis, n.diagnosisErr = get(ctx, client, api.GetDiagnosis())
+	n.diagnosis, n.diagnosisErr = get(ctx, client, api.GetDiagnosis(forward))
 	for late := false; n.self.AppliedIndex < commitIndex && !late; {
 		pause.For(ctx, lagPollInterval)
 		late = time.Since(start) >= maxLag
-		if n.self, err = get(ctx, client, api.GetSelf()); err != nil {
+		if err := n.readSelf(ctx, client, forward); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// readSelf sets n.self, unless another node answers.
+func (n *node) readSelf(ctx context.Context, client *api.Client, forward string) error {
+	self, err := get(ctx, client, api.GetSelf(forward))
+	if err != nil {
+		return err
+	}
+	if self.RaftID != n.RaftID {
+		return fmt.Errorf("another node has this address: %s with the Raft id %s", self.ID, self.RaftID)
+	}
+	n.self = self
+	return nil
+}
+
 // readClock uses the fastest of several requests. The node has read its clock at some time during the request.
-func (n *node) readClock(ctx context.Context, client *api.Client) (err error) {
+func (n *node) readClock(ctx context.Context, client *api.Client, forward string) error {
 	for i := range clockSamples {
 		start := time.Now()
-		if n.self, err = get(ctx, client, api.GetSelf()); err != nil {
+		if err := n.readSelf(ctx, client, forward); err != nil {
 			return err
-		}
-		if n.self.RaftID != n.RaftID {
-			return fmt.Errorf("another node has this address: %s with the Raft id %s", n.self.ID, n.self.RaftID)
 		}
 		if half := time.Since(start) / 2; i == 0 || half < n.clockError {
 			n.clockOffset, n.clockError = n.self.Time.Sub(start.Add(half)), half
@@ -171,16 +207,25 @@ func (n *node) readClock(ctx context.Context, client *api.Client) (err error) {
 	return nil
 }
 
-// get sends a request to the only node of a client. The error does not repeat the address.
+// get sends a request to the only address of a client. The error does not repeat the address.
 func get[T any](ctx context.Context, client *api.Client, call api.Call[T]) (T, error) {
 	response, err := api.Do(ctx, client, call)
+	for attempt := 1; attempt < maxAttempts && isRefused(err); attempt++ {
+		response, err = api.Do(ctx, client, call)
+	}
 	if unreachable, ok := errors.AsType[*api.UnreachableError](err); ok {
 		err = unreachable.Attempts[0].Err
 	}
 	return response.Body, err
 }
 
-// answering returns the nodes that have answered this machine.
+// isRefused reports whether the request was sent to a stopped node. A load balancer may choose another node the next time.
+func isRefused(err error) bool {
+	problem, ok := errors.AsType[*api.Problem](err)
+	return errors.Is(err, syscall.ECONNREFUSED) || ok && problem.Status == http.StatusBadGateway
+}
+
+// answering returns the nodes that have answered this machine, directly or through a seed.
 func (s *survey) answering() []*node {
 	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n.err != nil })
 }

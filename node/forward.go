@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// nodeCall is a call that only one node can answer, such as the acknowledgement of a watch. A load balancer may send it to any
+// node, so the call names its node, and the others forward it.
+type nodeCall[Request, Answer any] struct {
+	peers   Peers
+	name    string
+	timeout time.Duration // shorter than that of clients, so that they learn which node is silent
+	answer  func(context.Context, Request) (Answer, error)
+}
+
+// newNodeCall returns a call that this node answers with a function, also to other nodes.
+func newNodeCall[Request, Answer any](
+	peers Peers, name string, timeout time.Duration, answer func(context.Context, Request) (Answer, error),
+) nodeCall[Request, Answer] {
+	peers.Handle(name, func(ctx context.Context, encoded []byte) ([]byte, error) {
+		var request Request
+		if err := json.Unmarshal(encoded, &request); err != nil {
+			return nil, err
+		}
+		result, err := answer(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(result)
+	})
+	return nodeCall[Request, Answer]{peers, name, timeout, answer}
+}
+
+// on returns the answer of the node with a Raft ID. The error is that of the answer, [fault.ErrNodeNotFound] if the node is not a
+// member, or [fault.ErrTimeout] if it does not answer.
+func (c nodeCall[Request, Answer]) on(ctx context.Context, raftID string, request Request) (answer Answer, err error) {
+	if raftID == c.peers.RaftID() {
+		return c.answer(ctx, request)
+	}
+	node, isMember := c.peers.NodeNames()[raftID]
+	if !isMember {
+		return answer, fmt.Errorf("%w: %q is not a member of the cluster of the node that answers", fault.ErrNodeNotFound, raftID)
+	}
+	encoded, err := json.Marshal(request)
+	if err != nil {
+		return answer, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	encoded, err = c.peers.Call(ctx, raftID, c.name, encoded)
+	switch {
+	case err == nil:
+		err = json.Unmarshal(encoded, &answer)
+	case !errors.Is(err, api.ErrWatchNotFound) && !errors.Is(err, fault.ErrConflict): // the only errors of answers
+		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.
+		err = fault.Unknown(fmt.Errorf("%w: the call was forwarded to %s, which does not answer: %s", fault.ErrTimeout, node, reason))
+	}
+	return answer, err
+}
+
+// nodeCalls are all calls that a node forwards to another node than the leader.
+type nodeCalls struct {
+	self     nodeCall[struct{}, api.Self]
+	diagnose nodeCall[struct{}, api.Diagnosis]
+	watch    nodeCall[watchUpdate, struct{}]
+}
+
+func newNodeCalls(n *Node) nodeCalls {
+	return nodeCalls{
+		self: newNodeCall(n.peers, "node-self", 2*time.Second, func(ctx context.Context, _ struct{}) (api.Self, error) {
+			return n.Self(ctx, Caller{}), nil
+		}),
+		diagnose: newNodeCall(n.peers, "node-diagnose", 5*time.Second, func(ctx context.Context, _ struct{}) (api.Diagnosis, error) {
+			return n.config.Admin.Diagnose(ctx), nil
+		}),
+		watch: newNodeCall(n.peers, "watch-update", 2*time.Second, n.updateOwnWatch),
+	}
+}
+
+// raftIDOf returns the Raft ID of the node with a name, or of this node for "". It takes anything else for a Raft ID.
+func (n *Node) raftIDOf(node string) string {
+	if node == "" || node == n.Name() {
+		return n.peers.RaftID()
+	}
+	for raftID, name := range n.peers.NodeNames() {
+		if name == node {
+			return raftID
+		}
+	}
+	return node
+}
