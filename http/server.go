@@ -197,10 +197,7 @@ func (h *handler) serveRoute(rt route) nethttp.Handler {
 // checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and bodies
 // that are too large.
 func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) error {
-	if err := h.origins.Check(r); err != nil {
-		return api.NewProblem(api.CodeForbidden, err.Error()+": browsers may write only from pages of this node")
-	}
-	if err := h.node.CheckCluster(r.Header.Get(api.HeaderCluster)); err != nil {
+	if err := cmp.Or(h.checkOrigin(r), h.node.CheckCluster(r.Header.Get(api.HeaderCluster))); err != nil {
 		return err
 	}
 	if r.ContentLength > maxBody {

@@ -305,3 +305,16 @@ func TestPagesOfOtherSitesCannotWrite(t *testing.T) {
 		f.get("/v1/services", header).wantStatus(200)
 	}
 }
+
+func TestDashboardWritesThroughAProxyThatReplacesHost(t *testing.T) {
+	f := newFixture(t)
+	const origin, dashboard = "Origin: http://tools.example", headerDashboard + ": true"
+	f.call("PUT", instance1, minimalInstance, origin, dashboard).wantStatus(201)
+	defer f.wantNoWrite()()
+	f.call("DELETE", instance1, "", origin).wantProblem(api.CodeForbidden, "proxy", "Host")
+	f.call("DELETE", instance1, "", origin, dashboard, "Sec-Fetch-Site: cross-site").wantProblem(api.CodeForbidden)
+
+	// Pages of other sites could send the header if a preflight succeeded.
+	preflight := f.call("OPTIONS", instance1, "", origin, "Access-Control-Request-Method: DELETE")
+	preflight.wantStatus(405).wantHeader("Access-Control-Allow-Origin", "")
+}

@@ -3,6 +3,7 @@
 package dashboard
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil"
@@ -14,10 +15,19 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	c := startCluster(t)
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	registerShop(t, n2.HTTP)
-	b.open(n2.HTTP + "/ui/#/cluster")
+	b.open(testutil.StartBalancer(t, n1.HTTP, n2.HTTP, n3.HTTP) + "/ui#/cluster")
 	b.await("h1", `Yes, one more node\.$`)
 	b.click("#transfer")
 	b.await(".feed", `became the leader n\d handed over`)
+	// Behind a balancer, the page must ask for the age of the node that serves its watch.
+	testutil.Eventually(t, timeout, func() error {
+		if !eval[bool](b, `performance.getEntriesByType('resource').some(e => e.name.includes('cluster/self?node=n'))`) {
+			return errors.New("the page has not asked for the node of its watch")
+		}
+		return nil
+	})
+
+	b.open(n2.HTTP + "/ui/#/cluster")
 	b.await(".questions", `Each node is in a zone of its own\. Do all hold the same\? Yes`)
 	b.inspect("cluster")
 

@@ -20,6 +20,7 @@ export class Problem extends Error {
   constructor(status, {detail, code, needs}) {
     super(detail ?? `HTTP status ${status}`);
     Object.assign(this, {code, needs, denied: status === 401 || status === 403});
+    this.noAnswer = !code && status >= 500; // from a proxy
   }
 }
 
@@ -39,17 +40,21 @@ export async function read(path) {
 
 /** Sends a write. It resolves to a message for the user if the write failed, and otherwise to ''. */
 export async function write(method, path, body) {
-  const headers = {'Content-Type': 'application/json'};
+  // The second header tells the node that this is its own page, even if a proxy replaces the header Host.
+  const headers = {'Content-Type': 'application/json', 'Muster-Dashboard': 'true'};
   try {
     await send(path, {method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT)});
     return '';
   } catch (error) {
-    if (error instanceof Problem) return `That failed: ${error.message}.`;
+    if (error instanceof Problem && !error.noAnswer) return `That failed: ${error.message}.`;
     return 'The node did not answer, so the change may or may not have happened. Check it on another node.';
   }
 }
 
-/** Yields the events of a watch in lists. Each list leads from one state of the registry to a later one. */
+/**
+ * Yields the events of a watch in lists, as {events, node} with the name of the node that sends them. Each list leads from one
+ * state of the registry to a later one.
+ */
 export async function* watch(query, signal) {
   const end = new AbortController();
   const giveUp = () => end.abort(new Error('the watch is silent; check the network, and that no proxy buffers responses'));
@@ -69,7 +74,7 @@ export async function* watch(query, signal) {
       for (const line of lines) {
         events.push(JSON.parse(line));
         if ('id' in events.at(-1)) {
-          yield events;
+          yield {events, node: response.headers.get('Muster-Node')};
           events = [];
         }
       }

@@ -173,7 +173,7 @@ function effectOfFailure(c, node) {
 }
 
 function lastHeard(node) {
-  if (node.id === nodeName()) return 'sent you this page';
+  if (node.id === nodeName()) return 'sends you the data';
   if (nodeIsDown()) return '';
   if (node.state === 'leader') return 'just now';
   if (!node.last_contact) return node.health_since && `${duration(now() - Date.parse(node.health_since))} ago`;

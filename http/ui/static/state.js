@@ -12,6 +12,8 @@ export const state = {
   services: null, // by name; null before the first answer. A changed service is a new object {name, instances}.
   watching: false,
   watchError: null,
+  node: null, // name of the node that serves the watch. Behind a load balancer, other requests reach other nodes.
+  index: 0, // of the last event
   confirmedAt: 0, // when the services were last known to be up to date
 };
 
@@ -42,7 +44,14 @@ async function refresh(entry, path, interval, onData) {
   redraw();
 }
 
-const pollSelf = () => poll('cluster/self', SECOND / 2, noteAge);
+const self = {due: 0};
+
+// The age of the services is that of the node that sends them.
+function pollSelf() {
+  const query = state.watching && state.node ? '?node=' + encodeURIComponent(state.node) : '';
+  if (performance.now() >= self.due) refresh(self, 'cluster/self' + query, SECOND / 2, noteAge);
+  return self;
+}
 
 export const thisNode = () => pollSelf().data;
 export const nodeName = () => thisNode()?.id ?? 'The node';
@@ -86,11 +95,11 @@ class History {
     this.service = service;
   }
 
-  /** Loads the history if that is still to do. The watch must run first, or transitions in between would be lost. */
+  /** Loads the history if that is still to do. It must not be older than the watch, or transitions in between would be lost. */
   load() {
     if (!state.watching || performance.now() < this.#request.due) return this;
     const filter = this.service && '&service=' + encodeURIComponent(this.service);
-    refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}${filter}`, Infinity, answer => {
+    refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}&min_index=${state.index}${filter}`, Infinity, answer => {
       this.loaded = true;
       this.#index = answer.index;
       this.completeSince = Date.parse(answer.complete_since) || 0;
@@ -133,9 +142,9 @@ export async function watchServices(signal) {
     let failure = new Error('the node has ended the watch');
     state.watching = false;
     try {
-      for await (const events of watch('all=true&transitions=true', signal)) {
+      for await (const {events, node} of watch('all=true&transitions=true', signal)) {
         events.forEach(apply);
-        Object.assign(state, {watching: true, watchError: null});
+        Object.assign(state, {watching: true, watchError: null, node, index: events.at(-1).id});
         if (!state.confirmedAt && thisNode()) noteAge(thisNode());
         redraw();
       }
@@ -153,7 +162,7 @@ export async function watchServices(signal) {
 export async function refreshOutputs() {
   if (document.hidden || !state.watching) return;
   try {
-    for await (const events of watch('all=true&status=unhealthy', AbortSignal.timeout(OUTPUT_INTERVAL))) {
+    for await (const {events} of watch('all=true&status=unhealthy', AbortSignal.timeout(OUTPUT_INTERVAL))) {
       for (const {data} of events) {
         const known = state.services.get(data.service)?.instances;
         const sameVersion = instance => known.get(instance.id)?.modify_index === instance.modify_index;
