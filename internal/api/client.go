@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -132,9 +133,12 @@ func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 }
 
+// bracketedIPv4 matches a host that URLs do not allow. Manifests for both IP versions write [$(POD_IP)]:7300.
+var bracketedIPv4 = regexp.MustCompile(`\[([0-9.]+)\]`)
+
 // ParseAddress returns the base URL of a node, or an error if [New] would not accept the address.
 func ParseAddress(address string) (*url.URL, error) {
-	text := strings.TrimSpace(address)
+	text := bracketedIPv4.ReplaceAllString(strings.TrimSpace(address), "$1")
 	if !strings.Contains(text, "://") {
 		text = "http://" + text
 	}

@@ -79,3 +79,11 @@ func TestUserAgentNamesProgramAndUser(t *testing.T) {
 		t.Errorf("got %q, want the program and the user anna", agent)
 	}
 }
+
+func TestIPv4AddressMayHaveBrackets(t *testing.T) {
+	for address, want := range map[string]string{"[127.0.0.1]:7300": "http://127.0.0.1:7300", "http://[::1]:7300": "http://[::1]:7300"} {
+		if u, err := ParseAddress(address); err != nil || u.String() != want {
+			t.Errorf("%s is %v (%v), want %s", address, u, err, want)
+		}
+	}
+}
