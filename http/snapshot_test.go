@@ -43,6 +43,8 @@ func TestSaveSnapshot(t *testing.T) {
 
 func TestStaleSnapshot(t *testing.T) {
 	f := newFixture(t)
+	f.register("mail", "m1")
+	f.deregister("mail", "m1") // The node has applied entries, but has no instances.
 	f.node.clusterErr, f.node.catchingUp = fault.ErrNoLeader, true
 	f.get(api.PathSnapshot + "?stale").wantProblem(api.CodeNotReady) // The snapshot would be empty.
 	f.register("payments", "payments-1")

@@ -17,15 +17,14 @@ import (
 // Backup returns a state that satisfies c as a snapshot, and its age. The errors are those of [Node.Read].
 //
 // Unlike a read, a backup that is not linearizable also works before the node has caught up since its start: without a majority,
-// it never does. Only a node without any state refuses, so that an empty snapshot does not replace a good one.
+// it never does. Only a node without instances refuses then, so that an empty snapshot does not replace a good one.
 func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.Backup, age time.Duration, _ error) {
-	hasState := n.Applied() > 0
-	if _, caughtUp := n.log.Age(); !c.Linearizable && !caughtUp && !hasState {
+	if _, caughtUp := n.log.Age(); !c.Linearizable && !caughtUp && n.state().Len() == 0 {
 		return fsm.Backup{}, 0, n.notCaughtUp()
 	}
 	c.allowStaleStart = true
 	view, err := n.Read(ctx, caller, c)
-	if c.Linearizable && hasState && (errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)) {
+	if c.Linearizable && n.Applied() > 0 && (errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)) {
 		err = fmt.Errorf("%w; to save the state of this node, which may miss writes, use --stale or the parameter stale", err)
 	}
 	if err != nil {

@@ -143,9 +143,10 @@ func (p *program) printSaved(summary fsm.Summary, name string) error {
 // replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
 func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
 	temporary := path + ".part"
-	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	_ = os.Remove(temporary) // It may be left from an interrupted save, or be a link or a file of another user.
+	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fsm.Summary{}, fmt.Errorf("save the snapshot: %w", err)
+		return fsm.Summary{}, fmt.Errorf("save the snapshot to %s: %w", path, err)
 	}
 	summary, err := download(file)
 	if err == nil {
@@ -283,7 +284,7 @@ func openSnapshot(ctx context.Context, path string) (*os.File, error) {
 
 func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (fsm.Summary, error) {
 	summary, err := interruptible(ctx, func() (fsm.Summary, error) { return fsm.Inspect(snapshot) })
-	if err != nil {
+	if _, readFailed := errors.AsType[*fs.PathError](err); err != nil && !readFailed {
 		err = fmt.Errorf("%s is not a valid snapshot: %w", inputName(path), err)
 	}
 	return summary, err

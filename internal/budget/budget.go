@@ -27,7 +27,7 @@ func (b Budget) Bytes(instances int) int {
 	limit := [...]struct{ base, perInstance int }{
 		Transitions:  {5 << 20, 512},
 		Updates:      {1 << 20, 128},
-		Idempotency:  {8 << 20, 256},
+		Idempotency:  {12 << 20, 256}, // 10 s, the timeout of the SDK, at 5,000 writes per second
 		Maintenances: {2 << 20, 0},
 		ChangeLogs:   {4 << 20, 1024},
 		CallReports:  {3 << 20, 384},

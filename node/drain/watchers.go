@@ -170,7 +170,7 @@ func (ws *Watchers) Remove(id string) error {
 func (ws *Watchers) find(id string) (*Watch, error) {
 	w := ws.watches[id]
 	if w == nil {
-		return nil, fmt.Errorf("%w: it has ended", api.ErrWatchNotFound)
+		return nil, fmt.Errorf("%w: it has ended, or the id is wrong", api.ErrWatchNotFound)
 	}
 	return w, nil
 }

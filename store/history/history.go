@@ -80,8 +80,8 @@ type Transition struct {
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
 
-	// Truncated means that the oldest changes of conditions were removed for the budget, now or earlier. The newest transition is
-	// never removed, so a node that has loaded the history knows it too.
+	// Truncated means that the budget has removed older changes of conditions. Each transition copies it from the one before, so it
+	// survives a snapshot.
 	Truncated bool
 
 	Cause *Cause // transitions may share it

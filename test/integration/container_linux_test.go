@@ -65,6 +65,7 @@ func TestRootWithoutCapabilities(t *testing.T) {
 		"files shared with the group":    {995, 995, 0o660, continues},
 		"private files":                  {995, 995, 0o600, refuses},
 		"private files in root's volume": {0, 995, 0o600, refuses},
+		"link of another user":           {995, 995, 0o660, refuses},
 	} {
 		dir := t.TempDir()
 		lock := filepath.Join(dir, "lock")
@@ -73,6 +74,11 @@ func TestRootWithoutCapabilities(t *testing.T) {
 			os.Chown(dir, test.dirOwner, 2000), os.Chmod(dir, 0o770),
 		); err != nil {
 			t.Fatal(err)
+		}
+		if strings.HasPrefix(name, "link") {
+			if err := os.Symlink("elsewhere", filepath.Join(dir, "run.json.new")); err != nil {
+				t.Fatal(err)
+			}
 		}
 		args := slices.Concat(dropAll[1:], []string{testcluster.Binary(t), "recover", "--data-dir", dir})
 		output, _ := exec.CommandContext(t.Context(), dropAll[0], args...).CombinedOutput()

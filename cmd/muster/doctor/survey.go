@@ -82,7 +82,12 @@ func takeSurvey(ctx context.Context, addresses []string) (*survey, error) {
 	var requests sync.WaitGroup
 	for i, address := range addresses {
 		s.seeds[i].address = address
-		requests.Go(func() { s.seeds[i].err = s.seeds[i].ask(ctx) })
+		requests.Go(func() {
+			seed := &s.seeds[i]
+			if seed.err = seed.ask(ctx); seed.err != nil && len(addresses) == 1 {
+				seed.err = seed.ask(ctx) // A load balancer may have chosen a node that hangs.
+			}
+		})
 	}
 	requests.Wait()
 	if err := cmp.Or(ctx.Err(), s.chooseView()); err != nil {
