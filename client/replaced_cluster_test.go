@@ -25,7 +25,7 @@ func down(w http.ResponseWriter, _ *http.Request) bool {
 
 func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own, stranger := newCluster(t, ownCluster), newCluster(t, "01M823Y2FV0000000000000000")
+		own, stranger := newCluster(t, ownCluster), newCluster(t, api.RecoveredClusterID(ownCluster)) // from a copy, for a drill
 		stranger.put("payments", "q1", registry.Healthy)
 		configured, learned := startNode(t, own), startNode(t, own)
 		c := newClient(t, nil, configured)
@@ -48,12 +48,12 @@ func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 	})
 }
 
-// The recovered node has an address that the client has only learned. Another node of the old cluster still answers reads.
+// Another node of the old cluster still answers reads, and serves the watch.
 func TestClientContinuesAtOnceWithARecoveredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newCluster(t, ownCluster)
 		survivor, n := startNode(t, old), startNode(t, old)
-		c := newClient(t, nil, survivor)
+		c := newClient(t, func(c *Config) { c.InOrder = true }, survivor, n)
 		mustRegister(t, c, payments("p1"))
 		awaitEndpoints()
 		old.log.SetLeader(nil)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
@@ -14,16 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// maxStreamAge is how old the state of the stream's node may be before the client looks for a better node.
-const maxStreamAge = 10 * time.Second
-
-var (
-	// errReplaced ends the stream of a subscription that was replaced by another one.
-	errReplaced = errors.New("the subscription was replaced")
-
-	// errOldState ends the stream of a node that has lost its cluster.
-	errOldState = errors.New("another node has a newer state")
-)
+// errReplaced ends the stream of a subscription that was replaced by another one.
+var errReplaced = errors.New("the subscription was replaced")
 
 // stream keeps the event stream of the current subscription open until ctx ends.
 func (c *Client) stream(ctx context.Context) {
@@ -106,19 +97,6 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 		c.calls.Reset(*e.ID)
 	}
 	c.calls.Observe(w.Cluster(), *e.ID)
-	if time.Duration(decoded.Age) > maxStreamAge {
-		return c.findNewerState(sub)
-	}
-	return nil
-}
-
-// findNewerState returns errOldState if any node has a state that was verified recently. Without one, the stream stays where it
-// is, because all nodes have lost the leader.
-func (c *Client) findNewerState(sub *subscription) error {
-	call := api.Discover(sub.names[0], api.Query{Status: api.StatusAny, MaxStale: recentlyVerified})
-	if _, err := api.Do(sub.ctx, c.calls, call); err == nil || errors.Is(err, registry.ErrServiceNotFound) {
-		return errOldState
-	}
 	return nil
 }
 

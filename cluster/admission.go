@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"strings"
@@ -26,9 +25,11 @@ const processTimeout = 3 * time.Second
 
 // admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
 //
-// A new process is refused while another one answers at the address of that member. It stays refused, also when the other one
-// stops: each of them may have votes and entries that the other lacks. Otherwise the new process is the member from then on,
-// and its address is that of the member. This is the only way in which the address of a member changes.
+// A new process is refused while another one answers at the address of that member. Otherwise it is the member from then on, and
+// its address is that of the member. This is the only way in which the address of a member changes.
+//
+// A refused process takes no part in the cluster until it is restarted; see [removalWatcher]. Otherwise it would replace the
+// original during a restart, and it lacks the votes and entries of the original.
 type admission struct {
 	raft *raftNode
 	port *peer.Port
@@ -38,13 +39,18 @@ type admission struct {
 
 	mu      sync.Mutex
 	members map[string]peer.Process // by Raft id
-	copies  map[peer.Process]error  // why they are refused
+	copies  map[string]refusedCopy  // the last one of each Raft id
 	claims  map[peer.Address]bool   // addresses that gossip has named for members, and that have not been checked yet
+}
+
+type refusedCopy struct {
+	process peer.Process
+	err     error // a [fault.ErrConflict]
 }
 
 func newAdmission(r *raftNode, log *slog.Logger) *admission {
 	return &admission{
-		raft: r, log: log, members: map[string]peer.Process{}, copies: map[peer.Process]error{}, claims: map[peer.Address]bool{},
+		raft: r, log: log, members: map[string]peer.Process{}, copies: map[string]refusedCopy{}, claims: map[peer.Address]bool{},
 	}
 }
 
@@ -71,10 +77,13 @@ func (a *admission) admit(ctx context.Context, from peer.Process, call string) e
 // admitMember decides about a process that has the Raft id of a server.
 func (a *admission) admitMember(ctx context.Context, p peer.Process, s Server) error {
 	a.mu.Lock()
-	admitted, refusal := a.members[p.RaftID] == p, a.copies[p]
+	member, refused := a.members[p.RaftID], a.copies[p.RaftID]
 	a.mu.Unlock()
-	if admitted || refusal != nil {
-		return refusal
+	switch p {
+	case member:
+		return nil
+	case refused.process:
+		return refused.err
 	}
 	select { // The check may take longer than the sender waits. The sender's next call gets the result then.
 	case result := <-a.checks.DoChan(p.String(), func() (any, error) { return nil, a.check(context.WithoutCancel(ctx), p, s) }):
@@ -97,9 +106,9 @@ func (a *admission) check(ctx context.Context, p peer.Process, s Server) error {
 	a.members[p.RaftID] = running
 	a.log.Warn("a process with a copy of the data directory of a running node is refused: stop that process",
 		"node", s.Name, "peer", s.PeerAddr, "copy", p.Addr)
-	a.copies[p] = fmt.Errorf("the process at %s uses a copy of the data directory of node %s, which runs at %s: stop the copy; "+
-		"to make a separate cluster of it, run 'muster recover' on it", p.Addr, s.Name, s.PeerAddr)
-	return a.copies[p]
+	err = refusef("this process uses a copy of the data directory of node %s, which runs at %s", s.Name, s.PeerAddr)
+	a.copies[p.RaftID] = refusedCopy{p, err}
+	return err
 }
 
 // processAt returns the process that runs a node at an address. It fails if another node answers there, or none.

@@ -45,15 +45,17 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				}
 				for _, n := range copies {
 					testutil.Eventually(t, testTimeout, func() error {
-						if err := n.WriteError(); err == nil || !strings.Contains(err.Error(), "uses a copy of the data directory") {
+						if err := n.Removed(); err == nil || !strings.Contains(err.Error(), "uses a copy of the data directory") {
 							return fmt.Errorf("the copy of %s says %w, want that it is a copy", n.config.Name, err)
 						}
 						return nil
 					})
 				}
 
-				// A copy does not take the place of its original during a restart.
+				// A copy does not take the place of its original during a restart, also not on a node that has forgotten the refusal.
 				c.nodes[0].stop()
+				c.nodes[2].stop()
+				c.nodes[2].start()
 				time.Sleep(20 * time.Second)
 				c.nodes[0].start()
 				index := c.commit("last")

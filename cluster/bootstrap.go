@@ -46,12 +46,11 @@ type bootstrapper struct {
 	raft      *raftNode
 	gossip    *gossip
 	directory *directory
-	delay     time.Duration
+	delay     time.Duration // see [Config.BootstrapDelay]
 	expect    int
 	log       *slog.Logger
 
-	listenUntil time.Time           // see [Config.BootstrapDelay]
-	deciding    *semaphore.Weighted // held while this node joins a cluster or forms one
+	deciding *semaphore.Weighted // held while this node joins a cluster or forms one
 }
 
 // tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id forms
@@ -70,8 +69,8 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) err
 	if len(voters) < b.expect {
 		return waitingError{missingVoters(b.expect, voters, nodes)}
 	}
-	if time.Now().Before(b.listenUntil) {
-		return waitingError{errors.New("this node has just started, and listens for members of an existing cluster")}
+	if b.listeningLeft() > 0 {
+		return waitingError{errors.New("this node has just started to gossip, and listens for members of an existing cluster")}
 	}
 	voters = voters[:b.expect]
 	if voters[0].RaftID != b.raft.id {
@@ -80,6 +79,14 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) err
 	}
 	_, err := b.formCluster(ctx, voters, false)
 	return err
+}
+
+// listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay]. Gossip must run for that.
+func (b *bootstrapper) listeningLeft() time.Duration {
+	if started := b.gossip.startedAt.Load(); started != nil {
+		return b.delay - time.Since(*started)
+	}
+	return b.delay + resolveInterval
 }
 
 // missingVoters says which voters have met, and which nodes are no voters because of their settings.
@@ -182,7 +189,7 @@ func (b *bootstrapper) handleCanVote(ctx context.Context, vote bootstrapVote) ([
 // checkVote returns an error if this node can't vote. It first waits until the node has listened for other clusters.
 func (b *bootstrapper) checkVote(ctx context.Context, vote bootstrapVote) error {
 	if !vote.Forced {
-		if !pause.For(ctx, time.Until(b.listenUntil)) {
+		if !pause.For(ctx, b.listeningLeft()) {
 			return ctx.Err()
 		}
 	}

@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/fault"
 )
 
 // directory finds the names and addresses of nodes by their Raft ids, and calls them.
@@ -20,8 +22,8 @@ type directory struct {
 	admission *admission
 	port      *peer.Port
 
-	self     Server
-	refusals sync.Map // the [peer.ErrRefused] with which a node has answered the last request for its status, by Raft id
+	self          Server
+	refusedAsCopy atomic.Pointer[error] // the answer with which a node has refused this process; see [admission]
 }
 
 // lookup returns the current name and address of a node. The error is a [peer.ErrUnreachable].
@@ -99,7 +101,11 @@ func (d *directory) Call(ctx context.Context, raftID, name string, request []byt
 	if err != nil {
 		return nil, err
 	}
-	return d.port.Call(ctx, to.receiver(), name, request)
+	answer, err := d.port.Call(ctx, to.receiver(), name, request)
+	if errors.Is(err, peer.ErrRefused) && errors.Is(err, fault.ErrConflict) {
+		d.refusedAsCopy.CompareAndSwap(nil, &err)
+	}
+	return answer, err
 }
 
 // Stream is like [Member.Call], for an answer of any length. The caller must close it.

@@ -129,6 +129,8 @@ func (f *finder) waitsFor() string {
 	}
 	failures := f.joiner.failures.Load()
 	switch {
+	case f.gossip.GossipAddr() == "":
+		reason += "; the name in --advertise-gossip can't be resolved"
 	case failures == nil || len(f.joiner.join) == 0:
 	case len(*failures) > 0:
 		reason += "; --join: " + describeFailures(*failures)

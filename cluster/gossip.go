@@ -96,8 +96,9 @@ type gossip struct {
 	accepts func(peer.Address) bool      // see [admission.acceptsAddress]
 
 	// list is nil while gossip does not run; see [advertiser]. The lock keeps a change of the metadata from being lost in a start.
-	list     atomic.Pointer[memberlist.Memberlist]
-	starting sync.Mutex
+	list      atomic.Pointer[memberlist.Memberlist]
+	starting  sync.Mutex
+	startedAt atomic.Pointer[time.Time] // nil before the first start
 
 	mu     sync.Mutex
 	local  nodeMeta
@@ -162,6 +163,7 @@ func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 		return fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
 	}
 	g.list.Store(list)
+	g.startedAt.Store(new(time.Now()))
 	return nil
 }
 

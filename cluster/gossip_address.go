@@ -56,7 +56,7 @@ func (a *advertiser) update(ctx context.Context) error {
 			"if this persists, correct it, or the name service of this machine", "error", err)
 	}
 	if err != nil || slices.Contains(addresses, a.address) {
-		return nil //nolint:nilerr // The next update tries again.
+		return nil
 	}
 	isIPv4 := func(a netip.AddrPort) bool { return a.Addr().Is4() }
 	address := addresses[max(slices.IndexFunc(addresses, isIPv4), 0)]

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -28,7 +29,7 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 		c := w.startCluster(1)
 		var resolved atomic.Pointer[netip.AddrPort]
 		n := c.add("n2", func(c *Config) {
-			c.AdvertiseGossip = "n2.example:7302"
+			c.AdvertiseGossip, c.BootstrapExpect, c.BootstrapDelay = "n2.example:7302", 1, time.Second
 			c.resolve = func(context.Context, string) ([]netip.AddrPort, error) {
 				if address := resolved.Load(); address != nil {
 					return []netip.AddrPort{*address}, nil
@@ -38,6 +39,10 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 		})
 		n.wrapGossip = func(t memberlist.Transport) memberlist.Transport { return reopenedTransport{t} }
 		n.start().logs.waitFor(t, "the name in --advertise-gossip can't be resolved")
+		time.Sleep(10 * time.Second)
+		if id := n.ClusterID(); id != "" {
+			t.Fatalf("the node has formed cluster %s before it could hear of another", id)
+		}
 		for _, address := range []string{"127.0.9.9:7302", n.host + ":7302"} { // The first is that of the last container.
 			resolved.Store(new(netip.MustParseAddrPort(address)))
 			testutil.Eventually(t, testTimeout, func() error {

@@ -103,8 +103,8 @@ func (id *identity) RaftID() string { return id.get().RaftID }
 // joinedCluster returns the id of the cluster, or "" if the node is no member yet.
 func (id *identity) joinedCluster() string { return id.get().ClusterID }
 
-// ClusterID returns the id of the cluster that the node has joined, or has voted to form. It is "" before. The node has applied
-// no entry then.
+// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither has
+// applied no entry, and the id is "".
 func (id *identity) ClusterID() string {
 	rec := id.get()
 	if rec.ClusterID == "" && rec.Vote != nil {
@@ -124,7 +124,7 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.Vote != nil && !r.Vote.equal(v):
 		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
 	case r.Vote == nil && len(r.Heard) > 0 && !v.Forced:
-		return refusef("the node has heard of cluster %s and forms no other beside it: %s", strings.Join(r.Heard, " and "), heardAdvice)
+		return refusef("the node has heard of cluster %s and forms no other beside it. %s", strings.Join(r.Heard, " and "), heardAdvice)
 	}
 	return nil
 }

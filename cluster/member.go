@@ -202,7 +202,6 @@ func (m *Member) HandleStream(name string, h peer.StreamHandler) { m.port.Handle
 // [Member.Leader]. After an error, call [Member.Close].
 func (m *Member) Start() error {
 	m.started = time.Now()
-	m.bootstrapper.listenUntil = m.started.Add(m.config.BootstrapDelay)
 	var ctx context.Context
 	ctx, m.cancel = context.WithCancel(context.Background())
 	if err := m.advertiser.start(ctx); err != nil {

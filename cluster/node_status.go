@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,11 +84,6 @@ func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
 
 func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
 	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
-	if errors.Is(err, peer.ErrRefused) {
-		d.refusals.Store(raftID, err)
-	} else {
-		d.refusals.Delete(raftID)
-	}
 	return st, err
 }
 

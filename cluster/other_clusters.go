@@ -54,16 +54,16 @@ func (h *heardClusters) hearPeer(clusterID, from, call string) {
 }
 
 // heardAdvice says what an operator can do about a node that has heard of a cluster.
-const heardAdvice = "to join that cluster, name a running node of it in --join; to form a new one, run 'muster cluster init --force'"
+const heardAdvice = "To join that cluster, name a running node of it in --join. To form a new one, run 'muster cluster init --force'"
 
 // describe says why this node waits after it has heard of clusters.
 func (h *heardClusters) describe(heard []string) error {
-	found := "no node of it answers at the addresses in --join"
+	found := "No node of it answers at the addresses in --join"
 	if last := h.last.Load(); last != nil && time.Since(last.at) < recentlyHeard {
-		found = fmt.Sprintf("a node of it runs on %s, but none answers at the addresses in --join; this node may have the address of "+
-			"a former member", last.host)
+		found = fmt.Sprintf("A node of it runs on %s, but none answers at the addresses in --join. This node may have got the address "+
+			"of a former member", last.host)
 	}
-	return fmt.Errorf("this node has heard of cluster %s and forms no other beside it: %s: %s",
+	return fmt.Errorf("this node has heard of cluster %s and forms no other beside it. %s. %s",
 		strings.Join(heard, " and "), found, heardAdvice)
 }
 

@@ -152,7 +152,7 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.BootstrapDelay = 5 * time.Second })
 		first.logs.waitFor(t, "this node has heard of a cluster")
-		first.waitForReason("a node of it runs on " + c.nodes[1].host)
+		first.waitForReason("A node of it runs on " + c.nodes[1].host)
 		if id := first.identity.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}

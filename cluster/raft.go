@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	armon "github.com/armon/go-metrics"
@@ -61,6 +62,8 @@ type raftNode struct {
 	transport  *raft.NetworkTransport
 	started    chan struct{} // closed when Raft is set
 	stopped    chan struct{}
+	stopping   sync.Once
+	stopErr    error
 }
 
 // start starts Raft. It sends to leading whether this node became or ceased to be the leader.
@@ -127,8 +130,14 @@ func (r *raftNode) await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// stop stops Raft. It closes the peer port before it waits for Raft, because Raft waits for the answers of other nodes.
+// stop stops Raft and closes the peer port. Further calls wait for the first one, and return its result.
 func (r *raftNode) stop(port *peer.Port) error {
+	r.stopping.Do(func() { r.stopErr = r.shutDown(port) })
+	return r.stopErr
+}
+
+// shutDown closes the peer port before it waits for Raft, because Raft waits for the answers of other nodes.
+func (r *raftNode) shutDown(port *peer.Port) error {
 	var stopped raft.Future
 	var errs []error
 	if r.Raft != nil {

@@ -141,17 +141,15 @@ func (r *removals) get(id string) removal {
 	return r.byID[id]
 }
 
-// removedError is the error of a node that was removed from its cluster, a [fault.ErrNotReady].
-type removedError struct{ clusterID string }
+// removedError is the error of a process that takes no part in its cluster any more, a [fault.ErrNotReady].
+type removedError string
 
-func (e *removedError) Error() string {
-	return fmt.Sprintf("this node was removed from cluster %s, and its data is no longer updated. "+
-		"Stop it, or empty its data directory and start it again to let it join as a new node", e.clusterID)
-}
+func (e removedError) Error() string { return string(e) }
 
-func (*removedError) Is(target error) bool { return target == fault.ErrNotReady }
+func (removedError) Is(target error) bool { return target == fault.ErrNotReady }
 
-// removalWatcher stops Raft on a node that was removed from its cluster.
+// removalWatcher stops Raft on a node that was removed from its cluster, or refused as a copy. The process keeps running and
+// says why, because a process manager would start it again and again.
 type removalWatcher struct {
 	identity   *identity
 	raft       *raftNode
@@ -160,36 +158,49 @@ type removalWatcher struct {
 	directory  *directory
 	log        *slog.Logger
 
-	removed atomic.Pointer[removedError] // nil unless this node was removed
+	removed atomic.Pointer[removedError] // nil while this node takes part
 }
 
-// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster. That is final.
+// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster or refused as a copy. That is final
+// for this process.
 func (w *removalWatcher) Removed() error {
 	if e := w.removed.Load(); e != nil {
-		return e
+		return *e
 	}
 	return nil
 }
 
-// run finds out whether this node was removed, until ctx ends. Leaders do not tell the servers that they remove, so
+// run finds out whether this node was removed or refused, until ctx ends. Leaders do not tell the servers that they remove, so
 // a node without a leader asks the other nodes.
 func (w *removalWatcher) run(ctx context.Context) {
 	leaderless := 0 // consecutive checks
 	for w.Removed() == nil && pause.For(ctx, checkInterval) {
+		if refusal := w.directory.refusedAsCopy.Load(); refusal != nil {
+			w.setRemoved(fmt.Sprintf("%s. Stop this copy. To make a separate cluster of it, run 'muster recover' on it. "+
+				"If it is the original, stop the other process and start this one again", *refusal))
+			// No node may take this process for the member while the original restarts.
+			_ = w.directory.port.StopServing(ctx) // It only closes connections.
+			_ = w.raft.stop(w.directory.port)     // Close returns the error.
+			return
+		}
 		leader, _ := w.leadership.Leader()
 		if leader != "" || w.identity.joinedCluster() == "" {
 			leaderless = 0
 			continue
 		}
 		if leaderless++; leaderless > 1 && w.askRemoved(ctx) {
-			e := &removedError{w.identity.joinedCluster()}
-			w.removed.Store(e)
-			w.log.Warn(e.Error())
+			w.setRemoved(fmt.Sprintf("this node was removed from cluster %s, and its data is no longer updated. "+
+				"Stop it, or empty its data directory and start it again to let it join as a new node", w.identity.joinedCluster()))
 			if err := w.raft.Shutdown().Error(); err != nil {
 				w.log.Warn("Raft could not be stopped", "error", err)
 			}
 		}
 	}
+}
+
+func (w *removalWatcher) setRemoved(reason string) {
+	w.removed.Store(new(removedError(reason)))
+	w.log.Warn(reason)
 }
 
 // askRemoved asks all nodes until the leader answers.

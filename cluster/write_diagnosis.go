@@ -103,11 +103,6 @@ func (d *diagnosis) describeNoLeader(follows string, statuses map[raft.ServerID]
 		slices.Sort(silent)
 		text += "; no answer from " + strings.Join(silent, " and ")
 	}
-	for _, v := range voters {
-		if refusal, ok := d.directory.refusals.Load(string(v.ID)); ok {
-			return fmt.Errorf("%w can be reached: %s; %s", fault.ErrNoLeader, text, refusal)
-		}
-	}
 	if seen < needed {
 		text += fmt.Sprintf(": start these nodes or repair the network, because %d voters must see each other", needed)
 	}

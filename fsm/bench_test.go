@@ -159,7 +159,7 @@ func BenchmarkIdempotencyMemory(b *testing.B) {
 }
 
 // manyKeys is more than the budget of a small registry allows.
-const manyKeys = 50_000
+const manyKeys = 75_000
 
 // remembering returns a machine with n idempotency records.
 func remembering(tb testing.TB, n int) *Machine {

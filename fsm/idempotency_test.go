@@ -181,7 +181,7 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	mustApply(t, m, entryOf(1, keyed("new", createOp("orders", "1"))))
 	kept := m.State().Idempotency().Len()
 	if m.records[fmt.Sprintf("before-%024d", manyKeys-kept)] != nil || m.records[fmt.Sprintf("before-%024d", manyKeys-kept+1)] == nil ||
-		m.records["new"] == nil || len(m.records) != kept || kept < 40_000 || kept >= manyKeys {
-		t.Errorf("%d keys are remembered of %d records; want the same, the newest 40,000 or some more", len(m.records), kept)
+		m.records["new"] == nil || len(m.records) != kept || kept < 55_000 || kept >= manyKeys {
+		t.Errorf("%d keys are remembered of %d records; want the same, the newest 55,000 or some more", len(m.records), kept)
 	}
 }

@@ -176,7 +176,7 @@ func (r clusterEventsRecord) appendTo(b []byte) []byte {
 			b = binary.BigEndian.AppendUint32(b, uint32(at.Nanosecond()))
 		}
 		for _, text := range []string{
-			e.Type, e.Node, e.RaftID, e.Cause, e.Reason, e.Version, e.PreviousLeader, e.PreviousVersion,
+			e.Type, e.Node, e.RaftID, e.Cause, e.Reason, e.Version, e.PreviousLeader, e.PreviousVersion, e.PreviousCluster,
 		} {
 			b = binary.AppendUvarint(b, uint64(len(text)))
 			b = append(b, text...)

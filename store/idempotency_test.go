@@ -34,7 +34,7 @@ func recordKeys(r IdempotencyRecords) (keys []string) {
 }
 
 func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
-	const records = 60_000
+	const records = 80_000
 	full := addRecords(IdempotencyRecords{}, records)
 	if _, removed := full.Trim(10_000); len(removed) != 0 {
 		t.Errorf("a large registry removes %d records, want none", len(removed))

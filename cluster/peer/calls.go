@@ -75,7 +75,7 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 	case response.StatusCode == http.StatusMisdirectedRequest:
 		return nil, fault.ErrNotLeader
 	case response.StatusCode == http.StatusForbidden:
-		return nil, fmt.Errorf("node %s %w: %s", to.HostPort, ErrRefused, decodeError(answer).Error())
+		return nil, fmt.Errorf("node %s %w: %w", to.HostPort, ErrRefused, decodeError(answer))
 	}
 	return nil, decodeError(answer)
 }
@@ -187,14 +187,14 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
 	if theirs != "" && own != "" && theirs != own {
-		writeError(w, http.StatusForbidden, fmt.Errorf("it belongs to cluster %s, not to %s", own, theirs))
+		writeWrongNode(w, http.StatusForbidden, fmt.Errorf("it belongs to cluster %s, not to %s", own, theirs))
 		return
 	}
 	if own == "" {
 		p.config.Hear(theirs, r.RemoteAddr, name)
 	}
 	if to := r.Header.Get(headerTo); to != "" && to != p.config.RaftID {
-		writeError(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
+		writeWrongNode(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
 		return
 	}
 	handler, stream := p.handlers[name], p.streams[name]
@@ -279,6 +279,13 @@ func EncodeError(err error) EncodedError {
 func writeError(w http.ResponseWriter, status int, err error) {
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
+}
+
+// writeWrongNode answers a call that was meant for another node. It ends the connection after the running calls, so that the
+// caller resolves the name of that node again.
+func writeWrongNode(w http.ResponseWriter, status int, err error) {
+	w.Header().Set("Connection", "close")
+	writeError(w, status, err)
 }
 
 func decodeError(b []byte) error {

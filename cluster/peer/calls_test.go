@@ -358,3 +358,25 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 		}
 	})
 }
+
+// The name of a node still has the address that another node has got.
+func TestNameIsResolvedAgainAfterAnotherNodeHasAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stranger, network := openTestPort(t, "B")
+		caller := openPortOn(t, network, "there:1", "A")
+		go stranger.Serve() //nolint:errcheck // ends with the port
+		defer (&peerPair{caller, stranger}).end(t)
+		if _, err := caller.Call(t.Context(), here, "ping", nil); !errors.Is(err, ErrRefused) {
+			t.Fatalf("the other cluster answers %v, want ErrRefused", err)
+		}
+
+		callee := openPortOn(t, network, here.HostPort, "A")
+		callee.Handle("ping", func(context.Context, []byte) ([]byte, error) { return nil, nil })
+		go callee.Serve() //nolint:errcheck // ends with the port
+		defer (&peerPair{caller, callee}).end(t)
+		synctest.Wait()
+		if _, err := caller.Call(t.Context(), here, "ping", nil); err != nil {
+			t.Errorf("after the name has changed: %v, want an answer", err)
+		}
+	})
+}

@@ -182,7 +182,8 @@ func (c *Client) roundTrip(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		if c.closed.Load() {
+		// If no node of the client's cluster has answered, the name must be resolved again: it may have another address by now.
+		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}
 	}()

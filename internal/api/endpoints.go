@@ -83,8 +83,8 @@ func (e *endpoints) rank(n *endpoint) int {
 }
 
 // failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
-// have answered in their place.
-func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster, all bool) {
+// have answered at configured addresses. Any cluster may have got a discovered address.
+func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	penalty := min(minPenalty<<min(n.failures, 10), maxPenalty)
@@ -94,15 +94,15 @@ func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster, all b
 	if n.url.String() == e.leader {
 		e.leader = "" // The next answer of another node names the new leader.
 	}
-	for i, n := range e.all() {
-		if n.lastFailure == nil {
-			return nil, false
-		}
+	if slices.ContainsFunc(e.all(), func(n *endpoint) bool { return n.lastFailure == nil }) {
+		return nil
+	}
+	for _, n := range e.configured {
 		if mismatch, ok := errors.AsType[*clusterMismatchError](n.lastFailure); ok {
-			others = append(others, otherCluster{id: mismatch.actual, endpoint: n, configured: i < len(e.configured)})
+			others = append(others, otherCluster{mismatch.actual, n})
 		}
 	}
-	return others, true
+	return others
 }
 
 // answered records an answer of a node and the leader that the answer names.

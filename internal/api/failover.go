@@ -67,13 +67,7 @@ func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.
 // returns a node of it.
 func (c *Client) nodeFailed(node *endpoint, err error) (entered *endpoint) {
 	c.refresher.nodeFailed()
-	if errors.Is(err, ErrClusterMismatch) {
-		c.http.CloseIdleConnections() // The name of the node may have another address by now.
-	}
-	if others, all := c.endpoints.failed(node, err); all {
-		return c.session.follow(others)
-	}
-	return nil
+	return c.session.follow(c.endpoints.failed(node, err))
 }
 
 // isNodeFailure reports whether an error was caused by the node, and not by the call.

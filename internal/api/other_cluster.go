@@ -11,18 +11,15 @@ import (
 // of its own. A name may still have the address of a node that is gone, and another cluster may have got that address.
 const replacedAfter = 30 * time.Second
 
-// otherCluster is a cluster that has answered a client at one of its endpoints.
+// otherCluster is a cluster that has answered a client at a configured address.
 type otherCluster struct {
-	id         string
-	endpoint   *endpoint
-	configured bool // whether the endpoint is
+	id       string
+	endpoint *endpoint
 }
 
-// follow is called when all nodes have failed. It decides whether the client continues with one of the other clusters that have
-// answered, and returns the endpoint of that cluster, or nil.
-//
-// A cluster that a recovery has made of the client's is its own, at any address. The client continues with it at once, because
-// the leases run there. It enters an unrelated cluster only through a configured address.
+// follow is called when all nodes have failed. It decides whether the client enters one of the other clusters, and returns the
+// endpoint of that cluster, or nil. A cluster that a recovery has made of the client's is entered at once, because the client's
+// leases run there.
 func (s *session) follow(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,7 +28,7 @@ func (s *session) follow(others []otherCluster) *endpoint {
 			return s.enter(other)
 		}
 	}
-	i := slices.IndexFunc(others, func(o otherCluster) bool { return o.configured && o.id != s.cluster })
+	i := slices.IndexFunc(others, func(o otherCluster) bool { return o.id != s.cluster })
 	switch {
 	case i < 0:
 	case s.assumed:

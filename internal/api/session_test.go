@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptrace"
 	"testing"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -68,5 +69,20 @@ func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 	}
 	if node.asked.Load() != 3 {
 		t.Errorf("asked %d times, want 3", node.asked.Load())
+	}
+}
+
+// A node that waits for a cluster has got the address, and the name has another one by now.
+func TestConnectionToANodeWithoutTheClusterIsNotUsedAgain(t *testing.T) {
+	node := serve(t, failing(CodeNotReady, NotApplied))
+	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
+	c.Observe("C1", 100)
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) {
+		if conn.Reused {
+			t.Error("the connection is used again, want a new one")
+		}
+	}})
+	for range 2 {
+		_, _ = Do(ctx, c, ListServices(Query{}))
 	}
 }

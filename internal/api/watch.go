@@ -36,6 +36,9 @@ const (
 
 	// stableAfter is how long a watch must last before the delay starts at minWatchDelay again.
 	stableAfter = maxWatchDelay
+
+	// maxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
+	maxWatchAge = 10 * time.Second
 )
 
 // WatchRequest selects what to watch.
@@ -115,7 +118,7 @@ func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
 		if e.ID != nil {
 			w.failures = 0
 		}
-		return nil
+		return w.checkAge(ctx, e)
 	})
 	if ctx.Err() != nil || errors.Is(err, errStopped) {
 		return err
@@ -129,6 +132,29 @@ func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
 	}
 	w.next = w.client.nodeFailed(w.node, err)
 	return err
+}
+
+// checkAge returns an error if an event says that the state of the node is old, and another node has a recent one. Without
+// such a node the watch stays where it is, because all nodes have lost the leader.
+func (w *Watcher) checkAge(ctx context.Context, e Event) error {
+	var bookmark Bookmark
+	if e.Event == EventBookmark {
+		_ = json.Unmarshal(e.Data, &bookmark) // An invalid one has no age.
+	}
+	if bookmark.Age == nil || time.Duration(*bookmark.Age) <= maxWatchAge {
+		return nil
+	}
+	recent := Query{Status: StatusAny, MaxStale: maxWatchAge / 2}
+	var err error
+	if w.Request.All {
+		_, err = Do(ctx, w.client, ListServices(recent))
+	} else {
+		_, err = Do(ctx, w.client, Discover(w.Request.Services[0], recent))
+	}
+	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
+		return errors.New("another node has a newer state")
+	}
+	return nil
 }
 
 // nextNode returns the node to try next. After a failure it is another one, if there is any.
@@ -236,7 +262,8 @@ type Interruption struct {
 }
 
 // Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on another node after the
-// last event with an id. Events without an id may be repeated; applying them again does no harm.
+// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client enters
+// another cluster, the events start again after an [EventReset].
 //
 // The last element has an error if the watch would fail on every node, or if no node answered at the start.
 func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption)) iter.Seq2[Event, error] {
@@ -252,6 +279,12 @@ func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), h
 	started := false
 	var attempts []Attempt // before the first event
 	for {
+		if cluster, _ := w.client.LastSeen(); w.At.Known && w.At.Cluster != cluster { // Indexes of two clusters can't be compared.
+			w.At = Position{}
+			if !handle(Event{Event: EventReset, Data: json.RawMessage(`{"index":0}`)}) {
+				return errStopped
+			}
+		}
 		err := w.Run(ctx, func(e Event) error {
 			started = true
 			if !handle(e) {

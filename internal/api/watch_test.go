@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -321,4 +322,32 @@ func TestCanceledWatchEndsWithoutError(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWatchStartsAgainInARecoveredCluster(t *testing.T) {
+	const former = "01M823Y2FT0EV98Q7NNS8Q583M"
+	var cluster atomic.Value
+	cluster.Store(former)
+	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		id := cluster.Load().(string)
+		w.Header().Set(HeaderCluster, id)
+		if expected := r.URL.Query().Get(ParamCluster); expected != "" && expected != id {
+			failing(CodeConflict, NotApplied)(w, r)
+			return
+		}
+		fmt.Fprintln(w, `{"event": "snapshot", "id": 7, "data": {}}`)
+	})
+	var got []EventType
+	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{All: true}, func(Interruption) {}) {
+		if got = append(got, e.Event); err != nil {
+			t.Fatal(err)
+		}
+		if len(got) == 3 {
+			break
+		}
+		cluster.CompareAndSwap(former, RecoveredClusterID(former))
+	}
+	if want := []EventType{EventSnapshot, EventReset, EventSnapshot}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }
