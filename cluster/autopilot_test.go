@@ -183,3 +183,20 @@ func TestAutopilotCanOnlyPromoteServers(t *testing.T) {
 		}
 	})
 }
+
+// The cluster is idle, so the snapshot is all that the node gets.
+func TestNodeThatHasOnlyASnapshotIsPromoted(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1, func(c *Config) { c.TuneRaft = func(r *raft.Config) { r.TrailingLogs = 0 } })
+		leader, n := c.leader(), c.add("n2")
+		w.block("n1", "n2")
+		n.start().waitForCluster()
+		c.commitOn([]*testNode{leader}, "last")
+		if err := leader.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		w.reconnect()
+		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
+	})
+}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -54,10 +53,9 @@ type StateHash struct {
 }
 
 func (m *Member) status() status {
-	lastTerm, _ := strconv.ParseUint(m.raft.Stats()["last_log_term"], 10, 64) // Raft has no method for it.
 	st := status{
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
-		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: lastTerm,
+		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: m.raft.lastTerm(),
 		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(), Voters: m.Voters(), GossipAddr: m.GossipAddr(),
 	}
 	if m.config.StateHash != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -92,6 +93,15 @@ func (r *raftNode) start(c Config, port *peer.Port, locate func(Server) Server, 
 }
 
 func (r *raftNode) isLeader() bool { return r.State() == raft.Leader }
+
+// lastTerm returns the term of the entry at LastIndex. After a snapshot from the leader, the log may not have that entry. Raft has
+// no method for it.
+func (r *raftNode) lastTerm() uint64 {
+	stats := r.Stats()
+	ofLog, _ := strconv.ParseUint(stats["last_log_term"], 10, 64)
+	ofSnapshot, _ := strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
+	return max(ofLog, ofSnapshot)
+}
 
 // servers returns the servers of the latest configuration, committed or not.
 func (r *raftNode) servers() []raft.Server {
