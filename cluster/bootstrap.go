@@ -70,7 +70,7 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) err
 		return waitingError{missingVoters(b.expect, voters, nodes)}
 	}
 	if b.listeningLeft() > 0 {
-		return waitingError{errors.New("this node has just started to gossip, and listens for members of an existing cluster")}
+		return waitingError{errors.New("this node first listens for members of an existing cluster")}
 	}
 	voters = voters[:b.expect]
 	if voters[0].RaftID != b.raft.id {
@@ -253,12 +253,13 @@ func (b *bootstrapper) handleInit(ctx context.Context, force bool) ([]byte, erro
 	return json.Marshal(formed)
 }
 
-// setCluster stores that this node is a member of a cluster, and tells the other nodes.
+// setCluster tells the other nodes that this one is a member of a cluster, and stores it. In this order, their gossip has the
+// node when it is ready.
 func (b *bootstrapper) setCluster(clusterID string) error {
+	b.gossip.updateMeta(func(local *nodeMeta) { local.ClusterID = clusterID })
 	if err := b.identity.join(clusterID); err != nil {
 		return err
 	}
 	b.log.Info("this node is a member of the cluster", "cluster", clusterID)
-	b.gossip.updateMeta(func(local *nodeMeta) { local.ClusterID = clusterID })
 	return nil
 }

@@ -79,7 +79,6 @@ type gossipNode struct {
 	nodeMeta
 	RaftID     string
 	GossipAddr string
-	alive      bool
 }
 
 func (n gossipNode) server() Server {
@@ -123,7 +122,7 @@ var errGossipStopped = errors.New("gossip does not run on this node")
 func newGossip(log *slog.Logger, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
 	return &gossip{
 		log: log, raftID: raftID, hear: heard.hear, accepts: admission.acceptsAddress, local: local, logged: map[string]bool{},
-		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID, alive: true}},
+		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
 	}
 }
@@ -196,11 +195,13 @@ func (g *gossip) localMeta() nodeMeta {
 // aliveNodes returns the nodes that seem to be alive, this one included, without members of other clusters. They are sorted by
 // their Raft ids.
 func (g *gossip) aliveNodes() []gossipNode {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	var nodes []gossipNode
-	for _, n := range g.known {
-		if n.alive {
+	members := []*memberlist.Node{{Name: g.raftID}}
+	if list := g.list.Load(); list != nil {
+		members = list.Members()
+	}
+	nodes := make([]gossipNode, 0, len(members))
+	for _, m := range members {
+		if n, ok := g.node(m.Name); ok {
 			nodes = append(nodes, n)
 		}
 	}
@@ -217,8 +218,7 @@ func (g *gossip) node(raftID string) (gossipNode, bool) {
 }
 
 func (g *gossip) isAlive(raftID string) bool {
-	n, _ := g.node(raftID)
-	return n.alive
+	return slices.ContainsFunc(g.aliveNodes(), func(n gossipNode) bool { return n.RaftID == raftID })
 }
 
 // join contacts the node at a gossip address.
@@ -256,14 +256,7 @@ func (g *gossip) stop() error {
 	if err := list.Leave(leaveTimeout); err != nil {
 		g.log.Debug("the other nodes may not know yet that this node has stopped", "error", err)
 	}
-	err := list.Shutdown()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for id, n := range g.known {
-		n.alive = id == g.raftID
-		g.known[id] = n
-	}
-	return err
+	return list.Shutdown()
 }
 
 // gossipDelegate gives memberlist the metadata of this node.
@@ -295,17 +288,10 @@ func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
 func (e gossipEvents) NotifyUpdate(n *memberlist.Node) { e.update(n) }
 
 // NotifyLeave keeps the node: it will probably come back at the same address.
-func (e gossipEvents) NotifyLeave(m *memberlist.Node) {
-	e.g.mu.Lock()
-	defer e.g.mu.Unlock()
-	if n, ok := e.g.known[m.Name]; ok {
-		n.alive = false
-		e.g.known[m.Name] = n
-	}
-}
+func (gossipEvents) NotifyLeave(*memberlist.Node) {}
 
 func (e gossipEvents) update(m *memberlist.Node) {
-	n := gossipNode{nodeMeta: decodeMeta(m), RaftID: m.Name, GossipAddr: m.Address(), alive: true}
+	n := gossipNode{nodeMeta: decodeMeta(m), RaftID: m.Name, GossipAddr: m.Address()}
 	if n.Name == "" {
 		e.g.log.Debug("the metadata of a node can't be read", "node", m.Name, "address", m.Address())
 		return
