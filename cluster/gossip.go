@@ -315,7 +315,7 @@ func (g *gossip) withNames(text string) string {
 }
 
 // firstSeen reports whether something is to be logged for the first time.
-func (g *gossip) firstSeen(what string) bool {
+func (g *gossip) isNewCluster(what string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	first := !g.logged[what]

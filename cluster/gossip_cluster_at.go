@@ -43,7 +43,7 @@ func (q *clusterQuestion) DialTimeout(address string, timeout time.Duration) (ne
 	return net.DialTimeout("tcp", address, timeout) //nolint:noctx // Memberlist has no context.
 }
 
-func (*clusterQuestion) NotifyAlive(*memberlist.Node) error { return errNoMember }
+func (*clusterQuestion) NotifyAlive(*memberlist.Node) error { return errNotMember }
 
 func (*clusterQuestion) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return net.IPv4(127, 0, 0, 1), 0, nil

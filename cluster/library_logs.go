@@ -99,7 +99,7 @@ var repeatedGossipMessages = []string{
 	"Refuting a",
 	"Was able to connect to",
 	"Conflicting address for",
-	errNoMember.Error(),
+	errNotMember.Error(),
 }
 
 func (w gossipWriter) Write(line []byte) (int, error) {

@@ -67,8 +67,8 @@ func (h *heardClusters) describe(heard []string) error {
 		strings.Join(heard, " and "), found, heardAdvice)
 }
 
-// errNoMember is why gossip ignores a node.
-var errNoMember = errors.New("the node is no member of this cluster")
+// errNotMember is why gossip ignores a node.
+var errNotMember = errors.New("the node is no member of this cluster")
 
 // memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters that know one address of each other
 // would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
@@ -87,7 +87,7 @@ func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 	if own == "" || node.Name == f.g.raftID || m.ClusterID == own && f.g.accepts(peer.Address{RaftID: node.Name, HostPort: m.PeerAddr}) {
 		return nil
 	}
-	return errNoMember
+	return errNotMember
 }
 
 // NotifyMerge fails the exchange with a node that only knows members of other clusters. One of them is not enough for that:
@@ -108,11 +108,11 @@ func (f memberFilter) checkCluster(node *memberlist.Node) error {
 	if m.ClusterID == "" || own == "" || m.ClusterID == own {
 		return nil
 	}
-	if f.g.firstSeen(m.ClusterID) {
+	if f.g.isNewCluster(m.ClusterID) {
 		f.g.log.Warn("gossip has found a node of another cluster and ignores it: --join must name nodes of one cluster only",
 			"node", m.Name, "address", node.Address(), "cluster", m.ClusterID, "own_cluster", own)
 	}
-	return fmt.Errorf("%w: it belongs to %s, not to %s", errNoMember, m.ClusterID, own)
+	return fmt.Errorf("%w: it belongs to %s, not to %s", errNotMember, m.ClusterID, own)
 }
 
 func (g *gossip) forget(raftID string) {

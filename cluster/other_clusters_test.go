@@ -174,8 +174,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			}
 			return nil
 		})
-		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errNoMember.Error()) {
-			t.Errorf("gossip with the other cluster: %v, want %v", err, errNoMember)
+		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errNotMember.Error()) {
+			t.Errorf("gossip with the other cluster: %v, want %v", err, errNotMember)
 		}
 		for _, n := range []*testNode{a, b} {
 			n.logs.waitFor(t, "gossip has found a node of another cluster")
@@ -251,8 +251,8 @@ func TestNodeDoesNotForgetItselfBecauseOfItsFormerCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		n := w.startCluster(1).leader()
 		former := &memberlist.Node{Name: n.RaftID(), Meta: []byte(`{"c":"FORMER"}`)}
-		if err := (memberFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errNoMember) {
-			t.Errorf("the old metadata was answered with %v, want errNoMember", err)
+		if err := (memberFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errNotMember) {
+			t.Errorf("the old metadata was answered with %v, want errNotMember", err)
 		}
 		if self := n.Nodes(t.Context())[0]; self.GossipState != "alive" || self.HTTP == "" {
 			t.Errorf("the node shows itself as %q at %q, want alive with an address", self.GossipState, self.HTTP)

@@ -16,8 +16,8 @@ func RecoveredClusterID(former string) string {
 	return id.String()
 }
 
-// continuesCluster reports whether a cluster was made of another one by recoveries.
-func continuesCluster(clusterID, former string) bool {
+// isRecoveredFrom reports whether a cluster was made of another one by recoveries.
+func isRecoveredFrom(clusterID, former string) bool {
 	id, err := ulid.Parse(clusterID)
 	old, oldErr := ulid.Parse(former)
 	return err == nil && oldErr == nil && id.Time() > old.Time() && [lineageBytes]byte(id.Entropy()) == [lineageBytes]byte(old.Entropy())

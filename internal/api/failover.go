@@ -46,8 +46,8 @@ func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.
 		}
 		slow := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 		if slow || ctx.Err() == nil && isNodeFailure(call, err) {
-			if entered := c.nodeFailed(node, err); entered != nil {
-				nodes = slices.Insert(nodes, 0, entered)
+			if switched := c.nodeFailed(node, err); switched != nil {
+				nodes = slices.Insert(nodes, 0, switched)
 			}
 		}
 		attempts = append(attempts, Attempt{Node: node.url.String(), Err: err})
@@ -65,9 +65,9 @@ func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.
 
 // nodeFailed records that a node failed or belongs to another cluster. If the client continues with another cluster, nodeFailed
 // returns a node of it.
-func (c *Client) nodeFailed(node *endpoint, err error) (entered *endpoint) {
+func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	c.refresher.nodeFailed()
-	return c.session.follow(c.endpoints.failed(node, err))
+	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
 
 // isNodeFailure reports whether an error was caused by the node, and not by the call.

@@ -17,33 +17,33 @@ type otherCluster struct {
 	endpoint *endpoint
 }
 
-// follow is called when all nodes have failed. It decides whether the client enters one of the other clusters, and returns the
+// chooseCluster is called when all nodes have failed. It decides whether the client enters one of the other clusters, and returns the
 // endpoint of that cluster, or nil. A cluster that a recovery has made of the client's is entered at once, because the client's
 // leases run there.
-func (s *session) follow(others []otherCluster) *endpoint {
+func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, other := range others {
-		if continuesCluster(other.id, s.cluster) {
-			return s.enter(other)
+		if isRecoveredFrom(other.id, s.cluster) {
+			return s.switchTo(other)
 		}
 	}
 	i := slices.IndexFunc(others, func(o otherCluster) bool { return o.id != s.cluster })
 	switch {
 	case i < 0:
 	case s.assumed:
-		return s.enter(others[i])
+		return s.switchTo(others[i])
 	case s.other != others[i].id:
 		s.other, s.otherSince = others[i].id, time.Now()
 	case time.Since(s.otherSince) >= replacedAfter:
 		s.replacedAt = time.Now()
-		return s.enter(others[i])
+		return s.switchTo(others[i])
 	}
 	return nil
 }
 
-// enter makes another cluster that of the session. The caller must hold s.mu.
-func (s *session) enter(other otherCluster) *endpoint {
+// switchTo makes another cluster that of the session. The caller must hold s.mu.
+func (s *session) switchTo(other otherCluster) *endpoint {
 	s.cluster, s.assumed, s.index, s.written, s.other = other.id, false, 0, 0, ""
 	return other.endpoint
 }

@@ -13,7 +13,7 @@ import (
 // localTimeout, so that a node that is behind can say so.
 const sessionWait = time.Second
 
-// session keeps all calls of a client in one cluster: the first that answers, until [session.follow] changes it. If ordered is
+// session keeps all calls of a client in one cluster: the first that answers, until [session.chooseCluster] changes it. If ordered is
 // set, it also ensures that reads never show older data than the client has already seen.
 type session struct {
 	ordered bool
