@@ -44,7 +44,7 @@ var (
 	ErrTooMany = errors.New("client: too many services are watched")
 
 	// ErrOtherCluster is returned if only nodes of another cluster answer. If that continues for 30 s at an address in
-	// [Config.Addrs], the client enters that cluster. It does not wait for one that was recovered from its own.
+	// [Config.Addrs], the client switches to that cluster. It does not wait for one that was recovered from its own.
 	ErrOtherCluster = api.ErrClusterMismatch
 )
 

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// registrationTime is how long programs may need to register again after this client has entered a new cluster. They notice
-	// that cluster with a heartbeat, and enter it with a later one. So it is enough for a TTL of 45 s.
+	// registrationTime is how long programs may need to register again after this client has switched to a new cluster. They notice
+	// that cluster with a heartbeat, and switch to it with a later one. So it is enough for a TTL of 45 s.
 	registrationTime = 30 * time.Second
 
 	// registrationPoll is the average time between two requests that find out whether they have.

@@ -70,7 +70,7 @@ func (c *Client) checkHistory(sub *subscription) {
 // handleEvent collects the events of an index and applies them when all have arrived.
 func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) error {
 	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster() {
-		return errReplaced // The client has entered another cluster while the stream was being opened.
+		return errReplaced // The client has switched to another cluster while the stream was being opened.
 	}
 	decoded, err := decodeEvent(e)
 	if err != nil {

@@ -20,8 +20,12 @@ import (
 // callProcess returns the [peer.Process] that runs a node.
 const callProcess = "process"
 
-// processTimeout is how long a member may take to answer at its address before another process can take its place.
-const processTimeout = 3 * time.Second
+const (
+	// processTimeout is how long a member may take to answer at its address before another process can take its place.
+	processTimeout = 3 * time.Second
+
+	claimInterval = 250 * time.Millisecond // see [admission.checkClaims]
+)
 
 // admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
 //
@@ -139,7 +143,7 @@ func (a *admission) locate(s Server) Server {
 	return s
 }
 
-// acceptsAddress reports whether gossip may have a node with a peer address. Another address of a member is only a claim until
+// acceptsAddress reports whether gossip may accept a node at a peer address. It refuses the new address of a member until
 // [admission.checkClaims] has admitted the process there. It does not block.
 func (a *admission) acceptsAddress(at peer.Address) bool {
 	select {
@@ -160,7 +164,7 @@ func (a *admission) acceptsAddress(at peer.Address) bool {
 // checkClaims decides about the processes at the addresses that gossip has named, until ctx ends. So the members find each other
 // after all of them have moved.
 func (a *admission) checkClaims(ctx context.Context) {
-	for pause.For(ctx, shortJoinPause) {
+	for pause.For(ctx, claimInterval) {
 		a.mu.Lock()
 		claims := maps.Clone(a.claims)
 		clear(a.claims)

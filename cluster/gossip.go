@@ -94,7 +94,7 @@ type gossip struct {
 	hear    func(clusterID, from string) // called for each member of a cluster
 	accepts func(peer.Address) bool      // see [admission.acceptsAddress]
 
-	// list is nil while gossip does not run; see [advertiser]. The lock keeps a change of the metadata from being lost in a start.
+	// list is nil while gossip does not run; see [advertiser]. A start and updateMeta hold starting, so that no update is lost.
 	list      atomic.Pointer[memberlist.Memberlist]
 	starting  sync.Mutex
 	startedAt atomic.Pointer[time.Time] // nil before the first start
@@ -166,7 +166,7 @@ func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 	return nil
 }
 
-// GossipAddr returns the address at which gossip reaches this node, or "" while its name can't be resolved.
+// GossipAddr returns the address at which gossip reaches this node, or "" until gossip has started.
 func (g *gossip) GossipAddr() string {
 	self, _ := g.node(g.raftID)
 	return self.GossipAddr
@@ -314,12 +314,12 @@ func (g *gossip) withNames(text string) string {
 	return text
 }
 
-// firstSeen reports whether something is to be logged for the first time.
-func (g *gossip) isNewCluster(what string) bool {
+// isNewCluster reports whether another cluster is to be logged for the first time.
+func (g *gossip) isNewCluster(id string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	first := !g.logged[what]
-	g.logged[what] = true
+	first := !g.logged[id]
+	g.logged[id] = true
 	return first
 }
 

@@ -54,7 +54,7 @@ func (j *gossipJoiner) isConfigured(clusterID string) bool {
 	})
 }
 
-// run contacts the join addresses until gossip knows the nodes there, until ctx ends.
+// run contacts the join addresses repeatedly, until ctx ends.
 func (j *gossipJoiner) run(ctx context.Context) {
 	nextWarning := time.Now().Add(joinWarningDelay)
 	unresolved := map[string]bool{}

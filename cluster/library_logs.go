@@ -55,7 +55,6 @@ var normalRaftMessages = []string{
 	"duplicate requestVote from",
 	"new leader elected, stepping down",
 	"peer has newer term, stopping replication",
-	"unable to get address for server, using fallback address",
 
 	// From autopilot, when a leadership ends or a node is removed. It tries again.
 	"failed to add raft voting peer",

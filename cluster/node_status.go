@@ -23,7 +23,7 @@ const callStatus = "status"
 type status struct {
 	Name           string        `json:"name"`
 	PeerAddr       string        `json:"peer"`
-	GossipAddr     string        `json:"gossip"` // "" while gossip does not run
+	GossipAddr     string        `json:"gossip"` // "" until gossip has started
 	CommandVersion int           `json:"command_version,omitempty"`
 	Replica        bool          `json:"replica,omitempty"` // the node must not become a voter
 	State          string        `json:"state"`

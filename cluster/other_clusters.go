@@ -68,7 +68,7 @@ func (h *heardClusters) describe(heard []string) error {
 }
 
 // errNotMember is why gossip ignores a node.
-var errNotMember = errors.New("the node is no member of this cluster")
+var errNotMember = errors.New("the node is not a member of this cluster")
 
 // memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters that know one address of each other
 // would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.

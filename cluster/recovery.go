@@ -111,7 +111,7 @@ func (r *Recovery) Last() (index, term uint64) { return r.last, r.lastTerm }
 // could start from its checkpoint, which is at index applied.
 //
 // The new id keeps the old nodes out: their logs may have other entries at the same indexes. Clients see from the id that the
-// new cluster continues theirs.
+// new cluster was recovered from theirs.
 func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.FSM) (clusterID string, err error) {
 	if _, err := r.store.Recover(applied); err != nil {
 		return "", err

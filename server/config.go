@@ -28,7 +28,7 @@ type Config struct {
 	AdvertisePeer   string
 	AdvertiseGossip string
 
-	Join            []string // gossip addresses of other nodes; the node tries them until one answers
+	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never
 	NonVoter        bool     // join as a read replica
 

@@ -152,7 +152,11 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	if err == nil {
 		err = file.Sync()
 	}
+	written, _ := file.Stat()
 	err = errors.Join(err, file.Close())
+	if current, _ := os.Lstat(temporary); err == nil && !os.SameFile(written, current) {
+		return fsm.Summary{}, fmt.Errorf("another command saves a snapshot to %s at the same time: use different files", path)
+	}
 	if err == nil {
 		err = os.Rename(temporary, path)
 	}

@@ -201,7 +201,7 @@ func (t *watchTable) replace(service string, instances []*registry.Instance) {
 func (t *watchTable) update(i *registry.Instance) {
 	change := "added"
 	switch old, ok := t.services[i.Service][i.ID]; {
-	case ok && old.ModifyIndex == i.ModifyIndex:
+	case ok && old.ModifyIndex == i.ModifyIndex && addressOf(old) == addressOf(i): // After a reset, the index may be of another cluster.
 		return
 	case ok:
 		change = "changed"

@@ -3,20 +3,20 @@ package api
 import "github.com/oklog/ulid/v2"
 
 // The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the first
-// lineageBytes of the random ones. So every node of the new cluster tells clients with its id alone that it continues theirs, also
+// lineageBytes of the random ones. So every node of the new cluster tells clients with its id alone where it comes from, also
 // after several recoveries.
 const lineageBytes = 5
 
-// RecoveredClusterID returns a new id for the cluster that a recovery makes of another one.
+// RecoveredClusterID returns a new id for the cluster that is recovered from another one.
 func RecoveredClusterID(former string) string {
-	old, _ := ulid.Parse(former) // No cluster continues an invalid id.
+	old, _ := ulid.Parse(former) // isRecoveredFrom is false for an invalid id.
 	id := ulid.Make()
 	_ = id.SetTime(max(id.Time(), old.Time()+1))                                            // The clock may be wrong.
 	_ = id.SetEntropy(append(old.Entropy()[:lineageBytes], id.Entropy()[lineageBytes:]...)) // It has the right length.
 	return id.String()
 }
 
-// isRecoveredFrom reports whether a cluster was made of another one by recoveries.
+// isRecoveredFrom reports whether a cluster was recovered from another one, directly or not.
 func isRecoveredFrom(clusterID, former string) bool {
 	id, err := ulid.Parse(clusterID)
 	old, oldErr := ulid.Parse(former)

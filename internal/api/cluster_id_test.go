@@ -6,7 +6,7 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-func TestOnlyARecoveredClusterContinuesAnother(t *testing.T) {
+func TestIDShowsFromWhichClusterOneWasRecovered(t *testing.T) {
 	first := ulid.MustNewDefault(ulid.Time(ulid.Now() + 1_000_000)).String() // by a clock that was ahead
 	second := RecoveredClusterID(first)
 	third := RecoveredClusterID(second)
@@ -19,7 +19,7 @@ func TestOnlyARecoveredClusterContinuesAnother(t *testing.T) {
 		{second, "", false}, {"C2", "C1", false},
 	} {
 		if got := isRecoveredFrom(c.id, c.former); got != c.want {
-			t.Errorf("%q continues %q: %v, want %v", c.id, c.former, got, c.want)
+			t.Errorf("%q was recovered from %q: %v, want %v", c.id, c.former, got, c.want)
 		}
 	}
 	if RecoveredClusterID(first) == second {

@@ -63,7 +63,7 @@ func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.
 	return err
 }
 
-// nodeFailed records that a node failed or belongs to another cluster. If the client continues with another cluster, nodeFailed
+// nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
 // returns a node of it.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	c.refresher.nodeFailed()

@@ -17,9 +17,9 @@ type otherCluster struct {
 	endpoint *endpoint
 }
 
-// chooseCluster is called when all nodes have failed. It decides whether the client enters one of the other clusters, and returns the
-// endpoint of that cluster, or nil. A cluster that a recovery has made of the client's is entered at once, because the client's
-// leases run there.
+// chooseCluster decides whether the client switches to one of the other clusters, which have answered while all nodes have
+// failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was recovered from its own,
+// because its leases run there.
 func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +48,7 @@ func (s *session) switchTo(other otherCluster) *endpoint {
 	return other.endpoint
 }
 
-// ReplacedAt returns when the client has last entered a cluster that does not have the data of the one before. It is the zero
+// ReplacedAt returns when the client has last switched to a cluster that does not have the data of the one before. It is the zero
 // time if that has not happened.
 func (c *Client) ReplacedAt() time.Time {
 	c.session.mu.Lock()

@@ -262,7 +262,7 @@ type Interruption struct {
 }
 
 // Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on another node after the
-// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client enters
+// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches to
 // another cluster, the events start again after an [EventReset].
 //
 // The last element has an error if the watch would fail on every node, or if no node answered at the start.
@@ -281,7 +281,8 @@ func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), h
 	for {
 		if cluster, _ := w.client.LastSeen(); w.At.Known && w.At.Cluster != cluster { // Indexes of two clusters can't be compared.
 			w.At = Position{}
-			if !handle(Event{Event: EventReset, Data: json.RawMessage(`{"index":0}`)}) {
+			// A new watch of all services begins with a reset anyway.
+			if !w.Request.All && !handle(Event{Event: EventReset, Data: json.RawMessage(`{"index":0}`)}) {
 				return errStopped
 			}
 		}

@@ -338,7 +338,7 @@ func TestWatchStartsAgainInARecoveredCluster(t *testing.T) {
 		fmt.Fprintln(w, `{"event": "snapshot", "id": 7, "data": {}}`)
 	})
 	var got []EventType
-	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{All: true}, func(Interruption) {}) {
+	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{Services: []string{"web"}}, func(Interruption) {}) {
 		if got = append(got, e.Event); err != nil {
 			t.Fatal(err)
 		}

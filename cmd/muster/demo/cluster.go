@@ -52,7 +52,7 @@ func (n *Node) Kill() {
 	}
 }
 
-// Ready reports whether the node knows a leader and has caught up.
+// Ready reports whether the node knows a leader, has caught up and has its vote.
 func (n *Node) Ready(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
