@@ -66,7 +66,8 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				}
 				for _, n := range copies {
 					if leader, _ := n.Leader(); leader != "" || slices.Contains(n.machine.Entries(), "after") {
-						t.Errorf("the copy of %s follows %q and has %v, want no leader and no new entry", n.config.Name, leader, n.machine.Entries())
+						t.Errorf("the copy of %s follows %q and has %v, want no leader and no new entry",
+							n.config.Name, leader, n.machine.Entries())
 					}
 					if got, _ := c.nodes[2].gossip.node(n.RaftID()); got.PeerAddr == n.PeerAddr() {
 						t.Errorf("gossip has %s at the address of its copy", n.config.Name)

@@ -161,7 +161,9 @@ type observedServer struct {
 }
 
 func (r *eventRecorder) observe() observation {
-	o := observation{term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals, recoveredFrom: r.recoveredFrom}
+	o := observation{
+		term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals, recoveredFrom: r.recoveredFrom,
+	}
 	if h := r.transferrer.handover.Load(); h != nil && time.Since(h.at) < handoverValidity {
 		o.handover = *h
 	}
