@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
@@ -53,6 +54,9 @@ func TestRunCommand(t *testing.T) {
 
 // A cluster must continue when the reader of its log ends, and stop gracefully when its terminal is closed.
 func TestDevWithoutReaderAndTerminal(t *testing.T) {
+	if signal.Ignored(syscall.SIGHUP) {
+		t.Skip("NOT RUN: these tests run under nohup, so the program would ignore SIGHUP too")
+	}
 	t.Parallel()
 	reader, stderr, err := os.Pipe()
 	if err != nil {
