@@ -28,7 +28,7 @@ type Config struct {
 	Version    string
 	Meta       map[string]string // small: gossip carries 512 bytes for each node, names and addresses included
 
-	Join            []string // gossip addresses of other nodes; the node joins no cluster that has no member at one of them
+	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 only joins
 	NonVoter        bool     // join as a read replica, which never gets a vote
 

@@ -217,7 +217,7 @@ func (w *Watcher) handleLine(node *url.URL, line []byte, handle func(Event) erro
 	if err := json.Unmarshal(line, &e); err != nil || e.Event == "" {
 		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", node, line)
 	}
-	// The session may have moved to another cluster since the watch started.
+	// The session may have switched to another cluster since the watch started.
 	if expected, _ := w.client.LastSeen(); w.cluster != "" && w.cluster != expected {
 		return &clusterMismatchError{node: node.String(), actual: w.cluster, expected: expected}
 	}
