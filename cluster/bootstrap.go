@@ -253,7 +253,7 @@ func (b *bootstrapper) handleInit(ctx context.Context, force bool) ([]byte, erro
 	return json.Marshal(formed)
 }
 
-// setCluster announces the membership by gossip and then stores it, so that the other nodes know this one before it is ready.
+// setCluster announces the membership by gossip and then stores it, so that the others know a joining node before it is ready.
 func (b *bootstrapper) setCluster(clusterID string) error {
 	b.gossip.updateMeta(func(local *nodeMeta) { local.ClusterID = clusterID })
 	if err := b.identity.join(clusterID); err != nil {

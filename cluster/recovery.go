@@ -31,10 +31,12 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	if id.isNew || id.get().ClusterID == "" {
+	rec := id.get()
+	rec.ClusterID = id.ClusterID() // A node that has only voted to form its cluster may have entries already.
+	if id.isNew || rec.ClusterID == "" {
 		return nil, fmt.Errorf("there is no node of a cluster in %s", dir)
 	}
-	r := &Recovery{dir: dir, identity: id, rec: id.get(), log: log}
+	r := &Recovery{dir: dir, identity: id, rec: rec, log: log}
 	r.store, err = raftlog.Open(raftlog.Config{
 		DataDir: dir, RaftID: r.rec.RaftID, OnFailure: func(error) {}, Logger: log, RaftLogger: raftLogger(log),
 	})

@@ -61,6 +61,33 @@ func TestRecoverOneNodeOfThree(t *testing.T) {
 	})
 }
 
+// A node that has voted to form a cluster receives entries before it stores its membership, and may crash in between.
+func TestRecoverANodeThatHasStoredOnlyItsVote(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		left := c.leader()
+		old := left.ClusterID()
+		left.commit("before")
+		left.stop()
+		if err := left.identity.change(func(rec *identityRecord) error {
+			rec.ClusterID, rec.Vote = "", &bootstrapVote{ClusterID: old, Servers: []Server{left.directory.self}}
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		left.recoverNode()
+		left.start()
+		c.leader().commit("after")
+		if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+			t.Errorf("the recovered node has %v, want [before after]", got)
+		}
+		if got := left.identity.get().RecoveredFrom; got != old {
+			t.Errorf("the cluster was recovered from %q, want %s", got, old)
+		}
+	})
+}
+
 func TestRecoverARemovedNode(t *testing.T) {
 	needAddressChanges(t)
 	t.Parallel()
