@@ -18,6 +18,10 @@ type Query struct {
 	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
 	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
 	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
+
+	// Route names what is called, such as a method and a path. One broken route can open the circuit breakers of all
+	// instances. So if no breaker admits a call with a route, the call still gets an instance where it is not known to fail.
+	Route string
 }
 
 // Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
@@ -59,7 +63,7 @@ func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
 // Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
 //
 // The first Acquire waits until the instances are known. It returns an error when ctx ends or, if ctx has no deadline,
-// when the source fails. Later calls neither wait nor use ctx.
+// when the source fails. Later calls do not wait.
 //
 // The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source has reported that,
 // [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all circuit breakers reject the call,
@@ -88,7 +92,7 @@ func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
 		view = c.viewOf(viewKey{cmp.Or(q.Zone, s.balancer.options.zone), q.Filter})
 	}
 	if s.balancer.options.breaker != nil {
-		return s.acquireWithBreakers(c, view, q, now)
+		return s.acquireWithBreakers(ctx, c, view, q, now)
 	}
 	var e *endpoint
 	if view.far == nil && view.near.picker != nil { // This is the usual case. It saves two function calls.

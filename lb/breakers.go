@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"context"
 	"math/rand/v2"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 
 // acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never
 // be probed.
-func (s *Service) acquireWithBreakers(c *candidates, view *view, q *Query, now time.Duration) (Call, error) {
+func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *view, q *Query, now time.Duration) (Call, error) {
 	if e := view.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
 		if call, err := s.tryBreaker(e, q, now); err == nil {
 			return call, nil
@@ -39,6 +40,9 @@ func (s *Service) acquireWithBreakers(c *candidates, view *view, q *Query, now t
 		}
 		rejection = err
 	}
+	if e := s.lastResort(ctx, view, q); e != nil {
+		return s.newCall(e, q, now, s.newPermit(breaker.Permit{}, q)), nil
+	}
 	return Call{}, s.noCandidate(c, view, rejection)
 }
 
@@ -48,12 +52,22 @@ func (s *Service) tryBreaker(e *endpoint, q *Query, now time.Duration) (Call, er
 	if err != nil {
 		return Call{}, err
 	}
-	permit := s.permits.Get().(*breaker.Permit)
-	*permit = p
 	if q.Stream && !q.Dial {
-		permit.SucceedAfter(FairTime)
+		p.SucceedAfter(FairTime)
 	}
-	return s.newCall(e, q, now, permit), nil
+	return s.newCall(e, q, now, s.newPermit(p, q)), nil
+}
+
+// permit is the permit of a circuit breaker with the route of its call. The permit is zero if the breaker was bypassed.
+type permit struct {
+	breaker.Permit
+	route string
+}
+
+func (s *Service) newPermit(p breaker.Permit, q *Query) *permit {
+	reused := s.permits.Get().(*permit)
+	*reused = permit{p, q.Route}
+	return reused
 }
 
 // rejection returns the error of an open circuit breaker.

@@ -80,7 +80,8 @@ type endpoint struct {
 	id                  string
 	breaker             *breaker.Breaker // can be nil
 	consecutiveFailures atomic.Int32
-	lastFailure         atomic.Pointer[error] // can be nil
+	lastFailure         atomic.Pointer[error]        // can be nil
+	failedRoutes        atomic.Pointer[failedRoutes] // nil if the last call did not fail
 
 	// For ejection, in the current interval.
 	calls, failures atomic.Int64
@@ -95,8 +96,6 @@ type endpoint struct {
 	ejectedInInterval bool // for at least a part of the current interval
 
 	lastCalls, lastFailures int64 // in the last interval
-
-	_ [8]byte // cache-line padding
 }
 
 func (s *Service) newEndpoint(id string) *endpoint {

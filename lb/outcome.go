@@ -59,7 +59,7 @@ type Call struct {
 	service  *Service
 	endpoint *endpoint
 	progress progress
-	permit   *breaker.Permit // nil without a circuit breaker
+	permit   *permit // nil without a circuit breaker
 }
 
 // progress tells in one word how far a call is. If it is positive, the call has waited for its response since the time
@@ -83,7 +83,7 @@ func (p progress) latency(now time.Duration) time.Duration {
 }
 
 // newCall counts a call to an endpoint.
-func (s *Service) newCall(e *endpoint, q *Query, now time.Duration, permit *breaker.Permit) Call {
+func (s *Service) newCall(e *endpoint, q *Query, now time.Duration, permit *permit) Call {
 	c := Call{service: s, endpoint: e, progress: progress(now) + 1, permit: permit}
 	if q.Stream {
 		c.progress = streaming
@@ -182,8 +182,10 @@ func (c *Call) count(o *Outcome, p progress) {
 	if c.permit != nil {
 		switch r {
 		case Failure:
+			e.recordFailure(c.permit.route, o.Result == Expired, p.latency(now))
 			c.permit.Fail(o.Err)
 		case Success, ServerError:
+			e.forgetFailures()
 			c.permit.Report(breaker.Success)
 		default:
 			c.permit.Report(breaker.Neutral)

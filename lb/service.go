@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
@@ -27,7 +26,7 @@ type Service struct {
 	candidates atomic.Pointer[candidates] // nil if the service is not watched
 	used       atomic.Bool                // since the last idle check
 	wake       chan struct{}              // wakes the maintenance loop
-	permits    sync.Pool                  // of *breaker.Permit
+	permits    sync.Pool                  // of *permit
 	inFlight   padded[inFlight]           // calls of the whole service, if the strategy needs them
 
 	mu      sync.Mutex
@@ -65,7 +64,7 @@ func newService(b *Balancer, name string) *Service {
 	s := &Service{balancer: b, name: name, strategy: b.strategy, wake: make(chan struct{}, 1)}
 	s.usesResults = s.strategy.measures || b.options.ejection != nil || b.options.breaker != nil
 	s.countsCalls = s.usesResults || s.strategy.countsInFlight
-	s.permits.New = func() any { return new(breaker.Permit) }
+	s.permits.New = func() any { return new(permit) }
 	return s
 }
 
