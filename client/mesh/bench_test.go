@@ -1,73 +1,77 @@
+//go:build unix
+
 package mesh
 
 import (
-	"bufio"
 	"context"
 	"io"
-	"net"
 	"net/http"
+	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/registry"
 )
 
-// pipeTransport returns a transport whose connections lead to a server in memory.
-func pipeTransport() *http.Transport {
-	return &http.Transport{MaxIdleConnsPerHost: 16, DialContext: func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		go func() {
-			defer far.Close()
-			in := bufio.NewReader(far)
-			for {
-				r, err := http.ReadRequest(in)
-				if err != nil {
-					return
-				}
-				_, _ = io.Copy(io.Discard, r.Body)
-				if _, err := io.WriteString(far, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"); err != nil {
-					return
-				}
-			}
-		}()
-		return near, nil
-	}}
-}
-
-// BenchmarkCall compares calls with those of net/http alone. There is no SDK of OpenTelemetry.
+// BenchmarkCall compares the CPU time of calls through the mesh with that of net/http alone, with the default options and
+// without an SDK of OpenTelemetry. Both call three instances over loopback. The instances run in this process, so their time is
+// included. The two clients take turns, so that other work on the machine affects both alike.
 func BenchmarkCall(b *testing.B) {
-	base := pipeTransport()
-	defer base.CloseIdleConnections()
-	reg := registry.New()
-	for _, id := range []string{"p1", "p2", "p3"} {
-		if _, err := reg.Register(registry.Instance{Service: "payments", ID: id, Address: "127.0.0.1", Port: 80}); err != nil {
-			b.Fatal(err)
-		}
+	const batch = 200
+	s := newTestService(b)
+	var urls []string
+	for range 3 {
+		urls = append(urls, s.serve(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			_, _ = io.WriteString(w, "ok")
+		}).URL+"/charge")
 	}
-	mesh := NewTransport(lb.Local(reg), WithBase(base))
+	plain, mesh := defaultBase(), NewTransport(lb.Local(s.registry))
+	defer plain.CloseIdleConnections()
 	defer mesh.Close()
-	hedged := NewTransport(lb.Local(reg), WithBase(base), WithHedging(Hedging{After: 1e9}))
-	defer hedged.Close()
-	for _, c := range []struct {
-		name, method string
-		transport    http.RoundTripper
-	}{
-		{"plain/GET", "GET", base}, {"mesh/GET", "GET", mesh}, {"hedged/GET", "GET", hedged},
-		{"plain/POST", "POST", base}, {"mesh/POST", "POST", mesh},
-	} {
-		b.Run(c.name, func(b *testing.B) {
-			b.ReportAllocs()
+	for _, method := range []string{"GET", "POST"} {
+		b.Run(method, func(b *testing.B) {
+			var plainTime, meshTime time.Duration
 			for b.Loop() {
-				r, _ := http.NewRequestWithContext(b.Context(), c.method, "http://payments/charge", nil)
-				resp, err := c.transport.RoundTrip(r)
-				if err != nil {
-					b.Fatal(err)
-				}
-				_, _ = io.Copy(io.Discard, resp.Body)
-				resp.Body.Close()
+				plainTime += measureCalls(b, plain, batch, method, urls...)
+				meshTime += measureCalls(b, mesh, batch, method, "http://payments/charge")
 			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64(plainTime)/float64(b.N*batch), "plain-cpu-ns/call")
+			b.ReportMetric(float64(meshTime)/float64(b.N*batch), "mesh-cpu-ns/call")
+			b.ReportMetric(float64(meshTime)/float64(plainTime), "mesh/plain")
 		})
 	}
+}
+
+// measureCalls returns the CPU time of the process for n calls with a deadline.
+func measureCalls(b *testing.B, transport http.RoundTripper, n int, method string, urls ...string) time.Duration {
+	client, before := &http.Client{Transport: transport}, cpuTime(b)
+	for i := range n {
+		var body io.Reader
+		if method == "POST" {
+			body = strings.NewReader(`{"amount":10}`)
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		req, _ := http.NewRequestWithContext(ctx, method, urls[i%len(urls)], body)
+		r, err := client.Do(req)
+		if err != nil {
+			b.Fatal(err)
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		r.Body.Close()
+		cancel()
+	}
+	return cpuTime(b) - before
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 // BenchmarkHandler compares a wrapped handler with a plain one.

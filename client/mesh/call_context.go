@@ -46,7 +46,8 @@ func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a context whose calls have only one try: they are neither retried nor hedged.
+// NoRetry returns a context whose calls have only one try: they are neither retried nor hedged. As in net/http, a GET
+// is still sent once more if its connection turns out to be closed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }

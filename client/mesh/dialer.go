@@ -1,9 +1,12 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -11,18 +14,13 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
-)
-
-const (
-	maxDials    = 4               // of one DialContext
-	dialTimeout = 3 * time.Second // for one instance
+	"github.com/musterhq/muster/registry"
 )
 
 // Dialer opens TCP connections to services by name, for databases, WebSockets and everything else that is not called
 // with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
 // reached is avoided by a circuit breaker. Its methods are safe for concurrent use.
 type Dialer struct {
-	names    names
 	balancer *lb.Balancer
 	dialer   net.Dialer
 }
@@ -36,14 +34,16 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	return &Dialer{names: names{source: source}, balancer: b}, nil
+	return &Dialer{balancer: b}, nil
 }
 
 // DialContext connects to an address, which is a host with or without a port. [WithServices] tells which hosts are
 // services by default. The port of a service has no effect, because the registry knows the port of each instance. Other
 // hosts, and other networks than TCP, are dialed like with [net.Dialer].
 //
-// If an instance can't be reached, DialContext tries up to three others. Its errors are those of [Transport.RoundTrip].
+// If an instance can't be reached, DialContext tries the others. If it is slow, its dial continues beside the next one.
+// The errors are those of [Transport.RoundTrip].
+//
 // The connection to a service has all methods of a [net.TCPConn]. It counts as open until it is closed, even if the
 // instance is removed from the registry.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -51,67 +51,80 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	if err != nil {
 		host = address
 	}
-	service := false
-	if strings.HasPrefix(network, "tcp") {
-		if service, err = d.names.isService(ctx, host); err != nil {
-			return nil, fmt.Errorf("mesh: %w", err)
-		}
-	}
-	if !service {
+	service, ok := serviceOfHost(host)
+	if !ok || !strings.HasPrefix(network, "tcp") {
 		return d.dialer.DialContext(ctx, network, address)
 	}
-	return d.dialService(ctx, network, host)
+	return d.dialService(ctx, network, service)
+}
+
+// dialResult is the result of a dial to an instance.
+type dialResult struct {
+	conn *serviceConn
+	err  *TryError
 }
 
 func (d *Dialer) dialService(ctx context.Context, network, service string) (net.Conn, error) {
-	s := d.balancer.Service(service)
+	ctx, cancel := context.WithCancel(ctx)
+	results, running := make(chan dialResult), 0
+	defer func() {
+		cancel()
+		for range running {
+			if r := <-results; r.conn != nil {
+				_ = r.conn.Close()
+			}
+		}
+	}()
 	o := callOptionsOf(ctx)
-	var tried lb.Tried
+	q := lb.Query{Tried: new(lb.Tried), Zone: o.zone, Filter: o.filter, Stream: true, Dial: true, Route: network}
 	var failed *TryError
-	for tries := 1; ; tries++ {
-		call, err := s.Acquire(ctx, lb.Query{Tried: &tried, Zone: o.zone, Filter: o.filter, Stream: true, Dial: true})
-		switch {
-		case err != nil && failed != nil:
+	for {
+		var slow <-chan time.Time
+		switch call, err := d.balancer.Service(service).Acquire(ctx, q); {
+		case err == nil:
+			q.Tried.Add(cmp.Or(call.Instance().ID, addressOf(call.Instance())))
+			running++
+			go func() { results <- d.dialInstance(ctx, network, call) }()
+			slow = time.After(slowAfter(ctx, time.Now(), slowConnection))
+		case running == 0 && failed != nil:
 			return nil, failed
-		case err != nil:
+		case running == 0:
 			return nil, fmt.Errorf("mesh: service %s: %w", service, err)
 		}
-		i := call.Instance()
-		address := net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
-		c, result, err := d.dialInstance(ctx, network, address)
-		if err == nil {
-			connection := &serviceConn{TCPConn: c, call: call}
-			connection.call.ResponseStarted(lb.Outcome{Result: lb.Success})
-			return connection, nil
-		}
-		call.Done(lb.Outcome{Result: result, Err: err})
-		tried.Add(i.ID)
-		failed = &TryError{Service: service, Instance: i.ID, Address: address, Tries: tries, Err: err}
-		if tries == maxDials || ctx.Err() != nil {
-			return nil, failed
+		select {
+		case <-slow:
+		case r := <-results:
+			running--
+			if r.conn != nil {
+				return r.conn, nil
+			}
+			failed = r.err
+			failed.Service, failed.Tries = service, q.Tried.Len()
+			if ctx.Err() != nil {
+				return nil, failed
+			}
 		}
 	}
 }
 
-// dialInstance connects to an instance. It uses at most half of the remaining time, so that another instance can be tried.
-func (d *Dialer) dialInstance(ctx context.Context, network, address string) (*net.TCPConn, lb.Result, error) {
-	start, limit := time.Now(), dialTimeout
-	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(end)/2)
+func (d *Dialer) dialInstance(ctx context.Context, network string, call lb.Call) dialResult {
+	start, address := time.Now(), addressOf(call.Instance())
+	conn, err := d.dialer.DialContext(ctx, network, address)
+	if err == nil {
+		c := &serviceConn{TCPConn: conn.(*net.TCPConn), call: call}
+		c.call.ResponseStarted(lb.Outcome{Result: lb.Success})
+		return dialResult{conn: c}
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	c, err := d.dialer.DialContext(ctx, network, address)
-	elapsed := time.Since(start) // The dial can notice the deadline before ctx does.
-	switch {
-	case err == nil:
-		return c.(*net.TCPConn), lb.Success, nil
-	case (ctx.Err() != nil || elapsed >= limit) && elapsed < lb.FairTime:
-		return nil, lb.Neutral, err // The caller had too little time to judge the instance.
-	default:
-		return nil, lb.Failure, err
+	result := lb.Failure
+	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+	if isLocal(err) || interrupted && time.Since(start) < lb.FairTime {
+		result = lb.Neutral
 	}
+	call.Done(lb.Outcome{Result: result, Err: err})
+	return dialResult{err: &TryError{Instance: call.Instance().ID, Address: address, Err: err}}
 }
+
+func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
 
 // Close stops watching the services. Later dials to services fail with [lb.ErrClosed]. Open connections stay open.
 func (d *Dialer) Close() error { return d.balancer.Close() }

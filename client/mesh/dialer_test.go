@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -124,8 +125,7 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 		timeout, waits time.Duration
 		state          lb.State
 	}{
-		{time.Minute, dialTimeout, lb.Open},
-		{4 * time.Second, 2 * time.Second, lb.Open},
+		{time.Minute, slowConnection, lb.Open},
 		{time.Second, time.Second / 2, lb.Ready},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -198,4 +198,28 @@ func TestShortDeadlineOfADialOpensNoBreaker(t *testing.T) {
 		t.Fatal("connected after the deadline")
 	}
 	dial(t, d, "payments")
+}
+
+// TestSlowDialContinues: each instance needs more than half of the time.
+func TestSlowDialContinues(t *testing.T) {
+	first, second := listen(t), listen(t)
+	defer first.Close()
+	defer second.Close()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestService(t)
+		s.register(first.Addr().String())
+		s.register(second.Addr().String())
+		d := s.dialer()
+		d.dialer.ControlContext = func(ctx context.Context, _, _ string, _ syscall.RawConn) error {
+			pause.For(ctx, 900*time.Millisecond)
+			return ctx.Err()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		c, err := d.DialContext(ctx, "tcp", "payments.service.muster:5432")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = c.Close()
+	})
 }

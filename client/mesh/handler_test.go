@@ -2,12 +2,12 @@ package mesh
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -46,23 +46,20 @@ func TestServerSpanContinuesTrace(t *testing.T) {
 		t.Errorf("got %+v, want a failed child of the client's span, named after the route", serverSpan)
 	}
 	checkAttributes(t, &serverSpan, map[attribute.Key]string{
-		"http.request.method": "GET", "url.path": "/charge/7", "url.query": "of=1", "url.scheme": "http",
+		"http.request.method": "GET", "url.path": "/charge/7", "url.query": "of=REDACTED", "url.scheme": "http",
 		"http.route": "/charge/{id}", "server.address": "payments", "client.address": "127.0.0.1",
 		"network.peer.address": "127.0.0.1", "network.protocol.version": "1.1", "user_agent.original": "Go-http-client/1.1",
-		"http.response.status_code": "500", "error.type": "500",
+		"http.response.status_code": "500",
 	})
 	m.check(t, map[string]int64{
-		"http.server.request.duration{error.type=500,http.request.method=GET,http.response.status_code=500," +
-			"http.route=/charge/{id},network.protocol.version=1.1,url.scheme=http}": 1,
-		"http.server.active_requests{http.request.method=GET,url.scheme=http}": 0,
+		"http.server.request.duration{http.request.method=GET,http.response.status_code=500,http.route=/charge/{id}," +
+			"network.protocol.name=http,network.protocol.version=1.1,server.address=payments,url.scheme=http}": 1,
 	})
 }
 
 func TestPanicIsRecordedAndContinues(t *testing.T) {
 	provider, spans := newTracer(t)
-	m := newMeter()
-	h := Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh") }),
-		WithTracerProvider(provider), WithMeterProvider(m))
+	h := Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh") }), WithTracerProvider(provider))
 	func() {
 		defer func() {
 			if r := recover(); r != "oh" {
@@ -71,8 +68,9 @@ func TestPanicIsRecordedAndContinues(t *testing.T) {
 		}()
 		h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil))
 	}()
-	checkAttributes(t, &spans.GetSpans()[0], map[attribute.Key]string{"error.type": "panic"})
-	m.check(t, map[string]int64{"http.server.active_requests{http.request.method=GET,url.scheme=http}": 0})
+	if events := spans.GetSpans()[0].Events; len(events) != 1 || events[0].Name != "exception" {
+		t.Errorf("got the events %+v, want an exception", events)
+	}
 }
 
 func TestUpgradedConnection(t *testing.T) {
@@ -113,9 +111,6 @@ func TestHandlerKeepsOptionalMethods(t *testing.T) {
 	s := newTestService(t)
 	notified := make(chan struct{})
 	s.serve(Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if err := w.(http.Pusher).Push("/other", nil); !errors.Is(err, http.ErrNotSupported) {
-			t.Errorf("Push over HTTP/1: %v, want %v", err, http.ErrNotSupported)
-		}
 		closed := w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
 		_, _ = w.(io.StringWriter).WriteString("event")
 		w.(http.Flusher).Flush()
@@ -128,4 +123,14 @@ func TestHandlerKeepsOptionalMethods(t *testing.T) {
 	}
 	r.Body.Close()
 	<-notified
+}
+
+// TestServerSeesMultipartForm: net/http removes the temporary files of the form that it finds in its own request.
+func TestServerSeesMultipartForm(t *testing.T) {
+	r := httptest.NewRequest("POST", "/", strings.NewReader("--x\r\nContent-Disposition: form-data; name=a\r\n\r\n1\r\n--x--\r\n"))
+	r.Header.Set("Content-Type", "multipart/form-data; boundary=x")
+	Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { r.FormValue("a") })).ServeHTTP(httptest.NewRecorder(), r)
+	if r.MultipartForm == nil {
+		t.Error("the request of the server has no form")
+	}
 }

@@ -2,18 +2,15 @@ package mesh
 
 import (
 	"cmp"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/musterhq/muster/lb"
 )
 
-// Hedging sends a call to another instance if the first one is slow, and uses the first response. Only calls that may
-// be sent more than once are hedged, and only if they have no trailer, and their body is empty or has GetBody. The budget
-// limits the additional tries.
+// Hedging sends a call to another instance if the first one is slow, and uses the first response with a status below 400.
+// Only calls that may be sent more than once are hedged, and only if they have no trailer, and their body is empty or has
+// GetBody. The budget limits the additional tries.
 type Hedging struct {
 	// After is the time to wait for a response before each additional try.
 	After time.Duration
@@ -26,119 +23,12 @@ type Hedging struct {
 	Max int
 }
 
-// delay returns the time before the next try. It returns false if the time is not known yet.
-func (h *Hedging) delay(l *latencies) (time.Duration, bool) {
+// delay returns the time before the next try. It returns never if the time is not known yet.
+func (h *Hedging) delay(l *latencies) time.Duration {
 	if l == nil {
-		return max(h.After, 1), true
+		return h.After
 	}
-	d := time.Duration(l.value.Load())
-	return max(d, h.After), d > 0
-}
-
-// hedge starts tries until one of them has a response that needs no retry, and cancels the others. It starts another try
-// after the delay of [Hedging], and when a try has used its share of the deadline. That try continues, because the request
-// may take as long on every instance.
-func (c *call) hedge() result {
-	results := make(chan result)
-	var tries []*try
-	start := func(pick func() (lb.Call, error)) error {
-		t, err := c.startTry(pick)
-		if err == nil {
-			tries = append(tries, t)
-			go func() { results <- t.send() }()
-		}
-		return err
-	}
-	if err := start(c.pick); err != nil {
-		return result{err: err}
-	}
-	running := 1
-	startAnother := func() bool {
-		if c.ctx.Err() != nil || !c.spendBudget() {
-			return false
-		}
-		if start(c.pickUntried) != nil {
-			c.service.budget.refund()
-			return false
-		}
-		running++
-		return true
-	}
-	var next <-chan time.Time
-	if c.hedging != nil {
-		if d, ok := c.hedging.delay(c.service.latencies); ok {
-			next = time.Tick(d)
-		}
-	}
-	share := c.share()
-	shareUsed := after(share)
-	var last result
-	for running > 0 {
-		select {
-		case r := <-results:
-			running--
-			if r.err == nil && r.response.StatusCode == http.StatusConflict && running > 0 && r.try != tries[0] {
-				// Servers respond like this while they work on an earlier try with the same idempotency key. Wait for that try.
-				r.try.bufferBody(r.response)
-				shareUsed = nil
-			} else if r.err == nil && !isRetryable(r.response) {
-				last.discard()
-				cancelOthers(tries, r.try, running, results)
-				return r
-			}
-			if r.response != nil || last.response == nil {
-				last.discard()
-				last = r
-			}
-			next = nil // The service fails rather than being slow. Retries handle that.
-		case <-next:
-			if len(tries) > cmp.Or(c.hedging.Max, 1) || !startAnother() {
-				next = nil
-			}
-		case <-shareUsed:
-			latest := tries[len(tries)-1]
-			if left := share - latest.timer.waited(); left > 0 { // An upload that makes progress does not hang.
-				shareUsed = after(left)
-			} else if startAnother() {
-				latest.overdue = true
-				c.retries++
-				share = c.share()
-				shareUsed = after(share)
-			}
-		}
-	}
-	return last
-}
-
-// after is like [time.After], but 0 means never.
-func after(d time.Duration) <-chan time.Time {
-	if d == 0 {
-		return nil
-	}
-	return time.After(d)
-}
-
-// cancelOthers cancels the tries that have lost. A try counts against its instance only if it has used its share of the
-// deadline and the winner has not.
-func cancelOthers(tries []*try, winner *try, running int, results <-chan result) {
-	for _, t := range tries {
-		switch {
-		case t == winner:
-		case t.overdue && !winner.overdue:
-			t.cancel(errTryTimeout)
-		default:
-			t.lost.Store(true)
-			t.cancel(errHedgeLost)
-		}
-	}
-	if running > 0 {
-		go func() {
-			for range running {
-				r := <-results
-				r.discard()
-			}
-		}()
-	}
+	return max(cmp.Or(time.Duration(l.value.Load()), never), h.After)
 }
 
 const (

@@ -180,18 +180,18 @@ func TestHedgingDelay(t *testing.T) {
 	h := Hedging{Percentile: 0.9, After: 5}
 	for i := range latencyUpdate - 1 {
 		l.add(time.Duration(i))
-		if _, ok := h.delay(l); ok {
+		if h.delay(l) != never {
 			t.Fatalf("the delay is known after %d response times", i+1)
 		}
 	}
 	l.add(latencyUpdate - 1)
-	if d, ok := h.delay(l); d != 28 || !ok {
-		t.Errorf("the 90th percentile of 0 to 31 is %d, %v", d, ok)
+	if d := h.delay(l); d != 28 {
+		t.Errorf("the 90th percentile of 0 to 31 is %d, want 28", d)
 	}
 	for range 2 * latencyWindow {
 		l.add(1)
 	}
-	if d, _ := h.delay(l); d != h.After {
+	if d := h.delay(l); d != h.After {
 		t.Errorf("the delay is %d, less than the minimum of %d", d, h.After)
 	}
 }

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/testutil"
@@ -56,6 +55,11 @@ func (s *testService) register(address string) string {
 		s.t.Fatal(err)
 	}
 	return id
+}
+
+func splitHostPort(address string) (string, int) {
+	at := netip.MustParseAddrPort(address)
+	return at.Addr().String(), int(at.Port())
 }
 
 func (s *testService) deregister(id string) {
@@ -214,11 +218,10 @@ func (s *testService) start(h http.Handler, p *protocol) *testServer {
 // serveInMemory adds an instance for each handler, for tests in virtual time without TLS. It returns the base transport
 // that reaches them. A dial to an instance with a nil handler blocks.
 func (s *testService) serveInMemory(p *protocol, handlers ...http.HandlerFunc) *http.Transport {
-	listeners := map[string]*bufconn.Listener{}
-	for n, h := range handlers {
-		address, l := "127.0.0.1:"+strconv.Itoa(n+1), bufconn.Listen(64<<10)
-		listeners[address] = l
-		s.register(address)
+	network := new(memnet.Network)
+	for _, h := range handlers {
+		l := network.Listen()
+		s.register(l.Addr().String())
 		server := &http.Server{Handler: h, Protocols: p.protocols}
 		if h != nil {
 			go func() { _ = server.Serve(l) }()
@@ -230,9 +233,7 @@ func (s *testService) serveInMemory(p *protocol, handlers ...http.HandlerFunc) *
 		})
 	}
 	base := p.base()
-	base.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
-		return listeners[address].DialContext(ctx)
-	}
+	base.DialContext = network.DialContext
 	return base
 }
 

@@ -20,31 +20,35 @@ import (
 type Option func(*options)
 
 type options struct {
-	strategy   string
-	balancing  []lb.Option
-	onChange   func(lb.Event)
-	serviceOf  func(*url.URL) (string, bool) // nil for the default
-	tryTimeout time.Duration
-	retries    int
-	budget     Budget
-	hedging    *Hedging
-	base       *http.Transport
-	tls        *tls.Config // nil for that of base
-	tracers    trace.TracerProvider
-	meters     metric.MeterProvider
-	propagator propagation.TextMapPropagator
+	strategy      string
+	balancing     []lb.Option
+	onChange      func(lb.Event)
+	serviceOf     func(*url.URL) (string, bool)
+	tryTimeout    time.Duration
+	retries       int
+	statusRetries int // of the retries
+	throttling    bool
+	budget        Budget
+	hedging       *Hedging
+	base          *http.Transport
+	tls           *tls.Config // nil for that of base
+	tracers       trace.TracerProvider
+	meters        metric.MeterProvider
+	propagator    propagation.TextMapPropagator
+	visibleQuery  []string
 }
 
 func newOptions(opts []Option) options {
-	o := options{strategy: lb.Strategies()[0], tryTimeout: 15 * time.Second, retries: 3}
+	o := options{strategy: lb.Strategies()[0], retries: 3, statusRetries: 1}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	o.base = cmp.Or(o.base, defaultBase())
 	o.tracers = cmp.Or(o.tracers, otel.GetTracerProvider())
 	o.meters = cmp.Or(o.meters, otel.GetMeterProvider())
-	if o.propagator == nil {
-		o.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
+	o.propagator = cmp.Or[propagation.TextMapPropagator](o.propagator, newDefaultPropagator())
+	if o.serviceOf == nil {
+		o.serviceOf = serviceOfURL
 	}
 	return o
 }
@@ -81,23 +85,30 @@ func WithBalancer(opts ...lb.Option) Option {
 // disable the metrics about these events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithServices sets the function that returns the service of a URL. If ok is false, the call goes directly to the host.
+// WithServices sets the function that returns the service of a URL. If ok is false, the call goes to the base transport.
 //
-// By default, each host is a service, with or without a port, unless it is an IP address or localhost, or ends with a
-// dot. A host with other dots, such as api.example.com, is a DNS name if the source has answered that there is no such
-// service, and has had none since the transport was created.
+// By default, a service is a host without a dot, such as payments, except for localhost and IP addresses; or a host of the
+// form NAME.service.muster, where NAME can have dots. The port has no effect.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout limits how long each try waits for the response headers. The default is 15 s; 0 means no limit.
+// WithTryTimeout limits how long each try waits for the response headers. The default is 0: only the context of
+// the call limits it.
 //
 // The time counts from the end of the request body. Before that, it limits how long the instance may take to accept the
 // connection or more of the body. Only the context of the call limits the wait for the caller's own data.
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = d } }
 
-// WithRetries limits the retries of a call. The default is 3.
-func WithRetries(n int) Option { return func(o *options) { o.retries = max(0, n) } }
+// WithRetries limits how often a call is sent again. The default is 3 times, but only once because of an error status: in a
+// chain of services, the retries of each multiply. Tries that were not sent do not count. With 0, a call has only one try.
+func WithRetries(n int) Option {
+	return func(o *options) { o.retries, o.statusRetries = max(0, n), n }
+}
+
+// WithThrottling drops calls with [ErrThrottled] while their service rejects more than half of all calls with status 429, or
+// with 503 and Retry-After. Do not use it for a service that rejects the calls of single users: it drops those of all.
+func WithThrottling() Option { return func(o *options) { o.throttling = true } }
 
 // WithBudget limits the retries and hedges of each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
@@ -105,11 +116,10 @@ func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 // WithHedging sends slow calls to a second instance, if they may be sent more than once.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
-// WithBase sets the transport whose dial functions, TLS configuration, limits and timeouts are used. Each instance gets
-// a copy, so the connection limits apply to each instance. The proxy is used only for hosts that are not services.
+// WithBase sets the transport for hosts that are not services. Each instance gets a copy of it without the proxy, so its
+// connection limits apply to each instance.
 //
-// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be copied. Unless
-// base.HTTP2.SendPingTimeout is set, pings close a dead connection after the timeout of a try, within 1.5 s to 30 s.
+// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be copied.
 func WithBase(base *http.Transport) Option { return func(o *options) { o.base = base } }
 
 // WithTLSConfig sets the TLS configuration for all https URLs, in place of that of the base transport. The certificate of
@@ -122,7 +132,13 @@ func WithTracerProvider(p trace.TracerProvider) Option { return func(o *options)
 // WithMeterProvider sets the provider for metrics. The default is the global provider of OpenTelemetry.
 func WithMeterProvider(p metric.MeterProvider) Option { return func(o *options) { o.meters = p } }
 
-// WithPropagator sets how trace contexts are passed to servers. The default is W3C trace context and baggage.
+// WithPropagator sets how trace contexts are passed to servers. The default is the global propagator of
+// OpenTelemetry, or W3C trace context and baggage if there is none.
 func WithPropagator(p propagation.TextMapPropagator) Option {
 	return func(o *options) { o.propagator = p }
+}
+
+// WithVisibleQuery names the query parameters whose values may appear in spans. The values of all others are redacted.
+func WithVisibleQuery(names ...string) Option {
+	return func(o *options) { o.visibleQuery = append(o.visibleQuery, names...) }
 }

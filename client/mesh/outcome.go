@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/lb"
@@ -15,24 +17,51 @@ type statusError string
 
 func (e statusError) Error() string { return "response with status " + string(e) }
 
+// isUnavailable reports whether a status says that the instance can't handle a request now. Another instance may.
+func isUnavailable(status int) bool {
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+}
+
 // resultOf returns what an error instead of a response says about the instance.
 func (t *try) resultOf(err error) lb.Result {
-	switch {
+	switch ended := t.call.ended(); {
 	case errors.Is(err, errRefused):
 		return lb.Rejected
 	case errors.Is(err, errTryTimeout) && t.call.options.tryTimeout != nil:
 		return lb.Expired // Like a deadline, the short timeout of one call must not open the breaker for all calls.
 	case errors.Is(err, errTryTimeout):
 		return lb.TimedOut
-	case t.lost.Load() || errors.Is(t.call.ctx.Err(), context.Canceled) || t.call.body.failed():
+	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
-	case t.request.Context().Err() == nil:
+	case ended == nil && t.sending.http2 && t.sending.wrote.Load() && !isNetworkError(err):
+		return lb.ServerError // The instance works, but has reset the stream of this request.
+	case ended == nil:
 		return lb.ByError
 	case t.body.blocked():
 		return lb.Neutral // The instance could not respond yet, because the caller had not provided the whole body.
 	default:
 		return lb.Expired
 	}
+}
+
+// isInvalid reports whether a try has failed because of its request. The errors of net/http have no types for that. But it
+// either rejects such a request before it asks for a connection, or fails to write it although the connection works.
+func (t *try) isInvalid(err error) bool {
+	if t.request.Context().Err() != nil || t.call.ended() != nil {
+		return false
+	}
+	return t.body.failed() || !t.sending.asked || t.sending.writeFailed() && !isNetworkError(err)
+}
+
+func isNetworkError(err error) bool {
+	_, ok := errors.AsType[*net.OpError](err)
+	return ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file descriptors.
+func isLocal(err error) bool {
+	_, wrongNetwork := errors.AsType[*net.AddrError](err)
+	return wrongNetwork || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
 // outcomeOf returns what a response says about the instance. It removes the load report from the headers: a report is
@@ -44,7 +73,7 @@ func outcomeOf(r *http.Response) lb.Outcome {
 	switch code := r.StatusCode; {
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
 		o.Result = lb.Rejected
-	case code == http.StatusBadGateway || code == http.StatusServiceUnavailable || code == http.StatusGatewayTimeout:
+	case isUnavailable(code):
 		o.Result = lb.Failure
 	case code == http.StatusNotImplemented || code == http.StatusHTTPVersionNotSupported:
 	case code >= http.StatusInternalServerError:
@@ -63,51 +92,4 @@ func (t *try) resultOfBody() lb.Result {
 		return lb.Neutral
 	}
 	return lb.ServerError
-}
-
-// end ends the try. Only the first call has an effect.
-func (t *try) end(err error, r lb.Result) {
-	t.once.Do(func() {
-		t.picked.Done(lb.Outcome{Err: err, Result: r})
-		t.call.transport.telemetry.endSpan(t, err)
-		t.pool.release()
-		t.cancel(nil)
-	})
-}
-
-// responseBody ends its try when it has been read or closed. The context of the try must not be canceled before.
-type responseBody struct {
-	io.ReadCloser
-	try *try
-}
-
-func (b *responseBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if err == io.EOF {
-		b.try.end(nil, lb.Neutral)
-	} else if err != nil {
-		b.try.end(err, b.try.resultOfBody())
-	}
-	return n, err
-}
-
-func (b *responseBody) Close() error {
-	err := b.ReadCloser.Close()
-	b.try.end(nil, lb.Neutral)
-	return err
-}
-
-// upgradedBody is the connection of a response with status 101.
-type upgradedBody struct {
-	io.ReadWriteCloser
-	try *try
-}
-
-// CloseWrite closes the sending side. A reverse proxy that does not find this method closes both sides.
-func (b *upgradedBody) CloseWrite() error { return closeWrite(b.ReadWriteCloser) }
-
-func (b *upgradedBody) Close() error {
-	err := b.ReadWriteCloser.Close()
-	b.try.end(nil, lb.Neutral)
-	return err
 }

@@ -219,7 +219,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	}{
 		"TLS":       {"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client"},
 		"status":    {"http://payments/", new(counter).respond(503), []Option{sensitiveBreaker}, breaker.ErrOpen, "status 503 Service Unavailable"},
-		"throttled": {"http://payments/", new(counter).respond(429), []Option{WithRetries(0)}, ErrThrottled, "429 Too Many Requests"},
+		"throttled": {"http://payments/", new(counter).respond(429), []Option{WithThrottling()}, ErrThrottled, "429 Too Many Requests"},
 		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 			[]Option{noBreaker, WithBudget(Budget{Floor: -1, Share: -1})}, io.EOF, "retry budget is exhausted"},
 	} {
@@ -240,5 +240,56 @@ func TestErrorsNameTheirCause(t *testing.T) {
 				t.Errorf("got %v, want %q", err, c.cause)
 			}
 		})
+	}
+}
+
+// TestMistakesOfTheCallerDoNotCount: the breaker would open at the first failure.
+func TestMistakesOfTheCallerDoNotCount(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, p *protocol) {
+		s := newTestService(t)
+		defer s.start(new(counter).respond(200), p).kill()
+		c := s.client(WithBase(p.base()), sensitiveBreaker)
+		mistakes := map[string]func(*http.Request){
+			"header":     func(r *http.Request) { r.Header.Set("Authorization", "token\n") },
+			"long body":  func(r *http.Request) { r.ContentLength = 1 },
+			"short body": func(r *http.Request) { r.ContentLength = 10 },
+			"query":      func(r *http.Request) { r.URL.RawQuery = "\n" },
+		}
+		if p.major == 2 { // Only the server notices the others.
+			delete(mistakes, "short body")
+			mistakes["query"] = func(r *http.Request) { r.Header.Set("Connection", "other") }
+		}
+		for name, change := range mistakes {
+			r, err := c.Do(newRequest(t, "PUT", p.url(), strings.NewReader("ten")))
+			checkResponse(t, r, err, 200, "200 ten")
+			wrong := newRequest(t, "PUT", p.url(), strings.NewReader("ten"))
+			change(wrong)
+			_, err = c.Do(wrong)
+			if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 {
+				t.Errorf("%s: got %v, want an error after one try", name, err)
+			}
+			c.Transport.(*Transport).endpoints(func(_ string, e *lb.Endpoint) {
+				if e.ConsecutiveFailures > 0 {
+					t.Errorf("%s counts as a failure of the instance: %v", name, e.LastFailure)
+				}
+			})
+		}
+	})
+}
+
+func TestInstanceThatFailsEveryCallOpensItsBreaker(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	s.serve(n.respond(502))
+	c := s.client(WithRetries(0))
+	var err error
+	for range 50 {
+		var r *http.Response
+		if r, err = c.Get("http://payments/"); err == nil {
+			r.Body.Close()
+		}
+	}
+	if !errors.Is(err, breaker.ErrOpen) || n.Load() != 10 {
+		t.Errorf("%d of 50 calls were sent, and the last got %v; want 10 and an open breaker", n.Load(), err)
 	}
 }

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -10,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -29,9 +29,11 @@ func endpointOf(service string, i *registry.Instance) endpoint {
 // pool holds the connections to one instance. Its transport dials the instance for every host. So the URL, the Host
 // header and the TLS server name can be those of the service.
 type pool struct {
+	endpoint  endpoint
 	address   string // host:port
 	transport *http.Transport
 	conns     connSet
+	responses atomic.Int64
 
 	mu      sync.Mutex
 	tries   int           // tries that have not ended
@@ -118,7 +120,7 @@ func (p *pools) acquire(e endpoint) *pool {
 	}
 	c := p.pools[e]
 	if c == nil {
-		c = &pool{address: net.JoinHostPort(e.address, strconv.Itoa(e.port))}
+		c = &pool{endpoint: e, address: net.JoinHostPort(e.address, strconv.Itoa(e.port))}
 		c.transport = newInstanceTransport(p.base, c.address, &c.conns)
 		p.pools[e] = c
 	}
@@ -150,6 +152,16 @@ func (p *pools) update(service string, instances []registry.Instance, watched bo
 		}
 	}
 	return idle
+}
+
+// replace lets later tries of an instance use new connections. Running tries keep theirs.
+func (p *pools) replace(c *pool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.pools[c.endpoint] == c {
+		delete(p.pools, c.endpoint)
+		c.remove()
+	}
 }
 
 func (p *pools) closeIdle() {
@@ -297,43 +309,16 @@ func detach(t *http.Transport) {
 	}
 }
 
-// The limits of how long an HTTP/2 connection may be silent before it gets a ping.
-const (
-	minPingInterval = 500 * time.Millisecond
-	maxPingInterval = 10 * time.Second
-)
-
-// newBase returns a copy of the base transport with the TLS configuration and HTTP/2 pings. The pings close a dead
-// connection after about timeout; 0 means the longest time. Without pings, calls would use the connection until TCP gives
-// up, because a canceled request does not close an HTTP/2 connection.
-func (o *options) newBase(timeout time.Duration) *http.Transport {
-	t := o.base.Clone()
-	if o.tls != nil {
-		t.TLSClientConfig = o.tls.Clone()
-	}
-	detach(t)
-	interval := maxPingInterval
-	if timeout > 0 {
-		interval = min(max(timeout/3, minPingInterval), maxPingInterval)
-	}
-	t.HTTP2 = cmp.Or(t.HTTP2, &http.HTTP2Config{})
-	if t.HTTP2.SendPingTimeout == 0 {
-		t.HTTP2.SendPingTimeout = interval
-		t.HTTP2.PingTimeout = cmp.Or(t.HTTP2.PingTimeout, 2*interval)
-	}
-	return t
-}
-
-// defaultBase returns a transport like [http.DefaultTransport], but with a shorter dial timeout and more idle
-// connections for each host: all calls to a service share a few instances.
+// defaultBase returns a transport like [http.DefaultTransport], but with more idle connections for each host: all calls to a
+// service share a few instances.
 func defaultBase() *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           (&net.Dialer{Timeout: 3 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
+		DialContext:           (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
 		ForceAttemptHTTP2:     true,
 		MaxIdleConnsPerHost:   128,
 		IdleConnTimeout:       90 * time.Second,
-		TLSHandshakeTimeout:   5 * time.Second,
+		TLSHandshakeTimeout:   10 * time.Second,
 		ExpectContinueTimeout: time.Second,
 	}
 }

@@ -328,8 +328,12 @@ func TestDeadHTTP2ConnectionIsReplaced(t *testing.T) {
 			return lossyConn{c, time.Now().Add(time.Second)}, err
 		}
 		c := s.client(WithBase(base), WithRetries(0))
+		c.Timeout = 2 * time.Second
 		get(t, c, 200, "200 ")
-		time.Sleep(16 * time.Second)
+		time.Sleep(2 * time.Second)
+		if _, err := post(t, c, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want DeadlineExceeded", err)
+		}
 		get(t, c, 200, "200 ")
 	})
 }

@@ -5,153 +5,167 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 )
 
-// errBodyReturned is what a try reads after it has returned the original body.
+// errBodyReturned is what a try reads if another try has the body.
 var errBodyReturned = errors.New("mesh: another try uses the request body")
 
-// requestBody gives each try of a call its own request body. The first try borrows the original body. Later tries get a
-// new one from GetBody. Without GetBody, they borrow the original again, as long as nothing of it has been read.
+// requestBody gives each try of a call its own request body. With GetBody, the first try gets the original, and later tries a
+// new one. Without it, all tries borrow the original, and the first that reads it keeps it.
 type requestBody struct {
-	getBody func() (io.ReadCloser, error) // can be nil
-	empty   bool
+	req *http.Request
 
-	mu       sync.Mutex
-	original io.ReadCloser // nil after it was closed
-	borrowed *borrowedBody // the last one
-	read     bool          // whether a try has started to read the original
-	broken   bool          // whether reading the original failed
-	done     bool          // whether the call starts no more tries
+	mu        sync.Mutex
+	taken     bool            // whether the original is closed, or belongs to one try
+	borrowers []*borrowedBody // those that may still read the original
+	done      bool            // whether the call starts no more tries
 }
 
-func newRequestBody(req *http.Request) *requestBody {
-	return &requestBody{original: req.Body, getBody: req.GetBody, empty: req.Body == nil || req.Body == http.NoBody}
-}
+func (b *requestBody) empty() bool { return b.req.Body == nil || b.req.Body == http.NoBody }
 
 // repeatable reports whether any number of tries can have a body, even at the same time.
-func (b *requestBody) repeatable() bool { return b.empty || b.getBody != nil }
-
-// available reports whether another try can have a body after the last one has ended.
-func (b *requestBody) available() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.repeatable() || !b.read
-}
+func (b *requestBody) repeatable() bool { return b.empty() || b.req.GetBody != nil }
 
 // next returns the body for the next try.
 func (b *requestBody) next() (io.ReadCloser, error) {
-	if b.empty {
-		return http.NoBody, nil
+	if b.empty() {
+		return b.req.Body, nil
 	}
 	b.mu.Lock()
-	if b.borrowed != nil && b.getBody != nil {
-		b.mu.Unlock() // GetBody may take long, and the first try must be able to read and close the original.
-		return b.getBody()
+	if b.req.GetBody == nil {
+		defer b.mu.Unlock()
+		borrowed := &borrowedBody{owner: b, original: b.req.Body}
+		b.borrowers = append(b.borrowers, borrowed)
+		return borrowed, nil
 	}
-	defer b.mu.Unlock()
-	if b.read || b.original == nil {
-		return nil, errBodyReturned
+	taken := b.taken
+	b.taken = true
+	b.mu.Unlock()
+	if taken {
+		return b.req.GetBody()
 	}
-	if b.borrowed != nil {
-		b.borrowed.returned = true
-	}
-	b.borrowed = &borrowedBody{owner: b}
-	return b.borrowed, nil
+	return b.req.Body, nil
 }
 
-// failed reports whether reading the caller's body failed. That says nothing about the instance.
-func (b *requestBody) failed() bool {
+// takeBack reports whether another try can have a body. If so, earlier tries can no longer begin to read the original.
+func (b *requestBody) takeBack() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.broken
+	b.borrowers = nil
+	return b.repeatable() || !b.taken
 }
 
-// close closes the original body, or lets the try that borrows it close it. The call must start no more tries.
+// close closes the original body, or leaves that to the last try that borrows it. The call must start no more tries.
 func (b *requestBody) close() {
-	if b.empty {
-		return
-	}
 	b.mu.Lock()
 	b.done = true
-	if b.borrowed == nil || b.borrowed.returned {
-		b.closeOriginalAndUnlock()
-	} else {
-		b.mu.Unlock()
-	}
-}
-
-// closeOriginalAndUnlock closes the original body without holding b.mu, because Close may take long.
-func (b *requestBody) closeOriginalAndUnlock() {
-	original := b.original
-	b.original = nil
+	unused := b.takeIfUnused()
 	b.mu.Unlock()
-	if original != nil {
-		_ = original.Close()
+	if unused && b.req.Body != nil {
+		_ = b.req.Body.Close()
 	}
 }
 
-// borrowedBody is the original body while one try uses it. Its Close closes the original only if no other try can use
-// it.
+// takeIfUnused reports whether no try can read the original any more. The caller must hold b.mu, and then close the original.
+func (b *requestBody) takeIfUnused() bool {
+	unused := !b.taken && b.done && len(b.borrowers) == 0
+	b.taken = b.taken || unused
+	return unused
+}
+
+// borrowedBody is the original body as one try sees it.
 type borrowedBody struct {
 	owner    *requestBody
-	returned bool // guarded by owner.mu
+	original io.ReadCloser
+	keeps    bool // whether it has begun to read; guarded by owner.mu
 }
 
 func (l *borrowedBody) Read(p []byte) (int, error) {
 	b := l.owner
 	b.mu.Lock()
-	if l.returned || b.original == nil {
-		b.mu.Unlock()
+	if !b.taken && slices.Contains(b.borrowers, l) {
+		b.taken, l.keeps = true, true
+	}
+	keeps := l.keeps
+	b.mu.Unlock()
+	if !keeps {
 		return 0, errBodyReturned
 	}
-	b.read = true
-	original := b.original
-	b.mu.Unlock()
-	n, err := original.Read(p)
-	if err != nil && err != io.EOF {
-		b.mu.Lock()
-		b.broken = !l.returned // Otherwise the read failed because the body was closed.
-		b.mu.Unlock()
-	}
-	return n, err
+	return l.original.Read(p)
 }
 
 func (l *borrowedBody) Close() error {
 	b := l.owner
 	b.mu.Lock()
-	if !l.returned && (b.read || b.done || b.getBody != nil) {
-		l.returned = true
-		b.closeOriginalAndUnlock()
-		return nil
-	}
-	l.returned = true
+	b.borrowers = slices.DeleteFunc(b.borrowers, func(other *borrowedBody) bool { return other == l })
+	last := l.keeps || b.takeIfUnused()
+	l.keeps = false
 	b.mu.Unlock()
+	if last {
+		return l.original.Close()
+	}
 	return nil
 }
 
-// tryBody closes a request body when the context of its try ends. Over HTTP/1, net/http waits for a pending Read even
-// if the context has ended, and Close unblocks the Read.
+// maxSmallBody is the length up to which a body with GetBody is not wrapped. net/http recognizes a body in memory by its type,
+// and then sends it in one packet with the headers.
+const maxSmallBody = 4 << 10
+
+// setBody sets the body of the request of a try. If GetBody has failed, reading the body returns that error.
+func (t *try) setBody(body io.ReadCloser, err error) {
+	r, getBody := t.request, t.request.GetBody
+	if err != nil {
+		body = io.NopCloser(errorReader{err})
+	} else if body == nil || body == http.NoBody || getBody != nil && r.ContentLength > 0 && r.ContentLength <= maxSmallBody {
+		r.Body = body
+		return
+	}
+	t.body = newTryBody(t, body)
+	r.Body = t.body
+	if getBody != nil { // for net/http to send the request again on another connection
+		r.GetBody = func() (io.ReadCloser, error) {
+			again, err := getBody()
+			if err != nil {
+				return nil, err
+			}
+			t.body = newTryBody(t, again)
+			return t.body, nil
+		}
+	}
+}
+
+// tryBody watches how net/http reads a request body, and closes it when the context of its try ends. Over HTTP/1, net/http
+// waits for a pending Read even if the context has ended, and Close unblocks the Read.
 type tryBody struct {
 	io.ReadCloser
+	timer   *tryTimer
 	stop    func() bool
 	reading atomic.Bool
 	cut     atomic.Bool // whether the body was closed during a Read
-	once    sync.Once
-	err     error
+	broken  atomic.Bool // whether a Read has failed before the body was closed
+	closed  atomic.Bool
 }
 
-func newTryBody(ctx context.Context, body io.ReadCloser) *tryBody {
-	b := &tryBody{ReadCloser: body}
-	b.stop = context.AfterFunc(ctx, func() { _ = b.close() })
+func newTryBody(t *try, body io.ReadCloser) *tryBody {
+	b := &tryBody{ReadCloser: body, timer: &t.timer}
+	b.stop = context.AfterFunc(t.request.Context(), func() { _ = b.close() })
 	return b
 }
 
+// Read restarts the timer of the try: net/http reads more only when it has sent the last part.
 func (b *tryBody) Read(p []byte) (int, error) {
+	b.timer.setPaused(true)
+	defer b.timer.setPaused(false)
 	b.reading.Store(true)
 	defer b.reading.Store(false)
-	return b.ReadCloser.Read(p)
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && err != io.EOF && !b.closed.Load() {
+		b.broken.Store(true)
+	}
+	return n, err
 }
 
 func (b *tryBody) Close() error {
@@ -160,12 +174,15 @@ func (b *tryBody) Close() error {
 }
 
 func (b *tryBody) close() error {
-	b.once.Do(func() {
-		b.cut.Store(b.reading.Load())
-		b.err = b.ReadCloser.Close()
-	})
-	return b.err
+	if b.closed.Swap(true) {
+		return nil
+	}
+	b.cut.Store(b.reading.Load())
+	return b.ReadCloser.Close()
 }
+
+// failed reports whether reading the caller's body failed. That says nothing about the instance.
+func (b *tryBody) failed() bool { return b != nil && b.broken.Load() }
 
 // blocked reports whether the try was waiting for the caller's data when its context ended.
 func (b *tryBody) blocked() bool { return b != nil && (b.cut.Load() || b.reading.Load()) }

@@ -12,7 +12,7 @@ import (
 )
 
 func newTestBody(r io.ReadCloser, getBody func() (io.ReadCloser, error)) *requestBody {
-	return newRequestBody(&http.Request{Body: r, GetBody: getBody})
+	return &requestBody{req: &http.Request{Body: r, GetBody: getBody}}
 }
 
 func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
@@ -20,7 +20,7 @@ func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
 	b := newTestBody(source, nil)
 	first, _ := b.next()
 	first.Close()
-	if source.closed.Load() || !b.available() {
+	if source.closed.Load() || !b.takeBack() {
 		t.Fatal("the original was closed with the first try")
 	}
 	second, err := b.next()
@@ -33,7 +33,7 @@ func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
 	if got, err := io.ReadAll(second); string(got) != "ten" || err != nil {
 		t.Errorf("got %q, %v, want the body ten", got, err)
 	}
-	if b.available() {
+	if b.takeBack() {
 		t.Error("a used body is available")
 	}
 	b.close()
@@ -107,8 +107,7 @@ func TestFailingBodyDoesNotCountAgainstInstance(t *testing.T) {
 
 func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 	source, feed := io.Pipe()
-	b := newTestBody(source, nil)
-	borrowed, _ := b.next()
+	borrowed := newTryBody(&try{request: new(http.Request)}, source)
 	read := make(chan error)
 	go func() {
 		_, _ = borrowed.Read(make([]byte, 1))
@@ -117,8 +116,8 @@ func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 	}()
 	_, _ = feed.Write([]byte("t"))
 	_ = borrowed.Close()
-	if err := <-read; err == nil || b.failed() {
-		t.Errorf("%v; counts as failure: %v, want an error that does not count", err, b.failed())
+	if err := <-read; err == nil || borrowed.failed() {
+		t.Errorf("%v; counts as failure: %v, want an error that does not count", err, borrowed.failed())
 	}
 }
 

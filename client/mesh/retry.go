@@ -1,15 +1,14 @@
 package mesh
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -35,21 +34,20 @@ type call struct {
 	service    *service
 	ctx        context.Context
 	req        *http.Request
-	body       *requestBody
+	body       requestBody
 	options    callOptions
 	idempotent bool // whether the request may be sent more than once
 	tryTimeout time.Duration
 	maxRetries int
 	hedging    *Hedging // can be nil
 
-	tried   lb.Tried      // instances that were tried in this round
-	round   int           // from 0
-	tries   int           // started tries
-	retries int           // tries after a failure, or after a try has used its share of the deadline
-	readyAt time.Time     // when an instance of this round accepts calls again, according to Retry-After
-	pause   time.Duration // before the next try
-
-	budgetExhausted bool // whether the budget has refused a retry
+	tried         lb.Tried     // instances that were tried in this round
+	round         int          // from 0
+	tries         int          // started tries, also those that were not sent
+	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
+	statusRetries int          // retries because of a status
+	readyAt       time.Time    // when an instance of this round accepts calls again, according to Retry-After
+	notRetried    error        // what has prevented a retry; can be nil
 }
 
 // result is the result of a try. If no instance could be called, try is nil.
@@ -58,10 +56,36 @@ type result struct {
 	response *http.Response
 	err      error
 	sent     bool // whether the instance may have received the request
+	invalid  bool // whether the request itself is wrong, so that it would fail at every instance
+}
+
+// rank orders results by how much they tell the caller.
+func (r result) rank() int {
+	switch {
+	case r.response != nil:
+		return 3
+	case r.sent || r.invalid:
+		return 2
+	case r.try != nil && !errors.Is(r.err, errLost):
+		return 1
+	default:
+		return 0
+	}
+}
+
+// better returns the result that tells more, or a if both tell the same. It closes the other one.
+func better(a, b result) result {
+	if b.rank() > a.rank() {
+		a, b = b, a
+	}
+	if b.response != nil {
+		b.response.Body.Close()
+	}
+	return a
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
-	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: newRequestBody(req)}
+	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{req: req}}
 	c.options = callOptionsOf(c.ctx)
 	c.idempotent = c.options.idempotent || isIdempotent(req)
 	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)
@@ -72,7 +96,6 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 }
 
 // isIdempotent reports whether a request has an idempotent method (RFC 9110, section 9.2.2) or an idempotency key.
-// These are the requests that net/http retries, too.
 func isIdempotent(req *http.Request) bool {
 	switch req.Method {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
@@ -81,120 +104,86 @@ func isIdempotent(req *http.Request) bool {
 	return len(req.Header["Idempotency-Key"]) > 0 || len(req.Header["X-Idempotency-Key"]) > 0
 }
 
-// isStream reports whether the response will be a stream: server-sent events, or an upgraded connection such as a
-// WebSocket.
-func isStream(req *http.Request) bool {
-	return req.Header.Get("Accept") == "text/event-stream" || len(req.Header["Upgrade"]) > 0
+// isStream reports whether the response will be a stream, such as server-sent events or a WebSocket.
+func (c *call) isStream() bool {
+	return c.options.stream || c.req.Header.Get("Accept") == "text/event-stream" || len(c.req.Header["Upgrade"]) > 0
 }
 
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
 	c.service.budget.addCall()
-	last := c.try()
-	for c.prepareRetry(&last) {
-		next := c.try()
-		if next.response == nil && last.response != nil || next.try == nil && last.try != nil {
-			break // The last result tells the caller more.
+	best := c.attempt()
+	for last := best; c.prepareRetry(last); {
+		if last = c.attempt(); errors.Is(last.err, breaker.ErrOpen) {
+			c.notRetried = last.err
 		}
-		last.discard()
-		last = next
+		best = better(last, best)
 	}
+	if best.response == nil {
+		return nil, c.errorOf(best)
+	}
+	best.response.Request = c.req.WithContext(context.WithValue(c.ctx, instanceKey{}, best.try.picked.Instance()))
+	return best.response, nil
+}
+
+func (c *call) errorOf(r result) error {
+	err := r.err
+	if c.ctx.Err() != nil && !errors.Is(err, c.ctx.Err()) && !errors.Is(err, context.Cause(c.ctx)) {
+		err = fmt.Errorf("%w, after a try failed: %w", context.Cause(c.ctx), err)
+	}
+	if c.notRetried != nil {
+		err = fmt.Errorf("%w (not retried: %w)", err, c.notRetried)
+	}
+	if r.try == nil {
+		return fmt.Errorf("mesh: service %s: %w", c.service.name, err)
+	}
+	return &TryError{Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address, Tries: c.tries, Err: err}
+}
+
+// prepareRetry decides whether to retry after a result, and waits until it is time for that.
+func (c *call) prepareRetry(r result) bool {
 	switch {
-	case last.response != nil:
-		last.response.Request = c.req.WithContext(context.WithValue(c.ctx, instanceKey{}, last.try.picked.Instance()))
-		return last.response, nil
-	case c.ctx.Err() != nil && !errors.Is(last.err, c.ctx.Err()):
-		last.err = fmt.Errorf("%w, after a try failed: %w", context.Cause(c.ctx), last.err)
-	}
-	if c.budgetExhausted {
-		last.err = fmt.Errorf("%w (not retried: the retry budget is exhausted)", last.err)
-	}
-	if last.try == nil {
-		return nil, fmt.Errorf("mesh: service %s: %w", c.service.name, last.err)
-	}
-	return nil, &TryError{
-		Service: c.service.name, Instance: last.try.picked.Instance().ID, Address: last.try.pool.address, Tries: c.tries,
-		Err: last.err,
-	}
-}
-
-func (r *result) discard() {
-	if r.response != nil {
-		r.response.Body.Close()
-	}
-}
-
-// try makes the next try, or several tries if the call is hedged.
-func (c *call) try() result {
-	if err := sleep(c.ctx, c.pause); err != nil {
-		return result{err: err}
-	}
-	c.pause = 0
-	// The caller sets the values of a trailer while the body is read. Only one try at a time can read them.
-	if c.idempotent && c.body.repeatable() && c.req.Trailer == nil && (c.hedging != nil || c.share() > 0) {
-		return c.hedge()
-	}
-	t, err := c.startTry(c.pick)
-	if err != nil {
-		return result{err: err}
-	}
-	// A request that must not be sent twice gives up its wait for a connection, but only if a retry can follow.
-	if share := c.share(); share > 0 && t.sending != nil && c.round+1 < maxRounds {
-		timer := time.AfterFunc(share, func() {
-			if !t.sending.sent() && c.spendBudget() {
-				t.cancel(errNotConnected)
-			}
-		})
-		defer timer.Stop()
-	}
-	return t.send()
-}
-
-// prepareRetry decides whether to retry after a result, and prepares the retry.
-func (c *call) prepareRetry(r *result) bool {
-	switch {
-	case r.try == nil: // No instance can be called.
+	case r.response != nil && !isUnavailable(r.response.StatusCode):
 		return false
-	case c.ctx.Err() != nil:
+	case r.try == nil || r.invalid || c.maxRetries == 0 || c.ended() != nil:
 		return false
-	case r.response != nil && !(isRetryable(r.response) && c.idempotent):
+	case !r.sent: // This was no load for the service, so the retry is free.
+		return c.body.takeBack()
+	case !c.idempotent || c.retriesLeft() <= 0:
 		return false
-	case r.err != nil && r.sent && !c.idempotent:
+	case r.response != nil && c.statusRetries >= c.transport.options.statusRetries:
 		return false
-	case c.retries >= c.maxRetries || !c.body.available():
+	case !c.body.takeBack():
+		return false
+	case !c.spendBudget():
+		c.notRetried = errors.New("the retry budget is exhausted")
 		return false
 	}
 	if r.response != nil {
-		wait := retryAfter(r.response)
-		if r.response.StatusCode != http.StatusTooManyRequests {
-			if at := time.Now().Add(wait); at.After(c.readyAt) {
-				c.readyAt = at // This applies to one instance, so another one can be called at once.
-			}
-		} else if c.pause = wait; wait > maxRetryAfter {
-			return false
+		c.statusRetries++
+		if at := time.Now().Add(retryAfter(r.response)); at.After(c.readyAt) {
+			c.readyAt = at // This applies to one instance, so another one can be called at once.
 		}
+		prefetch(r.response)
 	}
-	if spent := errors.Is(r.err, errNotConnected); !spent && !c.spendBudget() {
-		c.budgetExhausted = true
-		return false
-	}
-	c.retries++
-	if c.retries > 1 {
-		c.pause = max(c.pause, backoff(c.retries-1))
-	}
-	if r.response != nil {
-		r.try.bufferBody(r.response)
-	}
-	return true
+	n := int(c.retries.Add(1))
+	return n == 1 || c.sleep(backoff(n-1))
 }
 
-// isRetryable reports whether another instance may have a better response.
-func isRetryable(r *http.Response) bool {
-	switch r.StatusCode {
-	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return true
+func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
+
+// ended returns an error if the caller waits no longer. The timeout of an [http.Client] can close Request.Cancel just before the
+// context ends.
+func (c *call) ended() error {
+	if end, ok := c.ctx.Deadline(); ok && c.ctx.Err() == nil && time.Until(end) <= 0 {
+		return context.DeadlineExceeded
 	}
-	return false
+	select {
+	case <-c.req.Cancel: //nolint:staticcheck // It is deprecated, but net/http still uses it.
+		return cmp.Or(c.ctx.Err(), context.Canceled)
+	default:
+		return c.ctx.Err()
+	}
 }
 
 func (c *call) spendBudget() bool {
@@ -205,42 +194,25 @@ func (c *call) spendBudget() bool {
 	return ok
 }
 
-// startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
-func (c *call) startTry(pick func() (lb.Call, error)) (*try, error) {
-	if !c.service.throttle.admit() {
-		increment(c.ctx, c.transport.telemetry.throttles, c.service.name)
-		return nil, c.service.throttle.err()
-	}
-	t, err := c.newTry(pick)
-	if err != nil {
-		c.service.throttle.accepted()
-		return nil, err
-	}
-	c.tried.Add(t.picked.Instance().ID)
-	c.tries++
-	return t, nil
-}
-
 // pick chooses an instance that the call has not tried. If all were tried, a second round begins after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
 	if c.round+1 == maxRounds || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
-	wait := max(backoff(max(c.retries, 1)), time.Until(c.readyAt))
-	if wait > maxRetryAfter || sleep(c.ctx, wait) != nil {
+	wait := max(backoff(1), time.Until(c.readyAt))
+	if wait > maxRetryAfter || !c.sleep(wait) {
 		return picked, err
 	}
 	c.tried.Reset()
 	c.round++
-	c.readyAt = time.Time{}
 	return c.pickUntried()
 }
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
-		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter,
-		Tried: &c.tried, Stream: c.options.stream || isStream(c.req),
+		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tried: &c.tried, Stream: c.isStream(),
+		Route: c.req.Method + " " + c.req.URL.Scheme + " " + c.req.URL.Path,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err
@@ -265,42 +237,10 @@ func retryAfter(r *http.Response) time.Duration {
 	return max(0, time.Until(at))
 }
 
-// sleep returns an error at once if ctx would end during the pause.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
+// sleep returns false if the call ends during the pause, and does so at once if its deadline is too near.
+func (c *call) sleep(d time.Duration) bool {
+	if end, ok := c.ctx.Deadline(); ok && time.Until(end) <= d {
+		return false
 	}
-	if end, ok := ctx.Deadline(); ok && time.Until(end) <= d {
-		return context.DeadlineExceeded
-	}
-	if !pause.For(ctx, d) {
-		return context.Cause(ctx)
-	}
-	return nil
+	return pause.For(c.ctx, d)
 }
-
-const (
-	maxBufferedBody  = 4 << 10
-	bodyBufferPeriod = 100 * time.Millisecond
-)
-
-// bufferBody reads a short response body into memory. So the connection can be reused, and the try ends, while the call
-// retries. If the body does not arrive in time, reading it later returns an error.
-func (t *try) bufferBody(r *http.Response) {
-	if r.Body == http.NoBody || r.ContentLength < 0 || r.ContentLength > maxBufferedBody {
-		return
-	}
-	timer := time.AfterFunc(bodyBufferPeriod, func() { t.cancel(errTryTimeout) })
-	defer timer.Stop()
-	data, err := io.ReadAll(r.Body)
-	r.Body.Close()
-	body := io.Reader(bytes.NewReader(data))
-	if err != nil {
-		body = io.MultiReader(body, errorReader{err})
-	}
-	r.Body = io.NopCloser(body)
-}
-
-type errorReader struct{ err error }
-
-func (r errorReader) Read([]byte) (int, error) { return 0, r.err }

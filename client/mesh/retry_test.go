@@ -3,6 +3,7 @@ package mesh
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -12,7 +13,7 @@ import (
 )
 
 func TestRetryOnAnotherInstance(t *testing.T) {
-	for _, status := range []int{429, 502, 503, 504} {
+	for _, status := range []int{502, 503, 504} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			s := newTestService(t)
 			var bad, good counter
@@ -30,7 +31,7 @@ func TestRetryOnAnotherInstance(t *testing.T) {
 }
 
 func TestOtherResponsesAreNotRetried(t *testing.T) {
-	for _, status := range []int{201, 404, 500, 501} {
+	for _, status := range []int{201, 404, 429, 500, 501} {
 		s := newTestService(t)
 		var n counter
 		s.serve(n.respond(status))
@@ -138,11 +139,9 @@ func TestRetryAfterHeader(t *testing.T) {
 		status   int
 		min, max time.Duration
 	}{
-		"503, another instance is called at once":    {new(counter).respond(503, "Retry-After", "60"), 1, 200, 0, time.Second},
-		"503, the same instance is called later":     {new(counter).respond(503, "Retry-After", "1"), 0, 200, 900 * time.Millisecond, time.Minute},
-		"503, the time is too long":                  {new(counter).respond(503, "Retry-After", "60"), 0, 503, 0, time.Second},
-		"429, another instance is called later":      {new(counter).respond(429, "Retry-After", "1"), 1, 200, time.Second, time.Minute},
-		"429, the time is too long for any instance": {new(counter).respond(429, "Retry-After", "60"), 1, 429, 0, time.Second},
+		"503, another instance is called at once": {new(counter).respond(503, "Retry-After", "60"), 1, 200, 0, time.Second},
+		"503, the same instance is called later":  {new(counter).respond(503, "Retry-After", "1"), 0, 200, 900 * time.Millisecond, time.Minute},
+		"503, the time is too long":               {new(counter).respond(503, "Retry-After", "60"), 0, 503, 0, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -180,4 +179,87 @@ func TestRetryAfterFormats(t *testing.T) {
 			t.Errorf("%q is parsed as %v, want %v to %v", value, got, want[0], want[1])
 		}
 	}
+}
+
+func TestErrorStatusIsRetriedOnce(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	for range 4 {
+		s.serve(n.respond(503))
+	}
+	get(t, s.client(), 503, "503 ")
+	if n.Load() != 2 {
+		t.Errorf("%d tries, want 2", n.Load())
+	}
+}
+
+func TestUnsentTriesAreFree(t *testing.T) {
+	s := newTestService(t)
+	for range 8 {
+		s.refuse()
+	}
+	s.serve(new(counter).respond(200))
+	c := s.client(WithBudget(Budget{Share: -1, Floor: -1}), noBreaker)
+	for range 9 {
+		r, err := post(t, c, newStreamBody("ten"))
+		checkResponse(t, r, err, 200, "200 ten")
+	}
+}
+
+// TestEverySendingCounts: net/http would send a request again on each idle connection.
+func TestEverySendingCounts(t *testing.T) {
+	for retries, want := range map[int]int64{0: 2, 1: 2, 3: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newServiceInMemory(t)
+			var n counter
+			var broken atomic.Bool
+			for range 3 {
+				s.serve(delayed(time.Millisecond, func(http.ResponseWriter, *http.Request) {
+					if broken.Load() {
+						n.Add(1)
+						panic(http.ErrAbortHandler)
+					}
+				}))
+			}
+			c := s.client(WithRetries(retries))
+			step{Times: 30, Parallel: true}.repeat(func(int) { get(t, c, 200, "") })
+			broken.Store(true)
+			if _, err := c.Get("http://payments/"); err == nil || n.Load() != want {
+				t.Errorf("with %d retries: sent %d times, %v; want %d times and an error", retries, n.Load(), err, want)
+			}
+		})
+	}
+}
+
+// TestAllIdleConnectionsAreBroken: the instance has restarted, and the client learns that only when it uses a connection.
+func TestAllIdleConnectionsAreBroken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		s.serveConns(func(c net.Conn) {
+			readRequest(c)
+			time.Sleep(time.Millisecond)
+			fmt.Fprint(c, "HTTP/1.1 204 No Content\r\n\r\n")
+			readRequest(c)
+		})
+		c := s.client(WithBudget(Budget{Share: -1, Floor: -1}))
+		step{Times: 10, Parallel: true}.repeat(func(int) { get(t, c, 204, "") })
+		get(t, c, 204, "")
+	})
+}
+
+// TestLastResponseOutlastsTheDeadline: the retry hangs.
+func TestLastResponseOutlastsTheDeadline(t *testing.T) {
+	inVirtualTime(t, "chunked", func(t *testing.T, s *testService, p *protocol) {
+		var n counter
+		text := strings.Repeat("a", 10_000)
+		c := s.client(WithBase(s.serveInMemory(p, func(w http.ResponseWriter, _ *http.Request) {
+			if n.Add(1) > 1 {
+				time.Sleep(time.Minute)
+			}
+			w.WriteHeader(503)
+			fmt.Fprint(w, text)
+		})))
+		c.Timeout = time.Second
+		get(t, c, 503, text)
+	})
 }

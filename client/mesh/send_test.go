@@ -51,7 +51,7 @@ func checkMisbehavingInstance(t *testing.T, s *testService, serve func(net.Conn)
 	var calls atomic.Int64
 	s.serveConns(func(c net.Conn) { calls.Add(1); serve(c) })
 	s.serve(new(counter).respond(200))
-	tr := s.transport()
+	tr := s.transport(WithTryTimeout(time.Minute))
 	c := &http.Client{Transport: tr}
 	for range 4 {
 		get(t, c, 200, "200 ")

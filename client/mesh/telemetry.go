@@ -6,10 +6,12 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
@@ -36,12 +38,16 @@ const (
 // durationBuckets are in seconds, as recommended by the semantic conventions.
 var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10}
 
-// telemetry records the spans and metrics of a transport. Each try has a span; the call itself has none.
+// telemetry records the spans and metrics of a transport. Each try has a span, and so has a call without a try.
+//
+// The transport of otelhttp does not fit here: it records the values of query parameters, and hides CloseWrite of an upgraded
+// connection.
 type telemetry struct {
-	tracer     trace.Tracer
-	propagator propagation.TextMapPropagator
-	onChange   func(lb.Event)
-	unregister func() error
+	tracer       trace.Tracer
+	propagator   propagation.TextMapPropagator
+	visibleQuery []string
+	onChange     func(lb.Event)
+	unregister   func() error
 
 	duration                               metric.Float64Histogram
 	picks, rejected, exhausted, throttles  metric.Int64Counter
@@ -57,7 +63,7 @@ func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 		return c
 	}
 	t := &telemetry{
-		tracer: o.tracers.Tracer(scope), propagator: o.propagator, onChange: o.onChange,
+		tracer: o.tracers.Tracer(scope), propagator: o.propagator, visibleQuery: o.visibleQuery, onChange: o.onChange,
 		picks:               counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
 		rejected:            counter("breaker.rejected", "{pick}", "Attempts that found only open circuit breakers."),
 		exhausted:           counter("retry.budget.exhausted", "{try}", "Retries and hedges that the budget did not allow."),
@@ -67,7 +73,8 @@ func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 		breakerStateChanges: counter("breaker.transitions", "{transition}", "New states of circuit breakers."),
 	}
 	var err error
-	t.duration, err = durationHistogram(meter, "http.client.request.duration", "Duration of HTTP client requests.")
+	t.duration, err = meter.Float64Histogram("http.client.request.duration", metric.WithUnit("s"),
+		metric.WithDescription("Duration of HTTP client requests."), metric.WithExplicitBucketBoundaries(durationBuckets...))
 	errs = append(errs, err)
 	gauge, err := meter.Int64ObservableGauge("lb.endpoints", metric.WithUnit("{endpoint}"),
 		metric.WithDescription("Known instances by state."))
@@ -136,66 +143,113 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 	}
 }
 
-// inject adds the trace context to the headers of a request.
-func (t *telemetry) inject(ctx context.Context, r *http.Request) {
+// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the program has set none.
+type defaultPropagator struct{ w3c propagation.TextMapPropagator }
+
+func newDefaultPropagator() defaultPropagator {
+	return defaultPropagator{propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})}
+}
+
+func (p defaultPropagator) current() propagation.TextMapPropagator {
+	if global := otel.GetTextMapPropagator(); len(global.Fields()) > 0 {
+		return global
+	}
+	return p.w3c
+}
+
+func (p defaultPropagator) Fields() []string { return p.current().Fields() }
+
+func (p defaultPropagator) Inject(ctx context.Context, c propagation.TextMapCarrier) {
+	p.current().Inject(ctx, c)
+}
+
+func (p defaultPropagator) Extract(ctx context.Context, c propagation.TextMapCarrier) context.Context {
+	return p.current().Extract(ctx, c)
+}
+
+// withTraceHeaders returns a copy of a request with a context and its trace headers.
+func (t *telemetry) withTraceHeaders(ctx context.Context, req *http.Request) *http.Request {
+	r := req.Clone(ctx)
+	r.Trailer = req.Trailer // The caller can set its values while the body is read.
 	if r.Header == nil {
 		r.Header = http.Header{}
 	}
 	t.propagator.Inject(ctx, propagation.HeaderCarrier(r.Header))
+	return r
 }
 
 // startSpan sets the attributes at the start, so that samplers can use them.
-func (t *telemetry) startSpan(ctx context.Context, try *try) context.Context {
-	r, i := try.call.req, try.picked.Instance()
-	attrs := make([]attribute.KeyValue, 0, 8)
-	attrs = append(attrs, semconv.ServerAddress(try.call.service.name), semconv.ServerPort(portOf(r.URL)),
-		semconv.URLFull(redactURL(r.URL)), semconv.NetworkPeerAddress(i.Address), semconv.NetworkPeerPort(i.Port))
-	attrs, name := appendMethod(attrs, r.Method)
-	if try.call.tries > 0 {
-		attrs = append(attrs, semconv.HTTPRequestResendCount(try.call.tries))
+func (t *telemetry) startSpan(ctx context.Context, r *http.Request, server string, start time.Time) (context.Context, trace.Span) {
+	method := methodAttribute(r.Method)
+	name, attrs := method.Value.AsString(), []attribute.KeyValue{
+		method, semconv.ServerAddress(server), semconv.ServerPort(portOf(r.URL)), semconv.URLFull(redactURL(r.URL, t.visibleQuery)),
 	}
-	try.start = time.Now()
-	ctx, try.span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient),
-		trace.WithTimestamp(try.start), trace.WithAttributes(attrs...))
+	if method == semconv.HTTPRequestMethodOther {
+		name, attrs = "HTTP", append(attrs, semconv.HTTPRequestMethodOriginal(r.Method))
+	}
+	return t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient), trace.WithTimestamp(start), trace.WithAttributes(attrs...))
+}
+
+// startTry starts the span of a try. earlier is the number of tries before it.
+func (t *telemetry) startTry(ctx context.Context, try *try, earlier int) context.Context {
+	ctx, try.span = t.startSpan(ctx, try.call.req, try.call.service.name, try.start)
+	if i := try.picked.Instance(); try.span.IsRecording() {
+		try.span.SetAttributes(semconv.NetworkPeerAddress(i.Address), semconv.NetworkPeerPort(i.Port))
+		if earlier > 0 {
+			try.span.SetAttributes(semconv.HTTPRequestResendCount(earlier))
+		}
+	}
 	return ctx
 }
 
-// endSpan ends the span of a try and records its duration.
-func (t *telemetry) endSpan(try *try, err error) {
-	now := time.Now()
-	failure := errorType(try.status, err)
-	if ctx := trace.ContextWithSpan(try.call.ctx, try.span); t.duration.Enabled(ctx) {
-		attrs := make([]attribute.KeyValue, 0, 6)
-		attrs = append(attrs, methodAttribute(try.request.Method),
-			semconv.ServerAddress(try.call.service.name), semconv.ServerPort(portOf(try.request.URL)))
-		attrs = appendResult(attrs, try.status, failure)
-		if try.status != 0 {
-			attrs = append(attrs, semconv.NetworkProtocolVersion(try.protocol))
-		}
-		t.duration.Record(ctx, now.Sub(try.start).Seconds(), metric.WithAttributes(attrs...))
+// endTry ends the span of a try and records its duration.
+func (t *telemetry) endTry(try *try, err error) {
+	if r := try.request; t.duration.Enabled(r.Context()) {
+		attrs := append(resultAttributes(try.response, err),
+			methodAttribute(r.Method), semconv.ServerAddress(try.call.service.name), semconv.ServerPort(portOf(r.URL)))
+		t.duration.Record(r.Context(), time.Since(try.start).Seconds(), metric.WithAttributes(attrs...))
 	}
-	if try.span.IsRecording() {
-		try.span.SetAttributes(appendResult(nil, try.status, failure)...)
-		if try.status != 0 {
-			try.span.SetAttributes(semconv.NetworkProtocolVersion(try.protocol))
-		}
-		switch {
-		case try.lost.Load():
-			try.span.AddEvent(errHedgeLost.Error())
-		case failure != "" && err != nil:
-			try.span.SetStatus(codes.Error, err.Error())
-		case failure != "":
-			try.span.SetStatus(codes.Error, "")
-		}
+	endSpan(try.span, try.response, err)
+}
+
+// endSpan ends a span. A response can have an error, too: that of its body.
+func endSpan(span trace.Span, response *http.Response, err error) {
+	defer span.End()
+	if !span.IsRecording() {
+		return
 	}
-	try.span.End(trace.WithTimestamp(now))
+	span.SetAttributes(resultAttributes(response, err)...)
+	switch {
+	case errors.Is(err, errLost):
+		span.AddEvent(errLost.Error())
+	case err != nil:
+		span.SetStatus(codes.Error, err.Error())
+	case response.StatusCode >= http.StatusBadRequest:
+		span.SetStatus(codes.Error, "")
+	}
+}
+
+func resultAttributes(r *http.Response, err error) (attrs []attribute.KeyValue) {
+	status := 0
+	if r != nil {
+		status = r.StatusCode
+		version := strings.TrimPrefix(r.Proto, "HTTP/")
+		if r.ProtoMajor >= 2 {
+			version = strconv.Itoa(r.ProtoMajor)
+		}
+		attrs = append(attrs, semconv.HTTPResponseStatusCode(status), semconv.NetworkProtocolVersion(version))
+	}
+	if failure := errorType(status, err); failure != "" {
+		attrs = append(attrs, semconv.ErrorTypeKey.String(failure))
+	}
+	return attrs
 }
 
 // errorType returns the attribute error.type of a failed request, which has a limited number of values. It returns an
 // empty string if the request did not fail or lost against another try.
 func errorType(status int, err error) string {
 	switch {
-	case errors.Is(err, errHedgeLost):
+	case errors.Is(err, errLost):
 		return ""
 	case errors.Is(err, context.Canceled):
 		return "canceled"
@@ -208,23 +262,6 @@ func errorType(status int, err error) string {
 	default:
 		return ""
 	}
-}
-
-// The functions below are shared with [Handler].
-
-func durationHistogram(meter metric.Meter, name, description string) (metric.Float64Histogram, error) {
-	return meter.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(description),
-		metric.WithExplicitBucketBoundaries(durationBuckets...))
-}
-
-func appendResult(attrs []attribute.KeyValue, status int, failure string) []attribute.KeyValue {
-	if status != 0 {
-		attrs = append(attrs, semconv.HTTPResponseStatusCode(status))
-	}
-	if failure != "" {
-		attrs = append(attrs, semconv.ErrorTypeKey.String(failure))
-	}
-	return attrs
 }
 
 // methodAttribute returns "_OTHER" for methods that the semantic conventions do not list.
@@ -240,15 +277,6 @@ func methodAttribute(method string) attribute.KeyValue {
 	return semconv.HTTPRequestMethodKey.String(method)
 }
 
-// appendMethod adds the attributes of a method and returns the name of the span.
-func appendMethod(attrs []attribute.KeyValue, method string) (_ []attribute.KeyValue, spanName string) {
-	a := methodAttribute(method)
-	if a == semconv.HTTPRequestMethodOther {
-		return append(attrs, a, semconv.HTTPRequestMethodOriginal(method)), "HTTP"
-	}
-	return append(attrs, a), a.Value.AsString()
-}
-
 func portOf(u *url.URL) int {
 	if port, err := strconv.Atoi(u.Port()); err == nil {
 		return port
@@ -259,48 +287,27 @@ func portOf(u *url.URL) int {
 	return 80
 }
 
-func protocolVersion(major, minor int) string {
-	if major >= 2 {
-		return strconv.Itoa(major)
-	}
-	return strconv.Itoa(major) + "." + strconv.Itoa(minor)
-}
-
 const redacted = "REDACTED"
 
-// redactURL returns a URL without credentials.
-func redactURL(u *url.URL) string {
-	query := redactQuery(u.RawQuery)
-	if u.User == nil && query == u.RawQuery {
-		return u.String()
-	}
+// redactURL returns a URL without credentials, fragment, and the values of query parameters that are not visible.
+func redactURL(u *url.URL, visible []string) string {
 	c := *u
-	c.RawQuery = query
+	c.RawQuery, c.Fragment = redactQuery(u.RawQuery, visible), ""
 	if c.User != nil {
 		c.User = url.UserPassword(redacted, redacted)
 	}
 	return c.String()
 }
 
-// redactQuery replaces the values that are credentials or signatures according to the semantic conventions.
-func redactQuery(query string) string {
+func redactQuery(query string, visible []string) string {
+	if query == "" {
+		return ""
+	}
 	parameters := strings.Split(query, "&")
 	for n, p := range parameters {
-		if key, _, ok := strings.Cut(p, "="); ok && isSecret(key) {
-			parameters[n] = key + "=" + redacted
+		if name, _, ok := strings.Cut(p, "="); ok && !slices.Contains(visible, name) {
+			parameters[n] = name + "=" + redacted
 		}
 	}
 	return strings.Join(parameters, "&")
-}
-
-func isSecret(key string) bool {
-	if plain, err := url.QueryUnescape(key); err == nil {
-		key = plain
-	}
-	switch key {
-	case "X-Amz-Signature", "X-Amz-Credential", "X-Amz-Security-Token", "X-Goog-Signature", "X-Goog-Credential", "sig",
-		"AWSAccessKeyId", "Signature":
-		return true
-	}
-	return false
 }

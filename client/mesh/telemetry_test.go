@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"runtime"
 	"slices"
@@ -13,8 +14,11 @@ import (
 	"testing"
 	"weak"
 
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
@@ -140,10 +144,9 @@ func TestCallMetrics(t *testing.T) {
 
 func TestRejectionMetrics(t *testing.T) {
 	s := newTestService(t)
-	s.serve(new(counter).respond(429))
-	s.serve(new(counter).respond(429))
+	s.serve(new(counter).respond(503, "Retry-After", "1"))
 	m := newMeter()
-	tr := s.transport(WithMeterProvider(m), WithBudget(Budget{Share: -1, Floor: -1}))
+	tr := s.transport(WithMeterProvider(m), WithThrottling(), WithBudget(Budget{Share: -1, Floor: -1}))
 	for range 50 {
 		if r, err := (&http.Client{Transport: tr}).Get("http://payments/"); err == nil {
 			r.Body.Close()
@@ -206,7 +209,7 @@ func TestEachTryHasASpan(t *testing.T) {
 		}
 		checkAttributes(t, &span, map[attribute.Key]string{
 			"http.request.method": "GET", "server.address": "payments", "server.port": "80",
-			"url.full":             "http://REDACTED:REDACTED@payments/charge?of=1",
+			"url.full":             "http://REDACTED:REDACTED@payments/charge?of=REDACTED",
 			"network.peer.address": "127.0.0.1", "http.response.status_code": "503", "error.type": "503",
 			"network.protocol.version": "1.1", "http.request.resend_count": []string{"", "1"}[n],
 		})
@@ -247,7 +250,7 @@ func TestErrorType(t *testing.T) {
 	}
 	checkAttributes(t, &spans.GetSpans()[0], map[attribute.Key]string{"error.type": "*net.OpError"})
 	for want, err := range map[string]error{
-		"canceled": &url.Error{Err: fmt.Errorf("%w", context.Canceled)}, "timeout": errTryTimeout, "": errHedgeLost,
+		"canceled": &url.Error{Err: fmt.Errorf("%w", context.Canceled)}, "timeout": errTryTimeout, "": errLost,
 		"*errors.errorString": errors.New("anything"),
 	} {
 		if got := errorType(0, err); got != want {
@@ -273,25 +276,16 @@ func TestUnknownMethod(t *testing.T) {
 
 func TestRedactURL(t *testing.T) {
 	for given, want := range map[string]string{
-		"http://payments":                                   "http://payments",
-		"http://payments/a?of=1&signature=2":                "http://payments/a?of=1&signature=2",
-		"http://ann@payments/a":                             "http://REDACTED:REDACTED@payments/a",
-		"http://ann:pw@payments/a?sig=s&b=%20+":             "http://REDACTED:REDACTED@payments/a?sig=REDACTED&b=%20+",
-		"http://payments/?sig=s":                            "http://payments/?sig=REDACTED",
-		"http://payments/?a&sig=&sig=t=u&sig#sig=f":         "http://payments/?a&sig=REDACTED&sig=REDACTED&sig#sig=f",
-		"http://payments/?X-Amz-Signature=s&X-Amz-Date=1":   "http://payments/?X-Amz-Signature=REDACTED&X-Amz-Date=1",
-		"http://payments/?X-Amz-Credential=a%2Fb&&x=1":      "http://payments/?X-Amz-Credential=REDACTED&&x=1",
-		"http://payments/?z=1&X-Amz-Security-Token=s":       "http://payments/?z=1&X-Amz-Security-Token=REDACTED",
-		"http://payments/?X-Goog-Signature=s":               "http://payments/?X-Goog-Signature=REDACTED",
-		"http://payments/?X-Goog-Credential=s":              "http://payments/?X-Goog-Credential=REDACTED",
-		"http://payments/?AWSAccessKeyId=s&Signature=t":     "http://payments/?AWSAccessKeyId=REDACTED&Signature=REDACTED",
-		"http://payments/?X%2DAmz-Signature=s&si%67=t&%zz=": "http://payments/?X%2DAmz-Signature=REDACTED&si%67=REDACTED&%zz=",
+		"http://payments":                       "http://payments",
+		"http://ann@payments/a#token":           "http://REDACTED:REDACTED@payments/a",
+		"http://ann:pw@payments/a?key=s&of=%20": "http://REDACTED:REDACTED@payments/a?key=REDACTED&of=%20",
+		"http://payments/?a&key=&&key=t=u&%zz=": "http://payments/?a&key=REDACTED&&key=REDACTED&%zz=REDACTED",
 	} {
 		u, err := url.Parse(given)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := redactURL(u); got != want {
+		if got := redactURL(u, []string{"of"}); got != want {
 			t.Errorf("%s is redacted as %s, want %s", given, got, want)
 		}
 		if u.String() != given {
@@ -303,16 +297,50 @@ func TestRedactURL(t *testing.T) {
 func TestSpansHaveNoSecrets(t *testing.T) {
 	provider, spans := newTracer(t)
 	s := newTestService(t)
-	server := serveHandler(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), WithTracerProvider(provider))
+	server := serveHandler(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), WithTracerProvider(provider), WithVisibleQuery("of"))
 	s.register(server.Listener.Addr().String())
 	r, err := s.client(WithTracerProvider(provider)).Get("http://ann:pw@payments/charge?sig=secret&of=1")
 	checkResponse(t, r, err, 200, "")
 	server.Close() // This waits for the span of the server.
 	for _, span := range spans.GetSpans() {
-		want := map[attribute.Key]string{"url.full": "http://REDACTED:REDACTED@payments/charge?sig=REDACTED&of=1"}
+		want := map[attribute.Key]string{"url.full": "http://REDACTED:REDACTED@payments/charge?sig=REDACTED&of=REDACTED"}
 		if span.SpanKind == trace.SpanKindServer {
 			want = map[attribute.Key]string{"url.query": "sig=REDACTED&of=1"}
 		}
 		checkAttributes(t, &span, want)
 	}
+}
+
+func TestCallWithoutATryHasASpan(t *testing.T) {
+	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, r.Header.Get("traceparent"))
+	}))
+	defer host.Close()
+	provider, spans := newTracer(t)
+	c := newTestService(t).client(WithTracerProvider(provider))
+	if _, err := c.Get("http://payments/"); err == nil {
+		t.Fatal("a call to an unknown service succeeded")
+	}
+	r, err := c.Get(host.URL + "?key=secret")
+	got := spans.GetSpans()
+	if len(got) != 2 || got[0].Status.Code != codes.Error || got[1].Status.Code != codes.Unset {
+		t.Fatalf("got %+v, want a span with an error and one without", got)
+	}
+	checkResponse(t, r, err, 200, fmt.Sprintf("00-%s-%s-01", got[1].SpanContext.TraceID(), got[1].SpanContext.SpanID()))
+	checkAttributes(t, &got[1], map[attribute.Key]string{"url.full": host.URL + "?key=REDACTED", "server.address": "127.0.0.1"})
+}
+
+// TestGlobalPropagatorIsUsed sets it after the transport was created.
+func TestGlobalPropagatorIsUsed(t *testing.T) {
+	s := newTestService(t)
+	s.serve(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Header.Get("traceparent"), r.Header.Get("baggage"))
+	})
+	provider, _ := newTracer(t)
+	c := s.client(WithTracerProvider(provider))
+	otel.SetTextMapPropagator(propagation.Baggage{})
+	defer otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator())
+	bag, _ := baggage.Parse("user=ann")
+	r, err := c.Do(newRequest(t, "GET", "http://payments/", nil).WithContext(baggage.ContextWithBaggage(t.Context(), bag)))
+	checkResponse(t, r, err, 200, "user=ann")
 }

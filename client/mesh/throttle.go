@@ -5,11 +5,13 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/lb"
 )
 
 const (
-	// throttleWindow is longer than the default timeout of a try, so that a rejection is compared with requests that
-	// were sent at the same time.
+	// throttleWindow is longer than most calls, so that a rejection is compared with requests that were sent at the
+	// same time.
 	throttleWindow = 30 * time.Second
 
 	// throttleFactor is how many requests are sent for each accepted one. With 2, the client notices soon when the
@@ -22,11 +24,11 @@ const (
 
 // throttle drops requests at the client while the service rejects many of them, because rejecting costs the service
 // something, too. It implements "client-side throttling" from the book Site Reliability Engineering: the probability to
-// drop a request is (requests - 2*accepted) / (requests + 1). It is safe for concurrent use.
+// drop a request is (requests - 2*accepted) / (requests + 1). It is safe for concurrent use. A nil throttle admits all.
 type throttle struct {
 	window *windowCounter
-	random func() float64         // from 0 to below 1
-	last   atomic.Pointer[string] // the status of the last rejection; nil if there was none
+	random func() float64        // from 0 to below 1
+	last   atomic.Pointer[error] // the last rejection; nil if there was none
 }
 
 func newThrottle() *throttle {
@@ -35,6 +37,9 @@ func newThrottle() *throttle {
 
 // admit reports whether to send a request. Dropped requests count as requests, too.
 func (t *throttle) admit() (ok bool) {
+	if t == nil {
+		return true
+	}
 	t.window.update(func(c windowCounts) windowCounts {
 		p := float64(c.calls-throttleFactor*c.accepted) / float64(c.calls+1)
 		ok = c.rejected < minRejections || p <= 0 || t.random() >= p
@@ -43,16 +48,19 @@ func (t *throttle) admit() (ok bool) {
 	return ok
 }
 
-// accepted counts the result of an admitted request. That includes failures: they were not caused by overload.
-func (t *throttle) accepted() { t.window.add(windowCounts{accepted: 1}) }
-
-// rejected counts an admitted request that the service has rejected with a status.
-func (t *throttle) rejected(status string) {
-	t.last.Store(&status)
-	t.window.add(windowCounts{rejected: 1})
+// count counts the result of an admitted request. Failures count as accepted: they were not caused by overload.
+func (t *throttle) count(o lb.Outcome) {
+	switch {
+	case t == nil:
+	case o.Result == lb.Rejected:
+		t.last.Store(new(o.Err))
+		t.window.add(windowCounts{rejected: 1})
+	default:
+		t.window.add(windowCounts{accepted: 1})
+	}
 }
 
 // err returns an [ErrThrottled] that names the last rejection. There is one if admit has returned false.
 func (t *throttle) err() error {
-	return fmt.Errorf("%w; the last response was %s", ErrThrottled, *t.last.Load())
+	return fmt.Errorf("%w; the last one: %v", ErrThrottled, *t.last.Load())
 }

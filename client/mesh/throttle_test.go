@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/lb"
 )
 
 func TestThrottleProbability(t *testing.T) {
@@ -20,9 +22,9 @@ func TestThrottleProbability(t *testing.T) {
 			for n := range step.accepted + step.rejected {
 				th.admit()
 				if n < step.accepted {
-					th.accepted()
+					th.count(lb.Outcome{})
 				} else {
-					th.rejected("429")
+					th.count(lb.Outcome{Result: lb.Rejected})
 				}
 			}
 			time.Sleep(step.wait)
@@ -40,7 +42,7 @@ func TestFewRejectionsDoNotThrottle(t *testing.T) {
 		if !th.admit() {
 			t.Fatal("a request was dropped")
 		}
-		th.rejected("429")
+		th.count(lb.Outcome{Result: lb.Rejected})
 	}
 	if th.admit() {
 		t.Error("no request was dropped")
@@ -56,10 +58,10 @@ func TestThrottleCountsSentRequests(t *testing.T) {
 		th.admit()
 	}
 	for range minRejections {
-		th.rejected("429")
+		th.count(lb.Outcome{Result: lb.Rejected})
 	}
 	for range 5 {
-		th.accepted()
+		th.count(lb.Outcome{})
 	}
 	if !th.admit() {
 		t.Error("a request was dropped after 10 requests, of which 5 were accepted")
@@ -74,7 +76,7 @@ func TestThrottling(t *testing.T) {
 	s := newTestService(t)
 	var n counter
 	s.serve(n.respond(429))
-	c := s.client(WithRetries(0))
+	c := s.client(WithThrottling())
 	throttled := 0
 	for range 300 {
 		r, err := c.Get("http://payments/")
@@ -92,7 +94,7 @@ func TestThrottling(t *testing.T) {
 func TestFailuresDoNotThrottle(t *testing.T) {
 	s := newTestService(t)
 	s.serve(new(counter).respond(500))
-	c := s.client(noBreaker)
+	c := s.client(WithThrottling())
 	for range 100 {
 		get(t, c, 500, "500 ")
 	}

@@ -17,7 +17,8 @@ import (
 
 // The errors of this package. Calls also return the errors of packages lb and registry.
 var (
-	// ErrThrottled means that a call was not sent because its service rejects too many calls.
+	// ErrThrottled means that a call was not sent because its service rejects too many calls; see
+	// [WithThrottling].
 	ErrThrottled = errors.New("not sent: the service rejects too many calls")
 
 	// ErrClosed means that the transport is closed.
@@ -60,7 +61,6 @@ func (e *TryError) Timeout() bool {
 // for concurrent use.
 type Transport struct {
 	options   options
-	names     names
 	balancer  *lb.Balancer
 	pools     *pools
 	direct    *http.Transport // for hosts that are not services
@@ -76,7 +76,7 @@ type service struct {
 	name      string
 	balancer  *lb.Service
 	budget    *retryBudget
-	throttle  *throttle
+	throttle  *throttle  // nil unless throttling is on
 	latencies *latencies // nil unless hedging uses a percentile
 }
 
@@ -96,7 +96,13 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	t := &Transport{options: o, names: names{source: source}, pools: newPools(o.newBase(o.tryTimeout)), direct: o.newBase(0)}
+	t := &Transport{options: o, direct: o.base}
+	if o.tls != nil {
+		t.direct = o.base.Clone()
+		t.direct.TLSClientConfig = o.tls.Clone()
+		detach(t.direct)
+	}
+	t.pools = newPools(t.direct.Clone())
 	t.recorder, _ = source.(traffic.Recorder)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.calledServices); err != nil {
@@ -127,37 +133,40 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL == nil {
 		return t.direct.RoundTrip(req) // returns the appropriate error
 	}
-	name, ok, err := t.serviceOf(req)
-	if err != nil {
-		closeBody(req)
-		return nil, fmt.Errorf("mesh: %w", err)
-	}
-	if !ok && req.URL.Scheme != "http" && req.URL.Scheme != "https" {
-		return t.options.base.RoundTrip(req) // A copy does not have the schemes of RegisterProtocol.
-	}
+	name, ok := t.options.serviceOf(req.URL)
 	if !ok {
-		return t.direct.RoundTrip(req)
+		return t.callHost(req)
 	}
 	c := newCall(t, t.service(name), req)
 	defer c.body.close()
-	if t.recorder != nil {
-		return c.runAndRecord(t.recorder)
-	}
-	return c.run()
-}
-
-// runAndRecord records a call as its caller sees it: with all tries, up to the header of the response.
-func (c *call) runAndRecord(recorder traffic.Recorder) (*http.Response, error) {
 	start := time.Now()
 	response, err := c.run()
-	if err != nil && errors.Is(c.ctx.Err(), context.Canceled) {
-		return nil, err
+	if c.tries == 0 { // Otherwise the tries have spans.
+		_, span := t.telemetry.startSpan(req.Context(), req, name, start)
+		endSpan(span, nil, err)
 	}
-	latency := time.Since(start)
-	if c.options.stream || isStream(c.req) {
-		latency = traffic.NotMeasured
+	if t.recorder != nil && (err == nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
+		latency := time.Since(start) // as the caller sees it: with all tries, up to the header of the response
+		if c.isStream() {
+			latency = traffic.NotMeasured
+		}
+		t.recorder.RecordCall(name, latency, err != nil || isFailure(response.StatusCode))
 	}
-	recorder.RecordCall(c.service.name, latency, err != nil || isFailure(response.StatusCode))
+	return response, err
+}
+
+// callHost passes a request for a host that is no service to the base transport. It adds only a span, which ends with the
+// response headers.
+func (t *Transport) callHost(req *http.Request) (*http.Response, error) {
+	if !isHTTP(req.URL) {
+		return t.options.base.RoundTrip(req) // A copy does not have the schemes of RegisterProtocol.
+	}
+	ctx, span := t.telemetry.startSpan(req.Context(), req, req.URL.Hostname(), time.Now())
+	response, err := t.direct.RoundTrip(t.telemetry.withTraceHeaders(ctx, req))
+	endSpan(span, response, err)
+	if err == nil {
+		response.Request = req
+	}
 	return response, err
 }
 
@@ -188,8 +197,9 @@ func (t *Transport) service(name string) *service {
 	if s, ok := t.services.Load(name); ok {
 		return s.(*service)
 	}
-	s := &service{
-		name: name, balancer: t.balancer.Service(name), budget: newRetryBudget(t.options.budget), throttle: newThrottle(),
+	s := &service{name: name, balancer: t.balancer.Service(name), budget: newRetryBudget(t.options.budget)}
+	if t.options.throttling {
+		s.throttle = newThrottle()
 	}
 	if h := t.options.hedging; h != nil && h.Percentile > 0 {
 		s.latencies = &latencies{percentile: h.Percentile}

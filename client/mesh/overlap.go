@@ -1,0 +1,259 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A try is slow if it has used half of the time until the deadline of its call, or has reached one of these limits.
+const (
+	slowConnection = time.Second
+	slowResponse   = 15 * time.Second
+
+	// minSlow is the shortest time after which a try is slow. A shorter delay is no sign that an instance hangs.
+	minSlow = 50 * time.Millisecond
+)
+
+// never is a delay that does not end.
+const never = time.Duration(1<<63 - 1)
+
+// slowAfter returns the time after which a try that began at start is slow.
+func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.Duration {
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, end.Sub(start)/2)
+	}
+	if limit < minSlow {
+		return never
+	}
+	return limit
+}
+
+// attempt is a try together with the tries that overlap it because it is slow. A slow try always continues, because every
+// instance may take as long.
+//
+// A try needs a turn to send its request, and takes it when it gets a connection. An attempt begins with one turn. So of
+// several tries that wait for a connection, only one is sent. A try that overlaps a slow response adds a turn.
+type attempt struct {
+	call    *call
+	results chan result
+	decided sync.WaitGroup
+
+	mu           sync.Mutex
+	added, taken int64 // turns
+
+	// Only overlap changes these.
+	running []*try
+	latest  *try
+	hedges  int
+	full    bool // whether no more tries start
+}
+
+// attempt makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
+func (c *call) attempt() result {
+	a := &attempt{call: c}
+	first, err := c.startTry(a, c.pick)
+	if err != nil {
+		return result{err: err}
+	}
+	a.latest = first
+	delay := min(a.connectDelay(), a.responseDelay(), a.hedgeDelay())
+	if delay == never {
+		return first.send()
+	}
+	var winner result
+	a.results = make(chan result, 1)
+	a.decided.Add(1)
+	timer := time.AfterFunc(delay, func() {
+		defer a.decided.Done()
+		a.running = []*try{first}
+		winner = a.overlap()
+	})
+	r := first.send()
+	if timer.Stop() {
+		return r
+	}
+	a.results <- r
+	a.decided.Wait()
+	return winner
+}
+
+// takeTurn gives a try the next turn, if one is free.
+func (a *attempt) takeTurn(t *try) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.taken > a.added {
+		return false
+	}
+	a.taken++
+	t.turn.Store(a.taken)
+	return true
+}
+
+func (a *attempt) addTurns(n int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.added += n
+}
+
+func (a *attempt) hasFreeTurn() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.taken <= a.added
+}
+
+// The three delays count from the start of the latest try. They return never if the call allows no such try. The caller sets
+// the values of a trailer while the body is read, so only one try at a time can read them.
+
+func (a *attempt) connectDelay() time.Duration {
+	if c := a.call; c.maxRetries > 0 && c.req.Trailer == nil {
+		return slowAfter(c.ctx, a.latest.start, slowConnection)
+	}
+	return never
+}
+
+func (a *attempt) responseDelay() time.Duration {
+	c := a.call
+	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
+	if safe && c.retriesLeft() > 0 && !c.options.stream && c.body.repeatable() && c.req.Trailer == nil {
+		return slowAfter(c.ctx, a.latest.start, slowResponse)
+	}
+	return never
+}
+
+func (a *attempt) hedgeDelay() time.Duration {
+	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.idempotent && c.body.repeatable() && c.req.Trailer == nil {
+		return c.hedging.delay(c.service.latencies)
+	}
+	return never
+}
+
+// overlap starts tries until the result of the attempt is known, and then cancels those that still run.
+func (a *attempt) overlap() result {
+	var best result
+	for {
+		var due <-chan time.Time
+		if wait := a.startIfDue(); wait != never {
+			due = time.After(wait)
+		}
+		select {
+		case <-due:
+		case r := <-a.results:
+			a.running = slices.DeleteFunc(a.running, func(t *try) bool { return t == r.try })
+			if isGood(r) || best.try == nil || r.try.turn.Load() < best.try.turn.Load() {
+				best = better(r, best)
+			} else {
+				best = better(best, r)
+			}
+			if a.decides(best) {
+				a.cancelOthers(best)
+				return best
+			}
+			if r.response != nil {
+				a.full = true // The service fails rather than being slow. Retries handle that.
+				prefetch(r.response)
+			}
+		}
+	}
+}
+
+func isGood(r result) bool { return r.response != nil && r.response.StatusCode < http.StatusBadRequest }
+
+// decides reports whether the best result so far is that of the attempt. An error status waits for earlier tries, because
+// it can be their effect: for example, they have deleted the resource, or hold its idempotency key.
+func (a *attempt) decides(best result) bool {
+	if isGood(best) {
+		return true
+	}
+	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), a.hasFreeTurn()
+	return !slices.ContainsFunc(a.running, func(t *try) bool {
+		turn := t.turn.Load()
+		if final {
+			return turn > 0 && turn < best.try.turn.Load()
+		}
+		return turn > 0 || free
+	})
+}
+
+// startIfDue starts another try if the latest one is slow or has failed to connect. It returns the time until the next check.
+func (a *attempt) startIfDue() time.Duration {
+	c := a.call
+	if a.full || c.ended() != nil {
+		return never
+	}
+	free, hedge := a.hasFreeTurn(), a.hedgeDelay()
+	slow := a.responseDelay()
+	if free {
+		slow = a.connectDelay()
+	}
+	switch waited, delay := time.Since(a.latest.start), min(slow, hedge); {
+	case delay == never:
+		return never
+	case free && !slices.Contains(a.running, a.latest):
+		a.start()
+	case waited < delay:
+		return delay - waited
+	case waited < slow:
+		a.hedges++
+		a.startWithTurn()
+	case free:
+		a.latest.slow = true
+		a.start()
+	default:
+		a.latest.slow = true
+		if a.startWithTurn() {
+			c.retries.Add(1)
+		}
+	}
+	return 0
+}
+
+// start starts a try at an instance that the call has not tried.
+func (a *attempt) start() bool {
+	t, err := a.call.startTry(a, a.call.pickUntried)
+	if err != nil {
+		a.full = true
+		return false
+	}
+	a.latest, a.running = t, append(a.running, t)
+	go func() { a.results <- t.send() }()
+	return true
+}
+
+// startWithTurn starts a try that is sent in addition to the earlier ones, if the budget allows that.
+func (a *attempt) startWithTurn() bool {
+	if !a.call.spendBudget() {
+		a.full = true
+		return false
+	}
+	a.addTurns(1)
+	if !a.start() {
+		a.addTurns(-1)
+		a.call.service.budget.refund()
+		return false
+	}
+	return true
+}
+
+// cancelOthers cancels the tries that have lost. A try counts against its instance only if it was slow and the winner was not.
+func (a *attempt) cancelOthers(winner result) {
+	for _, t := range a.running {
+		if t.slow && winner.response != nil && !winner.try.slow {
+			t.cancel(errTryTimeout)
+		} else {
+			t.cancel(errLost)
+		}
+	}
+	if running := len(a.running); running > 0 {
+		go func() {
+			for range running {
+				if r := <-a.results; r.response != nil {
+					r.response.Body.Close()
+				}
+			}
+		}()
+	}
+}
