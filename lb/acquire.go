@@ -89,7 +89,7 @@ func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
 	}
 	view := &c.home
 	if q.Zone != "" || q.Filter != "" {
-		view = c.viewOf(viewKey{cmp.Or(q.Zone, s.balancer.options.zone), q.Filter})
+		view = s.viewOf(c, viewKey{cmp.Or(q.Zone, s.balancer.options.zone), q.Filter})
 	}
 	if s.balancer.options.breaker != nil {
 		return s.acquireWithBreakers(ctx, c, view, q, now)

@@ -13,8 +13,7 @@ type candidates struct {
 	home    view
 	views   sync.Map // viewKey to *view: the other views that queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
-
-	newView func(viewKey) *view
+	session *session
 }
 
 // pool is a list of endpoints with the state of the strategy for them.
@@ -39,14 +38,8 @@ func (s *Service) publish(se *session, now time.Duration) {
 		e.updateWeight(now, &s.balancer.options)
 		se.slowStart = se.slowStart || e.slowStartBegan > 0
 	}
-	remaining := s.withoutEjected(se)
-	c := &candidates{ejected: len(se.members) - len(remaining)}
-	c.newView = func(key viewKey) *view {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.newView(se, remaining, key)
-	}
-	c.home = *s.newView(se, remaining, viewKey{zone: s.balancer.options.zone})
+	c := &candidates{ejected: s.updatePanic(se), session: se}
+	c.home = *s.newView(se, viewKey{zone: s.balancer.options.zone})
 	s.candidates.Store(c)
 }
 

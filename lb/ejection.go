@@ -155,21 +155,18 @@ func (s *Service) ejectBySuccessRate(se *session, now time.Duration) {
 	}
 }
 
-// withoutEjected returns the members that are not ejected. If too few of them could be called, it returns all members.
-func (s *Service) withoutEjected(se *session) []*endpoint {
-	remaining := make([]*endpoint, 0, len(se.members))
+// updatePanic decides whether ejections are ignored, because too few other members could be called. It returns the number
+// of ejections that have an effect.
+func (s *Service) updatePanic(se *session) (ejected int) {
 	available := 0
 	for _, e := range se.members {
 		if e.ejected {
-			continue
-		}
-		remaining = append(remaining, e)
-		if e.breaker == nil || e.breaker.State() != breaker.Open {
+			ejected++
+		} else if e.breaker == nil || e.breaker.State() != breaker.Open {
 			available++
 		}
 	}
-	panicking := len(remaining) < len(se.members) &&
-		float64(available) < s.balancer.options.panicThreshold*float64(len(se.members))
+	panicking := ejected > 0 && float64(available) < s.balancer.options.panicThreshold*float64(len(se.members))
 	if panicking != se.panicking {
 		se.panicking = panicking
 		kind := EventPanicEnded
@@ -179,7 +176,7 @@ func (s *Service) withoutEjected(se *session) []*endpoint {
 		s.addEvent(se, Event{Kind: kind})
 	}
 	if panicking {
-		return se.members
+		return 0
 	}
-	return remaining
+	return ejected
 }

@@ -47,10 +47,7 @@ func (s *Service) Endpoints() []Endpoint {
 		return nil
 	}
 	var list []Endpoint
-	for _, e := range s.session.endpoints {
-		if !e.healthy {
-			continue
-		}
+	for _, e := range s.session.healthy {
 		a := e.average()
 		list = append(list, Endpoint{
 			ID: e.id, Instance: e.instance.Load(), State: e.state(), InFlight: int(e.inFlight.calls()),

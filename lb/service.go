@@ -1,12 +1,10 @@
 package lb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,7 +48,9 @@ type session struct {
 	known     bool                 // whether the instances are known
 	err       error                // the last error of the source, if it has not answered since
 	endpoints map[string]*endpoint // all registered instances by ID
-	members   []*endpoint          // the healthy instances of the subset, sorted by ID
+	healthy   []*endpoint          // ranked for the subset, if there is one
+	home      []*endpoint          // the subset for calls without a filter
+	members   []*endpoint          // home, and the subsets of the filters that calls have used since the last change
 	emptyErr  error                // why there are no members
 
 	rotations   map[poolKey]*rotation
@@ -161,7 +161,7 @@ func (s *Service) updateMembers(se *session, instances []registry.Instance, empt
 	}
 	now, filter := s.balancer.now(), s.balancer.options.compiledFilter
 	endpoints := make(map[string]*endpoint, len(instances))
-	members := make([]*endpoint, 0, len(instances))
+	healthy := make([]*endpoint, 0, len(instances))
 	for n := range instances {
 		i := &instances[n]
 		id := endpointID(i)
@@ -182,12 +182,10 @@ func (s *Service) updateMembers(se *session, instances []registry.Instance, empt
 		if !wasHealthy && se.known && s.balancer.options.slowStart > 0 {
 			e.slowStartBegan = max(1, now)
 		}
-		members = append(members, e)
+		healthy = append(healthy, e)
 	}
-	members = subset(members, s.balancer.options.subsetSize, s.balancer.options.clientID)
-	slices.SortFunc(members, func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) })
-	for _, e := range members {
-		e.member = true
+	if s.balancer.options.subsetSize > 0 {
+		rank(healthy, s.balancer.options.clientID)
 	}
 	switch {
 	case len(instances) > 0:
@@ -195,7 +193,8 @@ func (s *Service) updateMembers(se *session, instances []registry.Instance, empt
 	case emptyErr == nil:
 		emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)
 	}
-	se.endpoints, se.members, se.emptyErr, se.err = endpoints, members, emptyErr, nil
+	se.endpoints, se.healthy, se.members, se.emptyErr, se.err = endpoints, healthy, nil, emptyErr, nil
+	se.home = s.subset(se, nil)
 	s.publish(se, now)
 	if !se.known {
 		se.known = true

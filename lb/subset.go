@@ -5,17 +5,34 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/rendezvous"
+	"github.com/musterhq/muster/registry"
 )
 
-// subset returns the size endpoints with the highest scores for a client.
-func subset(endpoints []*endpoint, size int, clientID string) []*endpoint {
-	if size <= 0 || len(endpoints) <= size {
-		return endpoints
-	}
+// rank sorts endpoints by their scores for a client, the highest first.
+func rank(endpoints []*endpoint, clientID string) {
 	client := rendezvous.Hash(clientID)
 	score := func(e *endpoint) uint64 { return rendezvous.Score(client, rendezvous.Hash(e.id)) }
 	slices.SortFunc(endpoints, func(a, b *endpoint) int {
 		return cmp.Or(cmp.Compare(score(b), score(a)), cmp.Compare(a.id, b.id))
 	})
-	return endpoints[:size]
+}
+
+// subset returns the best ranked endpoints that match a filter, which can be nil, sorted by ID. They become members.
+// The caller must hold s.mu.
+func (s *Service) subset(se *session, filter *registry.Filter) (list []*endpoint) {
+	size := cmp.Or(s.balancer.options.subsetSize, len(se.healthy))
+	for _, e := range se.healthy {
+		if len(list) < size && (filter == nil || filter.Match(e.instance.Load())) {
+			list = append(list, e)
+		}
+	}
+	slices.SortFunc(list, func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) })
+	for _, e := range list {
+		if !e.member {
+			e.member, se.members = true, append(se.members, e)
+			e.updateWeight(s.balancer.now(), &s.balancer.options)
+			s.wakeMaintenance() // Its ejection or its slow start may end before the next deadline.
+		}
+	}
+	return list
 }

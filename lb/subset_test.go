@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"pgregory.net/rapid"
 
@@ -50,4 +51,56 @@ func TestSubsetsCoverAllInstances(t *testing.T) {
 			t.Errorf("%s is in the subsets of %d of 300 clients, want about 100", i.ID, n)
 		}
 	}
+}
+
+func TestFilterOfACallHasItsOwnSubset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		list := instances(30)
+		for _, filter := range []string{`id == "i0000"`, `id == "i0001"`, `id matches "^i001"`, `id != "i0000"`} {
+			want := countCalls(t, newService(t, "round-robin", list, lb.WithSubset(3, "me"), lb.WithFilter(filter)), 30)
+			for _, strategy := range lb.Strategies() {
+				s := newService(t, strategy, list, lb.WithSubset(3, "me"))
+				for range 30 {
+					call, err := s.Acquire(t.Context(), lb.Query{Filter: filter})
+					if err != nil {
+						t.Fatalf("%s, %s: %v", strategy, filter, err)
+					}
+					if e := endpoints(s)[call.Instance().ID]; want[e.ID] == 0 || e.State != lb.Ready || e.Weight != 100 {
+						t.Fatalf("%s, %s: chose %+v, want a ready instance of %v with its weight", strategy, filter, e, want)
+					}
+					call.Done(lb.Outcome{})
+				}
+				synctest.Wait()
+				if calls := countCalls(t, s, 100); len(calls) > 3 {
+					t.Errorf("%s, %s: calls without the filter: %v, want 3 instances", strategy, filter, calls)
+				}
+			}
+		}
+	})
+}
+
+func TestInstanceInTheSubsetOfAFilterIsEjected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "round-robin", instances(30), lb.WithSubset(2, "me"), lb.WithEjection(lb.Ejection{ConsecutiveFailures: 3}))
+		acquire(t, s)
+		outside := slices.DeleteFunc(s.Endpoints(), func(e lb.Endpoint) bool { return e.State != lb.NotInSubset })
+		bad, good := outside[0].ID, outside[1].ID
+		failures := 0
+		for range 20 {
+			call, err := s.Acquire(t.Context(), lb.Query{Filter: fmt.Sprintf("id == %q or id == %q", bad, good)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var outcome lb.Outcome
+			if call.Instance().ID == bad {
+				outcome.Err = errDown
+				failures++
+			}
+			call.Done(outcome)
+			synctest.Wait()
+		}
+		if failures != 3 {
+			t.Errorf("%d calls failed, want 3", failures)
+		}
+	})
 }

@@ -3,6 +3,7 @@ package lb
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -24,9 +25,10 @@ type view struct {
 // elsewhere.
 const maxOverload = 1.4
 
-// newView returns a view of endpoints. Without instances in the zone, there is no preference. The caller must hold s.mu.
-func (s *Service) newView(se *session, endpoints []*endpoint, key viewKey) *view {
-	if len(se.members) == 0 {
+// newView returns the view for a key. Without instances in the zone, there is no preference. The caller must hold s.mu.
+func (s *Service) newView(se *session, key viewKey) *view {
+	endpoints := se.home
+	if len(endpoints) == 0 {
 		return &view{err: se.emptyErr}
 	}
 	if key.filter != "" {
@@ -34,12 +36,13 @@ func (s *Service) newView(se *session, endpoints []*endpoint, key viewKey) *view
 		if err != nil {
 			return &view{err: err}
 		}
-		if endpoints = matching(endpoints, filter); len(endpoints) == 0 {
-			endpoints = matching(se.members, filter) // An instance that is ejected is better than none.
-		}
-		if len(endpoints) == 0 {
+		if endpoints = s.subset(se, filter); len(endpoints) == 0 {
 			return &view{err: s.noHealthyInstances(se.endpoints, filter)}
 		}
+	}
+	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
+	if len(remaining) > 0 && !se.panicking { // An instance that is ejected is better than none.
+		endpoints = remaining
 	}
 	zone := key.zone
 	var near, far []*endpoint
@@ -69,20 +72,13 @@ func (s *Service) newView(se *session, endpoints []*endpoint, key viewKey) *view
 	return v
 }
 
-func matching(endpoints []*endpoint, filter *registry.Filter) (list []*endpoint) {
-	for _, e := range endpoints {
-		if filter.Match(e.instance.Load()) {
-			list = append(list, e)
-		}
-	}
-	return list
-}
-
-func (c *candidates) viewOf(key viewKey) *view {
+func (s *Service) viewOf(c *candidates, key viewKey) *view {
 	if v, ok := c.views.Load(key); ok {
 		return v.(*view)
 	}
-	v, _ := c.views.LoadOrStore(key, c.newView(key))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v, _ := c.views.LoadOrStore(key, s.newView(c.session, key))
 	return v.(*view)
 }
 
