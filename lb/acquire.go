@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/musterhq/muster/registry"
 )
 
 // Query holds the options of one call. The zero value has none.
@@ -73,15 +71,9 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 }
 
 func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
-	c := s.candidates.Load()
-	if c == nil {
-		var err error
-		if c, err = s.start(ctx); err != nil {
-			return Call{}, err
-		}
-	}
-	if !s.used.Load() { // A needless write would slow down other CPUs.
-		s.used.Store(true)
+	c, err := s.current(ctx)
+	if err != nil {
+		return Call{}, err
 	}
 	var now time.Duration
 	if s.usesResults {
@@ -107,32 +99,6 @@ func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
 		return Call{service: s, endpoint: e}, nil
 	}
 	return s.newCall(e, q, now, nil), nil
-}
-
-// selectInstance chooses an instance without counting a call or using a probe of a circuit breaker.
-func (s *Service) selectInstance(ctx context.Context) (*registry.Instance, error) {
-	c := s.candidates.Load()
-	if c == nil {
-		var err error
-		if c, err = s.start(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if !s.used.Load() {
-		s.used.Store(true)
-	}
-	var now time.Duration
-	if s.strategy.measures {
-		now = s.balancer.now()
-	}
-	e := c.home.pick("", nil, now, false)
-	if e == nil {
-		e = c.home.halfOpen()
-	}
-	if e == nil {
-		return nil, s.noCandidate(c, &c.home, c.home.rejection())
-	}
-	return e.instance.Load(), nil
 }
 
 func (s *Service) noCandidate(c *candidates, v *view, rejection error) error {

@@ -61,13 +61,26 @@ func (b *Balancer) Service(name string) *Service {
 	return s.(*Service)
 }
 
-// SelectInstance chooses an instance without counting a call. Its errors are those of [Service.Acquire].
+// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are those
+// of [Service.Acquire].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
-	i, err := b.Service(service).selectInstance(ctx)
+	s := b.Service(service)
+	c, err := s.current(ctx)
 	if err != nil {
 		return registry.Instance{}, err
 	}
-	return *i, nil
+	var now time.Duration
+	if s.strategy.measures {
+		now = b.now()
+	}
+	e := c.home.pick("", nil, now, false)
+	if e == nil {
+		e = c.home.halfOpen()
+	}
+	if e == nil {
+		return registry.Instance{}, s.noCandidate(c, &c.home, c.home.rejection())
+	}
+	return *e.instance.Load(), nil
 }
 
 // Pick chooses an instance for a call. The caller ends the call with done, which takes the error of the call. Further
@@ -103,19 +116,6 @@ func (b *Balancer) doneFunc(call Call) func(error) {
 		b.picks.Put(p)
 		call.Done(Outcome{Err: err})
 	}
-}
-
-// start runs functions in goroutines that [Balancer.Close] waits for. It returns false if the balancer is closed.
-func (b *Balancer) start(functions ...func()) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ctx.Err() != nil {
-		return false
-	}
-	for _, f := range functions {
-		b.running.Go(f)
-	}
-	return true
 }
 
 // Close stops all watches and waits for their goroutines. Running calls can still end, but no more instances are

@@ -43,21 +43,6 @@ func (e Ejection) withDefaults() Ejection {
 	return e
 }
 
-func (e Ejection) validate() error {
-	switch {
-	case e.Interval < 0 || e.Time < 0 || e.MaxTime < 0:
-		return invalid("WithEjection", "a duration is negative: use 0 for the default")
-	case e.MinCalls < 0 || e.MinInstances < 0:
-		return invalid("WithEjection", "a minimum is negative: use 0 for the default")
-	case !(e.MaxShare >= 0 && e.MaxShare <= 1):
-		return invalid("WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
-	case math.IsNaN(e.Deviations):
-		return invalid("WithEjection", "Deviations is not a number")
-	default:
-		return nil
-	}
-}
-
 func (e *endpoint) countForEjection(r Result) {
 	failed := r == Failure || r == ServerError
 	if failed || r == Success {

@@ -3,6 +3,7 @@ package lb
 import (
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -96,7 +97,7 @@ func (o *options) validate() error {
 	var errs []error
 	check := func(ok bool, option, problem string, args ...any) {
 		if !ok {
-			errs = append(errs, invalid(option, problem, args...))
+			errs = append(errs, fmt.Errorf("%w: %s: %s", ErrInvalid, option, fmt.Sprintf(problem, args...)))
 		}
 	}
 	if o.filter != "" {
@@ -111,8 +112,11 @@ func (o *options) validate() error {
 	check(o.aggression > 0, "WithSlowStart", "aggression %v is not positive: use 1 for linear growth", o.aggression)
 	check(o.panicThreshold >= 0 && o.panicThreshold <= 1, "WithPanicThreshold", "%v is not from 0 to 1", o.panicThreshold)
 	check(o.idleTimeout > 0, "WithIdleTimeout", "%v is not positive", o.idleTimeout)
-	if o.ejection != nil {
-		errs = append(errs, o.ejection.validate())
+	if e := o.ejection; e != nil {
+		check(min(e.Interval, e.Time, e.MaxTime) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
+		check(min(e.MinCalls, e.MinInstances) >= 0, "WithEjection", "a minimum is negative: use 0 for the default")
+		check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
+		check(!math.IsNaN(e.Deviations), "WithEjection", "Deviations is not a number")
 	}
 	if o.breaker != nil {
 		if err := o.breaker.Validate(); err != nil {
@@ -120,8 +124,4 @@ func (o *options) validate() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-func invalid(option, problem string, args ...any) error {
-	return fmt.Errorf("%w: %s: %s", ErrInvalid, option, fmt.Sprintf(problem, args...))
 }

@@ -68,6 +68,17 @@ func newService(b *Balancer, name string) *Service {
 	return s
 }
 
+// current returns the candidates for a call.
+func (s *Service) current(ctx context.Context) (*candidates, error) {
+	if !s.used.Load() { // A needless write would slow down other CPUs.
+		s.used.Store(true)
+	}
+	if c := s.candidates.Load(); c != nil {
+		return c, nil
+	}
+	return s.start(ctx)
+}
+
 // start watches the service, if it is not watched yet, and waits until its instances are known.
 func (s *Service) start(ctx context.Context) (*candidates, error) {
 	se := s.startSession()
@@ -81,10 +92,7 @@ func (s *Service) start(ctx context.Context) (*candidates, error) {
 	var cause error
 	select {
 	case <-se.ready:
-		if c := s.candidates.Load(); c != nil {
-			return c, nil
-		}
-		return nil, ErrClosed
+		return s.current(ctx)
 	case <-s.balancer.ctx.Done():
 		return nil, ErrClosed
 	case <-failed:
@@ -103,15 +111,18 @@ func (s *Service) startSession() *session {
 	if s.session != nil {
 		return s.session
 	}
+	s.balancer.mu.Lock()
+	defer s.balancer.mu.Unlock()
+	if s.balancer.ctx.Err() != nil {
+		return nil
+	}
 	se := &session{
 		ready: make(chan struct{}), failed: make(chan struct{}),
 		endpoints: map[string]*endpoint{}, rotations: map[poolKey]*rotation{},
 	}
 	se.ctx, se.cancel = context.WithCancel(s.balancer.ctx)
-	if !s.balancer.start(func() { s.follow(se) }, func() { s.maintain(se) }) {
-		se.cancel()
-		return nil
-	}
+	s.balancer.running.Go(func() { s.follow(se) })
+	s.balancer.running.Go(func() { s.maintain(se) })
 	s.session = se
 	return se
 }
