@@ -71,9 +71,12 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 }
 
 func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
-	c, err := s.current(ctx)
-	if err != nil {
-		return Call{}, err
+	c := s.candidates.Load()
+	if c == nil || c.next.Happened() || !s.used.Load() { // This test saves a function call.
+		var err error
+		if c, err = s.current(ctx); err != nil {
+			return Call{}, err
+		}
 	}
 	var now time.Duration
 	if s.usesResults {

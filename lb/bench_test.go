@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
 )
 
 // BenchmarkAcquire measures a choice and the end of the call. On a machine with other work, cpu-ns/op tells more than ns/op.
@@ -38,6 +39,19 @@ func BenchmarkAcquireBusy(b *testing.B) {
 			}
 			measureCalls(b, s)
 		})
+	}
+}
+
+// BenchmarkAcquireLocal includes the test whether the in-memory registry has changed.
+func BenchmarkAcquireLocal(b *testing.B) {
+	reg := registry.New()
+	for _, i := range instances(100) {
+		if _, err := reg.Register(i); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for _, strategy := range []string{"round-robin", "p2c", "adaptive"} {
+		b.Run(strategy, func(b *testing.B) { measureCalls(b, newBalancer(b, strategy, lb.Local(reg)).Service("payments")) })
 	}
 }
 

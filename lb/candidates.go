@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/registry"
 )
 
 // candidates are the endpoints that calls can use. They are immutable, except for the measurements of the endpoints.
@@ -14,6 +15,7 @@ type candidates struct {
 	views   sync.Map // viewKey to *view: the other views that queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
 	session *session
+	next    *registry.Change // makes the candidates outdated; nil without a [Snapshotter]
 }
 
 // pool is a list of endpoints with the state of the strategy for them.
@@ -38,7 +40,7 @@ func (s *Service) publish(se *session, now time.Duration) {
 		e.updateWeight(now, &s.balancer.options)
 		se.slowStart = se.slowStart || e.slowStartBegan > 0
 	}
-	c := &candidates{ejected: s.updatePanic(se), session: se}
+	c := &candidates{ejected: s.updatePanic(se), session: se, next: se.next}
 	c.home = *s.newView(se, viewKey{zone: s.balancer.options.zone})
 	s.candidates.Store(c)
 }

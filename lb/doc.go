@@ -13,6 +13,8 @@
 //   - [Service.Acquire], [Call.Done] and [Balancer.SelectInstance] allocate nothing. [Balancer.Pick] allocates once.
 //   - When a watch of the source is asked for the next snapshot, the last one is in use. Instances that it removed are no
 //     longer chosen.
+//   - With [Local], a call sees every change of the registry that has returned before it. The first calls after a change
+//     take a lock to update the candidates.
 //   - If the source fails, the last instances stay in use. If the source reports that there are none, the balancer has none.
 //   - A failing instance gets fewer calls with the default strategy, even if it fails faster than the others respond.
 //

@@ -66,3 +66,24 @@ func ExampleLoad_String() {
 	// endpoint-load-metrics: TEXT named_metrics.in_flight=4, named_metrics.latency=0.02
 	// true <nil>
 }
+
+// A choice sees each change of an in-memory registry at once.
+func ExampleLocal() {
+	reg := registry.New()
+	b, _ := lb.New("round-robin", lb.Local(reg))
+	defer b.Close()
+	choose := func() {
+		instance, err := b.SelectInstance(context.Background(), "payments")
+		fmt.Printf("%q, %v\n", instance.ID, err)
+	}
+
+	choose()
+	_, _ = reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080})
+	choose()
+	_ = reg.Deregister("payments", "p1")
+	choose()
+	// Output:
+	// "", service not found: "payments"
+	// "p1", <nil>
+	// "", service not found: "payments"
+}

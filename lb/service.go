@@ -47,6 +47,7 @@ type session struct {
 
 	known     bool                 // whether the instances are known
 	err       error                // the last error of the source, if it has not answered since
+	next      *registry.Change     // from the last snapshot of a [Snapshotter]
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one
 	home      []*endpoint          // the subset for calls without a filter
@@ -68,15 +69,24 @@ func newService(b *Balancer, name string) *Service {
 	return s
 }
 
-// current returns the candidates for a call.
+// current returns the candidates for a call. It updates them first if a [Snapshotter] has changed.
 func (s *Service) current(ctx context.Context) (*candidates, error) {
 	if !s.used.Load() { // A needless write would slow down other CPUs.
 		s.used.Store(true)
 	}
-	if c := s.candidates.Load(); c != nil {
-		return c, nil
+	c := s.candidates.Load()
+	if c != nil && c.next.Happened() {
+		s.mu.Lock()
+		if c = s.candidates.Load(); c != nil && c.next.Happened() { // Another call may have been faster.
+			s.updateMembers(c.session, nil, nil)
+			c = s.candidates.Load()
+		}
+		s.mu.Unlock()
 	}
-	return s.start(ctx)
+	if c == nil {
+		return s.start(ctx)
+	}
+	return c, nil
 }
 
 // start watches the service, if it is not watched yet, and waits until its instances are known.
@@ -139,36 +149,36 @@ func (s *Service) endSession(se *session) {
 func (s *Service) follow(se *session) {
 	for se.ctx.Err() == nil {
 		for snapshot, err := range Watch(se.ctx, s.balancer.source, s.name) {
-			if err == nil || isEmpty(err) {
-				s.updateMembers(se, snapshot.Instances, err)
-			} else {
-				s.sourceFailed(se, err)
-			}
+			s.apply(se, snapshot.Instances, err)
 		}
 		pause.For(se.ctx, pollInterval)
 	}
 }
 
-// sourceFailed records an error of the source. The instances stay in use.
-func (s *Service) sourceFailed(se *session, err error) {
-	if se.ctx.Err() != nil {
-		return
-	}
+// apply takes over what the watch has yielded. If the source has failed, the instances stay in use.
+func (s *Service) apply(se *session, instances []registry.Instance, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !se.known && se.err == nil {
-		close(se.failed)
+	switch {
+	case se.ctx.Err() != nil:
+	case err == nil || isEmpty(err):
+		s.updateMembers(se, instances, err)
+	default:
+		if !se.known && se.err == nil {
+			close(se.failed)
+		}
+		se.err = err
 	}
-	se.err = err
 }
 
 // updateMembers replaces the instances of the service. If there are none, calls fail with emptyErr or an error that
-// describes why.
+// describes why. A [Snapshotter] is asked for the instances, because those of the watch may be older than those that a call
+// has fetched. The caller must hold s.mu.
 func (s *Service) updateMembers(se *session, instances []registry.Instance, emptyErr error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.session != se {
-		return
+	if source, ok := s.balancer.source.(Snapshotter); ok {
+		if snapshot, next := source.Snapshot(s.name); next != nil {
+			instances, se.next = snapshot.Instances, next
+		}
 	}
 	now, filter := s.balancer.now(), s.balancer.options.compiledFilter
 	endpoints := make(map[string]*endpoint, len(instances))

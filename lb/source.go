@@ -30,6 +30,15 @@ type Watcher interface {
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 }
 
+// Snapshotter is an optional interface of a [Watcher] whose instances are in memory. With it, a call sees every change
+// that was made before it, without waiting for the watch.
+//
+// Snapshot is like [registry.Registry.Snapshot], and must neither block nor call the balancer. Its instances are used
+// without asking Discover. A nil change means that the source does not support it.
+type Snapshotter interface {
+	Snapshot(service string) (snapshot registry.Snapshot, next *registry.Change)
+}
+
 // pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
 const pollInterval = time.Second
 
@@ -113,15 +122,11 @@ func discovered(ctx context.Context, source Source, service string, snapshot []r
 	return instances
 }
 
-// Local returns a source that watches an in-memory registry.
+// Local returns a source for an in-memory registry. It is a [Watcher] and a [Snapshotter].
 func Local(reg *registry.Registry) Source { return local{reg} }
 
-type local struct{ registry *registry.Registry }
+type local struct{ *registry.Registry }
 
 func (l local) Discover(_ context.Context, service string) ([]registry.Instance, error) {
-	return l.registry.Discover(service)
-}
-
-func (l local) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
-	return l.registry.Watch(ctx, service)
+	return l.Registry.Discover(service)
 }

@@ -3,8 +3,10 @@ package lb_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -142,6 +144,83 @@ func TestErrorOfASourceWithoutInstancesEmptiesTheService(t *testing.T) {
 			if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
 				t.Errorf("%T: %v, want %v", source, err, registry.ErrNoHealthyInstances)
 			}
+		}
+	})
+}
+
+func TestLocalChangeIsSeenAtOnce(t *testing.T) {
+	reg := registry.New()
+	b := newBalancer(t, "round-robin", lb.Local(reg))
+	check := func(errOfChange error, wantID string, wantErr error) {
+		t.Helper()
+		if errOfChange != nil {
+			t.Fatal(errOfChange)
+		}
+		if i, err := b.SelectInstance(t.Context(), "payments"); i.ID != wantID || !errors.Is(err, wantErr) {
+			t.Fatalf("got %q, %v; want %q, %v", i.ID, err, wantID, wantErr)
+		}
+	}
+	check(nil, "", registry.ErrServiceNotFound)
+	for n := range 200 {
+		_, err := reg.Register(registry.Instance{Service: fmt.Sprint("other-", n), Address: "10.0.0.7", Port: 80})
+		check(err, "", registry.ErrServiceNotFound)
+		_, err = reg.Register(instance("a"))
+		check(err, "a", nil)
+		check(reg.ReportHealth("payments", "a", "", registry.Report{Status: registry.Unhealthy}), "", registry.ErrNoHealthyInstances)
+		check(reg.ReportHealth("payments", "a", "", registry.Report{Status: registry.Healthy}), "a", nil)
+		check(reg.Deregister("payments", "a"), "", registry.ErrServiceNotFound)
+	}
+}
+
+// Each goroutine changes its own instance, and asks for it with a filter. New balancers cover the first call, too.
+func TestConcurrentCallersSeeTheirLocalChanges(t *testing.T) {
+	for range 50 {
+		reg := newRegistry(t, "stays")
+		s := newBalancer(t, "p2c", lb.Local(reg)).Service("payments")
+		var wg sync.WaitGroup
+		for _, i := range instances(8) {
+			wg.Go(func() {
+				q := lb.Query{Filter: fmt.Sprintf("id == %q", i.ID)}
+				for range 5 {
+					_, _ = reg.Register(i)
+					if _, err := s.Acquire(t.Context(), q); err != nil {
+						t.Errorf("after Register: %v", err)
+					}
+					_ = reg.Deregister("payments", i.ID)
+					if _, err := s.Acquire(t.Context(), q); !errors.Is(err, registry.ErrNoHealthyInstances) {
+						t.Errorf("after Deregister: %v, want %v", err, registry.ErrNoHealthyInstances)
+					}
+				}
+			})
+		}
+		if wg.Wait(); t.Failed() {
+			return
+		}
+	}
+}
+
+func TestLocalChangeIsSeenInOnChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := newRegistry(t, "a")
+		var b *lb.Balancer
+		var chosen registry.Instance
+		b = newBalancer(t, "round-robin", lb.Local(reg), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}),
+			lb.WithOnChange(func(lb.Event) {
+				register(t, reg, "b")
+				chosen, _ = b.SelectInstance(t.Context(), "payments")
+			}))
+		failCalls(t, b.Service("payments"), "a", 1)
+		if chosen.ID != "b" {
+			t.Errorf("chose %q, want b", chosen.ID)
+		}
+	})
+}
+
+func TestLocalChoiceAllocatesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBalancer(t, "round-robin", lb.Local(newRegistry(t, "a")))
+		if n := testing.AllocsPerRun(1000, func() { _, _ = b.SelectInstance(t.Context(), "payments") }); n > 0 {
+			t.Errorf("%v allocations, want 0", n)
 		}
 	})
 }

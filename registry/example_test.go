@@ -109,3 +109,20 @@ func ExampleCompileFilter() {
 	// p3
 	// true
 }
+
+func ExampleRegistry_Snapshot() {
+	reg := registry.New()
+	snapshot, next := reg.Snapshot("payments")
+	fmt.Println(len(snapshot.Instances), next.Happened())
+
+	if _, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(next.Happened())
+	snapshot, next = reg.Snapshot("payments")
+	fmt.Println(len(snapshot.Instances), next.Happened())
+	// Output:
+	// 0 false
+	// true
+	// 1 false
+}

@@ -21,8 +21,8 @@ type Registry struct {
 // version is an immutable version of all services, or of the instances of one service.
 type version[T any] struct {
 	*iradix.Tree[T]
-	index   uint64
-	changed chan struct{} // closed after the next change that watchers see
+	index uint64
+	next  *Change // the next change that watchers see
 }
 
 // serviceVersion has the instances of a service by ID.
@@ -31,11 +31,11 @@ type serviceVersion = version[*Instance]
 // registryVersion has the services by name. None of them is empty.
 type registryVersion struct {
 	version[*serviceVersion]
-	added chan struct{} // closed after the next service was added
+	added *Change // the next addition of a service
 }
 
 func newVersion[T any]() *version[T] {
-	return &version[T]{Tree: iradix.New[T](), changed: make(chan struct{})}
+	return &version[T]{Tree: iradix.New[T](), next: newChange()}
 }
 
 // get returns the value of a key, or nil.
@@ -52,7 +52,7 @@ func (v *version[T]) all(yield func(T) bool) {
 // New returns an empty Registry.
 func New() *Registry {
 	r := &Registry{retained: retainedMaintenances{}}
-	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), make(chan struct{})})
+	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), newChange()})
 	return r
 }
 
@@ -147,15 +147,15 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	}
 
 	if old == nil || next == nil || old.ModifyIndex != next.ModifyIndex {
-		// The channels are closed at the end, so that the watchers find the new version.
-		defer close(service.changed)
-		defer close(services.changed)
-		service.changed, services.changed = make(chan struct{}), make(chan struct{})
+		// The changes are announced at the end, so that the watchers find the new version.
+		defer service.next.announce()
+		defer services.next.announce()
+		service.next, services.next = newChange(), newChange()
 		service.index = services.index
 	}
 	if service.Len() == 0 {
-		defer close(services.added)
-		services.added = make(chan struct{})
+		defer services.added.announce()
+		services.added = newChange()
 	}
 	if next != nil {
 		service.Tree, _, _ = service.Insert([]byte(id), next)

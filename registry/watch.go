@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"sync/atomic"
 )
 
 // Snapshot is a copy of one service at one index. Its instances share their tags, maps and checks with all readers: do not
@@ -18,6 +19,38 @@ type Snapshot struct {
 	Instances []Instance // with any status, sorted by ID
 }
 
+// Change is a future change of a [Registry]. It is safe for concurrent use.
+type Change struct {
+	happened atomic.Bool   // A load is several times faster than a test of the channel.
+	done     chan struct{} // closed when it has happened
+}
+
+func newChange() *Change { return &Change{done: make(chan struct{})} }
+
+func (c *Change) announce() {
+	c.happened.Store(true)
+	close(c.done)
+}
+
+// Happened is true at the latest when the method that makes the change returns. It is false for nil.
+func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
+
+// Snapshot returns the current version of a service, even if the service does not exist, and its next change that watchers
+// see. While the service does not exist, any new service counts as such a change.
+func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
+	return r.services.Load().snapshot(service)
+}
+
+func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Change) {
+	s := v.get(service)
+	snapshot = Snapshot{Service: service, Instances: Query{Status: StatusAny}.selectFrom(s)}
+	if s == nil {
+		return snapshot, v.added
+	}
+	snapshot.Index = s.index
+	return snapshot, s.next
+}
+
 // Watch yields the current version of a service, even if the service does not exist, and then newer versions until ctx
 // ends. A slow consumer skips versions but always gets the newest one, and never blocks a writer.
 //
@@ -27,20 +60,17 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 		existed := false
 		for first := true; ctx.Err() == nil; first = false {
 			services := r.services.Load()
-			s := services.get(service)
-			snapshot := Snapshot{Service: service, Instances: Query{Status: StatusAny}.selectFrom(s)}
-			changed := services.added
-			if s != nil {
-				snapshot.Index, changed = s.index, s.changed
-			} else if existed {
+			snapshot, next := services.snapshot(service)
+			exists := len(snapshot.Instances) > 0
+			if existed && !exists {
 				snapshot.Index = services.index
 			}
-			if (first || existed || s != nil) && !yield(snapshot, nil) {
+			if (first || existed || exists) && !yield(snapshot, nil) {
 				return
 			}
-			existed = s != nil
+			existed = exists
 			select {
-			case <-changed:
+			case <-next.done:
 			case <-ctx.Done():
 			}
 		}
@@ -61,7 +91,7 @@ func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 				return
 			}
 			select {
-			case <-services.changed:
+			case <-services.next.done:
 			case <-ctx.Done():
 			}
 		}

@@ -22,6 +22,16 @@ func (s poolSource) Discover(context.Context, string) ([]registry.Instance, erro
 	return nil, errors.ErrUnsupported
 }
 
+// Snapshot implements [lb.Snapshotter] if the source does. The pools must accept the instances before the watch has them.
+func (s poolSource) Snapshot(service string) (snapshot registry.Snapshot, next *registry.Change) {
+	if source, ok := s.Source.(lb.Snapshotter); ok {
+		if snapshot, next = source.Snapshot(service); next != nil {
+			s.pools.update(service, snapshot.Instances, true)
+		}
+	}
+	return snapshot, next
+}
+
 // maxDrainTime limits how long the confirmation of a removal waits for running requests. It is long enough for a busy
 // server to read a request that was sent before the removal. A slow response must not delay the drain of the instance
 // for longer.

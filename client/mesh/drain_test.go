@@ -257,3 +257,23 @@ func TestRemovalDoesNotShortenThePauseBetweenPolls(t *testing.T) {
 		}
 	})
 }
+
+func TestLocalChangeIsSeenAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		c := s.client(WithRetries(0))
+		for range 20 {
+			s.serve(func(http.ResponseWriter, *http.Request) {})
+			response, err := c.Get("http://payments/")
+			if err != nil {
+				t.Fatalf("after Register: %v", err)
+			}
+			response.Body.Close()
+			s.deregister(fmt.Sprint("p", s.instances))
+			if response, err = c.Get("http://payments/"); err == nil {
+				response.Body.Close()
+				t.Fatal("a call after Deregister has reached the instance")
+			}
+		}
+	})
+}
