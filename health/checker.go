@@ -33,6 +33,7 @@ type Checker struct {
 // timeout.
 //
 // The first result decides. Later, three failures in a row make an instance unhealthy, and one success makes it healthy.
+// No result ends a manual report that an instance is unhealthy or unknown; see [registry.Registry.ReportHealth].
 //
 // An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s. The timeout is at most the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
@@ -75,14 +76,17 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 		return // The instance has changed since the check began.
 	}
 	report := registry.Report{Status: r.Status, Output: r.Result.Output}
-	if r.Check.Name == "" {
-		switch r.Status {
-		case registry.Unknown:
-			return // An instance without a report counts as healthy.
-		case registry.Warning:
+	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new output.
+	// A report fails if the instance was just deregistered.
+	switch {
+	case r.Check.Name != "":
+		_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report)
+	case r.Status == registry.Unknown: // An instance without a report counts as healthy.
+	case i.Reported.Status != r.Instance.Reported.Status: // The result may only repeat a manual report that has just ended.
+	default:
+		if r.Status == registry.Warning {
 			report.Status = registry.Healthy // Only checks can have warnings.
 		}
+		_ = c.registry.ReportDefaultCheck(i.Service, i.ID, report)
 	}
-	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new output.
-	_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report) // This fails if the instance was just deregistered.
 }

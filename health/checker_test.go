@@ -168,3 +168,26 @@ func ExampleNew() {
 	// p1 is unhealthy
 	// <nil>
 }
+
+func TestManualReportHolds(t *testing.T) {
+	reg := registry.New()
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
+	defer server.Close()
+	register(t, reg, server)
+	manual := registry.Report{Status: registry.Unhealthy, Output: "no database"}
+	if err := reg.ReportHealth("web", "web-1", "", manual); err != nil {
+		t.Fatal(err)
+	}
+	startChecker(t, reg)
+	waitFor(t, reg, func(registry.Instance) bool { return requests.Load() > 2 }) // A run begins after the last one was reported.
+	if i, err := reg.Instance("web", "web-1"); err != nil || i.Reported != manual {
+		t.Errorf("after two checks: %+v, %v; want %+v", i.Reported, err, manual)
+	}
+
+	if err := reg.ReportHealth("web", "web-1", "", registry.Report{Status: registry.Healthy}); err != nil {
+		t.Fatal(err)
+	}
+	server.Close()
+	waitFor(t, reg, func(i registry.Instance) bool { return i.Reported.Output == "connection refused" })
+}

@@ -16,6 +16,7 @@ type Registry struct {
 
 	mu       sync.Mutex // held by writers
 	retained retainedMaintenances
+	manual   map[instanceKey]bool // whether Instance.Reported is from ReportHealth, and not from ReportDefaultCheck
 }
 
 // version is an immutable version of all services, or of the instances of one service.
@@ -51,7 +52,7 @@ func (v *version[T]) all(yield func(T) bool) {
 
 // New returns an empty Registry.
 func New() *Registry {
-	r := &Registry{retained: retainedMaintenances{}}
+	r := &Registry{retained: retainedMaintenances{}, manual: map[instanceKey]bool{}}
 	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), newChange()})
 	return r
 }
@@ -96,12 +97,16 @@ func (r *Registry) Deregister(service, id string) error {
 		if old.Maintenance.Enabled {
 			r.retained.add(old, at)
 		}
+		delete(r.manual, instanceKey{service, id})
 		return nil, nil
 	})
 }
 
 // ReportHealth reports the health of an instance, or the result of the named check if check is not empty. Watchers do not see a
 // change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
+//
+// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever its
+// checks say. A report about a check holds until the results of the check contradict it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	report = report.Normalize()
 	if err := cmp.Or(ValidateNames(service, id), report.Validate(check)); err != nil {
@@ -111,7 +116,31 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 		if old == nil {
 			return nil, instanceNotFound(service, id)
 		}
+		if check == "" {
+			r.manual[instanceKey{service, id}] = true
+		}
 		return at.ReportHealth(old, check, report, false)
+	})
+}
+
+// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs for an instance without
+// checks. As with other checks, the worse status counts: the result replaces a report of [Registry.ReportHealth] only if
+// that is healthy and the result is not. The error is [ErrInstanceNotFound] or [ErrInvalid].
+func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
+	result = result.Normalize()
+	if err := result.Validate(""); err != nil {
+		return err
+	}
+	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
+		if old == nil {
+			return nil, instanceNotFound(service, id)
+		}
+		key, reported := instanceKey{service, id}, old.Reported.Status // It is empty if a registration has dropped the report.
+		if r.manual[key] && reported != "" && (reported != Healthy || result.Status == Healthy) {
+			return old, nil
+		}
+		delete(r.manual, key)
+		return at.ReportHealth(old, "", result, false)
 	})
 }
 

@@ -218,3 +218,34 @@ func TestSelectAllocatesOnlyForMatches(t *testing.T) {
 		t.Errorf("got %d instances with memory for %d, want 1 and 1", len(got), cap(got))
 	}
 }
+
+func TestDefaultCheckDoesNotEndAManualReport(t *testing.T) {
+	reg := registry.New()
+	register := func(port int) error {
+		_, err := reg.Register(registry.Instance{Service: "web", ID: "w1", Address: "10.0.0.7", Port: port})
+		return err
+	}
+	manual := func(s registry.Status) error {
+		return reg.ReportHealth("web", "w1", "", registry.Report{Status: s, Output: "manual"})
+	}
+	check := func(s registry.Status) error {
+		return reg.ReportDefaultCheck("web", "w1", registry.Report{Status: s, Output: "check"})
+	}
+	expect := func(status registry.Status, output string, errs ...error) {
+		t.Helper()
+		i, err := reg.Instance("web", "w1")
+		if err = errors.Join(append(errs, err)...); err != nil || i.Status != status || i.Reported.Output != output {
+			t.Errorf("%s from %q, %v; want %s from %q", i.Status, i.Reported.Output, err, status, output)
+		}
+	}
+	healthy, unhealthy, unknown := registry.Healthy, registry.Unhealthy, registry.Unknown
+	expect(healthy, "check", register(80), check(unhealthy), check(healthy))
+	expect(unhealthy, "manual", manual(unhealthy), check(healthy))
+	expect(unhealthy, "manual", check(unhealthy), check(healthy), register(80), check(healthy))
+	expect(unknown, "manual", manual(unknown), check(healthy))
+	expect(healthy, "manual", manual(healthy), check(healthy))
+	expect(unhealthy, "check", check(unhealthy))
+	expect(healthy, "check", check(healthy))
+	expect(healthy, "check", manual(unhealthy), register(81), check(unhealthy), check(healthy))
+	expect(healthy, "check", manual(unhealthy), reg.Deregister("web", "w1"), register(81), check(healthy))
+}
