@@ -57,6 +57,24 @@ func ExampleRegistry_Discover() {
 	// 0 true
 }
 
+// A report takes an instance out of discovery until the next report.
+func ExampleRegistry_ReportHealth() {
+	reg := registry.New()
+	if _, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}); err != nil {
+		log.Fatal(err)
+	}
+	for _, report := range []registry.Report{{Status: registry.Unhealthy, Output: "no database"}, {Status: registry.Healthy}} {
+		if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
+			log.Fatal(err)
+		}
+		instances, err := reg.Discover("payments")
+		fmt.Println(len(instances), err)
+	}
+	// Output:
+	// 0 no healthy instances: service "payments", 1 registered, for example "p1": reported unhealthy: no database
+	// 1 <nil>
+}
+
 func ExampleRegistry_Watch() {
 	reg := registry.New()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -1,0 +1,140 @@
+// Command embedded uses the registry, health checks, load balancing and circuit breakers in one process, without a Muster
+// server. It calls three HTTP servers on loopback, takes them out in different ways, and ends.
+//
+//	go run ./examples/embedded
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/health"
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
+)
+
+func main() {
+	if err := run(context.Background(), os.Stdout); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, out io.Writer) error {
+	reg := registry.New()
+	servers := map[string]*server{}
+	for _, id := range []string{"p1", "p2", "p3"} {
+		s := startServer()
+		defer s.Close()
+		servers[id] = s
+		at := s.Listener.Addr().(*net.TCPAddr)
+		if _, err := reg.Register(registry.Instance{Service: "payments", ID: id, Address: at.IP.String(), Port: at.Port}); err != nil {
+			return err
+		}
+	}
+
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	checking.Go(func() { _ = health.New(reg, time.Second, time.Second).Start(ctx) }) // It fails only if it is already running.
+
+	balancer, err := lb.New("round-robin", lb.Local(reg), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 2, OpenFor: time.Minute}))
+	if err != nil {
+		return err
+	}
+	defer balancer.Close()
+	show := func(situation string) {
+		results := map[string]int{}
+		for range 6 {
+			results[charge(ctx, balancer)]++
+		}
+		fmt.Fprintf(out, "%s: %v\n", situation, results)
+	}
+	show("all are healthy")
+
+	// The report holds until the next one, although the health check of p1 passes.
+	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Unhealthy, Output: "no database"}); err != nil {
+		return err
+	}
+	show("p1 is reported as unhealthy")
+
+	servers["p2"].Close()
+	for range reg.Watch(ctx, "payments") {
+		if p2, _ := reg.Instance("payments", "p2"); p2.Status == registry.Unhealthy {
+			break
+		}
+	}
+	show("p2 fails its health check")
+
+	servers["p3"].broken.Store(true)
+	show("p3 passes its health check, but fails calls")
+
+	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Healthy}); err != nil {
+		return err
+	}
+	show("p1 is reported as healthy")
+	return nil
+}
+
+// charge makes one call. It returns the ID of the instance that has answered, or why none has.
+func charge(ctx context.Context, balancer *lb.Balancer) string {
+	instance, done, err := balancer.Pick(ctx, "payments")
+	if errors.Is(err, breaker.ErrOpen) {
+		return "not sent"
+	} else if err != nil {
+		return err.Error()
+	}
+	err = post(ctx, "http://"+net.JoinHostPort(instance.Address, strconv.Itoa(instance.Port))+"/charge")
+	done(err) // The circuit breaker of the instance counts the error.
+	if err != nil {
+		return "failed"
+	}
+	return instance.ID
+}
+
+func post(ctx context.Context, url string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, nil)
+	if err != nil {
+		return err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return errors.New(response.Status)
+	}
+	return nil
+}
+
+// server is an instance of the service payments.
+type server struct {
+	*httptest.Server
+	broken atomic.Bool // whether /charge fails
+}
+
+func startServer() *server {
+	s := &server{}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("POST /charge", func(w http.ResponseWriter, _ *http.Request) {
+		if s.broken.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	s.Server = httptest.NewServer(mux)
+	return s
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestOutput(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var out strings.Builder
+	if err := run(ctx, &out); err != nil {
+		t.Fatal(err)
+	}
+	want := `all are healthy: map[p1:2 p2:2 p3:2]
+p1 is reported as unhealthy: map[p2:3 p3:3]
+p2 fails its health check: map[p3:6]
+p3 passes its health check, but fails calls: map[failed:2 not sent:4]
+p1 is reported as healthy: map[p1:6]
+`
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Errorf("output (-want +got):\n%s", diff)
+	}
+}
