@@ -1,13 +1,10 @@
 package grpcresolver
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +16,6 @@ import (
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/balancer/pickfirst"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/serviceconfig"
 
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
@@ -35,34 +31,17 @@ var _ = func() bool { balancer.Register(balancerBuilder{}); return true }()
 
 type balancerBuilder struct{}
 
-// balancerConfig is the configuration of the balancer in a service config.
-type balancerConfig struct {
-	serviceconfig.LoadBalancingConfig `json:"-"`
-
-	Strategy string `json:"strategy,omitempty"`
-}
-
 // Name implements [balancer.Builder].
 func (balancerBuilder) Name() string { return Name }
 
-// ParseConfig implements [balancer.ConfigParser].
-func (balancerBuilder) ParseConfig(text json.RawMessage) (serviceconfig.LoadBalancingConfig, error) {
-	c := &balancerConfig{Strategy: defaultStrategy}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(c); err != nil {
-		return nil, fmt.Errorf("balancer %q: %w", Name, err)
-	}
-	if !slices.Contains(lb.Strategies(), c.Strategy) {
-		return nil, fmt.Errorf("balancer %q: %w: unknown strategy %q", Name, lb.ErrInvalid, c.Strategy)
-	}
-	return c, nil
-}
-
 // Build implements [balancer.Builder]. A pick_first balancer of gRPC manages the connection to each instance.
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
+	pickFirst := balancer.Get(pickfirst.Name)
+	if opts.Target.URL.Scheme != Scheme { // DialOptions selects this balancer for any target. The others get gRPC's default.
+		return pickFirst.Build(cc, opts)
+	}
 	b := &clientBalancer{ClientConn: cc, calls: sync.Pool{New: newPickedCall}}
-	b.Balancer = endpointsharding.NewBalancer(b, opts, balancer.Get(pickfirst.Name).Build, endpointsharding.Options{})
+	b.Balancer = endpointsharding.NewBalancer(b, opts, pickFirst.Build, endpointsharding.Options{})
 	return b
 }
 
@@ -76,8 +55,6 @@ const (
 	smallService = 16
 )
 
-var errOtherResolver = errors.New("addresses are not from the muster resolver: if HTTPS_PROXY is set, use grpc.WithNoProxy")
-
 // clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of the connections: it
 // passes on the resolver's updates, and creates pickers for the ready connections.
 type clientBalancer struct {
@@ -89,7 +66,6 @@ type clientBalancer struct {
 
 	mu           sync.Mutex // guards the fields below
 	closed       bool
-	strategy     string
 	lb           *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	source       *connSource
@@ -119,22 +95,12 @@ type member struct {
 
 // UpdateClientConnState implements [balancer.Balancer]. During the call, the connections call UpdateState.
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
-	c, ok := s.BalancerConfig.(*balancerConfig)
+	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
-		return fmt.Errorf("balancer %q: unexpected config %T: %w", Name, s.BalancerConfig, balancer.ErrBadResolverState)
+		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", Name, balancer.ErrBadResolverState)
 	}
-	state, _ := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
-	if state == nil {
-		state = &resolverState{}
-	}
-	emptyErr := state.emptyErr
-	for _, e := range s.ResolverState.Endpoints {
-		if state.options == nil || instanceOf(e) == nil {
-			emptyErr, s.ResolverState.Endpoints = errOtherResolver, nil
-			break
-		}
-	}
-	if err := b.beginUpdate(c.Strategy, state, emptyErr); err != nil {
+	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.
+	if err := b.beginUpdate(state); err != nil {
 		return err
 	}
 	defer func() {
@@ -147,35 +113,19 @@ func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error
 	})
 }
 
-// beginUpdate creates a new [lb.Balancer] if the strategy has changed.
-func (b *clientBalancer) beginUpdate(strategy string, state *resolverState, emptyErr error) error {
+// beginUpdate creates the [lb.Balancer] at the first update.
+func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if state.options != nil && (b.lb == nil || b.strategy != strategy) {
-		source := newConnSource()
-		var opts []lb.Option
-		if strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
-			opts = append(opts, lb.WithEjection(lb.Ejection{}))
-		}
-		opts = append(append(opts, state.options.balancing...), lb.WithIdleTimeout(math.MaxInt64/4))
-		next, err := lb.New(strategy, source, opts...)
-		if err != nil {
+	if b.lb == nil {
+		b.source = newConnSource()
+		if b.lb, err = state.options.newBalancer(b.source); err != nil {
 			return err
 		}
-		b.closeBalancer()
-		b.strategy, b.lb, b.service, b.source, b.members = strategy, next, next.Service(state.service), source, nil
-		b.serviceName, b.recorder = state.service, state.options.recorder
+		b.service, b.serviceName, b.recorder = b.lb.Service(state.service), state.service, state.options.recorder
 	}
-	b.emptyErr, b.resolving = emptyErr, true
+	b.emptyErr, b.resolving = state.emptyErr, true
 	return nil
-}
-
-// closeBalancer closes the [lb.Balancer]. The caller must hold b.mu.
-func (b *clientBalancer) closeBalancer() {
-	if b.lb != nil {
-		close(b.source.closed)
-		_ = b.lb.Close()
-	}
 }
 
 // UpdateState is called for each change of a connection. A new state is published at once, unless it only adds a few
@@ -261,7 +211,10 @@ func (b *clientBalancer) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
-	b.closeBalancer()
+	if b.lb != nil {
+		close(b.source.closed)
+		_ = b.lb.Close()
+	}
 }
 
 // connSource is the source of the [lb.Balancer]. Instances without a ready connection are unhealthy. The balancer has only

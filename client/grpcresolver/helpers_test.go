@@ -87,7 +87,11 @@ func (s *server) instance() registry.Instance {
 // startServer starts an instance that is not registered.
 func startServer(t testing.TB, id string) *server {
 	t.Helper()
-	listener := network.Listen()
+	return serve(t, id, network.Listen())
+}
+
+func serve(t testing.TB, id string, listener net.Listener) *server {
+	t.Helper()
 	s := &server{Server: grpc.NewServer(), id: id, address: listener.Addr().String()}
 	healthpb.RegisterHealthServer(s.Server, s)
 	var serving sync.WaitGroup

@@ -2,6 +2,7 @@ package grpcresolver
 
 import (
 	"context"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -18,6 +19,8 @@ type instanceOption struct {
 	grpc.EmptyCallOption
 	instance *registry.Instance
 }
+
+func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.CanonicalTarget(), Scheme+":") }
 
 // forCall returns a context with the state that the tries of one call share.
 func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.Context {
@@ -38,6 +41,9 @@ func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
 ) error {
+	if !isService(cc) {
+		return invoker(ctx, method, req, reply, cc, opts...)
+	}
 	err := invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
 	for _, o := range opts {
 		if o, ok := o.(grpc.TrailerCallOption); ok {
@@ -52,6 +58,9 @@ func StreamInterceptor(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	if !isService(cc) {
+		return streamer(ctx, desc, cc, method, opts...)
+	}
 	s, err := streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -78,7 +79,7 @@ func (c *fakeSubConn) RegisterHealthListener(f func(balancer.SubConnState)) {
 
 // startBalancer returns a balancer that has got its instances from the resolver.
 func startBalancer(
-	tb testing.TB, instances int, builder balancer.Builder, config serviceconfig.LoadBalancingConfig,
+	tb testing.TB, instances int, builder balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
 ) (*fakeClientConn, balancer.Balancer) {
 	tb.Helper()
 	var list []registry.Instance
@@ -86,13 +87,11 @@ func startBalancer(
 		list = append(list, registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy})
 	}
 	cc := &fakeClientConn{}
-	b := builder.Build(cc, balancer.BuildOptions{})
+	b := builder.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
+	state := &resolverState{service: "payments", options: &options{strategy: strategy}, endpoints: endpoints(list)}
 	err := b.UpdateClientConnState(balancer.ClientConnState{
 		BalancerConfig: config,
-		ResolverState: resolver.State{
-			Endpoints:  endpoints(list),
-			Attributes: attributes.New(stateKey{}, &resolverState{service: "payments", options: &options{}}),
-		},
+		ResolverState:  resolver.State{Endpoints: state.endpoints, Attributes: attributes.New(stateKey{}, state)},
 	})
 	if err != nil {
 		tb.Fatal(err)
@@ -102,10 +101,10 @@ func startBalancer(
 
 // newReadyPicker returns the picker of a balancer when all instances are connected.
 func newReadyPicker(
-	tb testing.TB, instances int, builder balancer.Builder, config serviceconfig.LoadBalancingConfig,
+	tb testing.TB, instances int, builder balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
 ) (p balancer.Picker) {
 	tb.Helper()
-	cc, b := startBalancer(tb, instances, builder, config)
+	cc, b := startBalancer(tb, instances, builder, strategy, config)
 	tb.Cleanup(b.Close)
 	testutil.Eventually(tb, 20*time.Second, func() error {
 		cc.mu.Lock()
@@ -137,7 +136,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 		{1, 1, 2}, {smallService, smallService, smallService + 1}, {1000, 500, 40},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			cc, b := startBalancer(t, c.instances, balancerBuilder{}, &balancerConfig{Strategy: defaultStrategy})
+			cc, b := startBalancer(t, c.instances, balancerBuilder{}, defaultStrategy, nil)
 			defer b.Close()
 			synctest.Wait()
 			if n := cc.conns(); n < c.atOnce {
@@ -221,7 +220,7 @@ func TestStreamMethods(t *testing.T) {
 func TestPickAllocatesNothing(t *testing.T) {
 	ctx := WithKey(t.Context(), "ann")
 	for _, strategy := range lb.Strategies() {
-		p := newReadyPicker(t, 10, balancerBuilder{}, &balancerConfig{Strategy: strategy})
+		p := newReadyPicker(t, 10, balancerBuilder{}, strategy, nil)
 		n := testing.AllocsPerRun(2000, func() {
 			r, err := p.Pick(balancer.PickInfo{Ctx: ctx})
 			if err != nil {
@@ -236,7 +235,7 @@ func TestPickAllocatesNothing(t *testing.T) {
 }
 
 func TestDoneCountsOnce(t *testing.T) {
-	p := newReadyPicker(t, 2, balancerBuilder{}, &balancerConfig{Strategy: "least-connections"}).(*picker)
+	p := newReadyPicker(t, 2, balancerBuilder{}, "least-connections", nil).(*picker)
 	r, err := p.Pick(balancer.PickInfo{Ctx: t.Context()})
 	if err != nil {
 		t.Fatal(err)
@@ -253,21 +252,22 @@ func TestDoneCountsOnce(t *testing.T) {
 // BenchmarkPick compares a pick and its end with the balancers of gRPC.
 func BenchmarkPick(b *testing.B) {
 	type subject struct {
-		builder balancer.Builder
-		config  serviceconfig.LoadBalancingConfig
+		builder  balancer.Builder
+		strategy string
+		config   serviceconfig.LoadBalancingConfig
 	}
 	subjects := map[string]subject{
-		"grpc/round_robin":   {balancer.Get(roundrobin.Name), nil},
-		"grpc/least_request": {balancer.Get(leastrequest.Name), &leastrequest.LBConfig{ChoiceCount: 2}},
+		"grpc/round_robin":   {balancer.Get(roundrobin.Name), "", nil},
+		"grpc/least_request": {balancer.Get(leastrequest.Name), "", &leastrequest.LBConfig{ChoiceCount: 2}},
 	}
 	for _, strategy := range lb.Strategies() {
-		subjects["muster/"+strategy] = subject{balancerBuilder{}, &balancerConfig{Strategy: strategy}}
+		subjects["muster/"+strategy] = subject{balancerBuilder{}, strategy, nil}
 	}
 	info := balancer.PickInfo{Ctx: context.Background()}
 	for name, s := range subjects {
 		for _, instances := range []int{10, 100} {
 			b.Run(fmt.Sprintf("%s/%d", name, instances), func(b *testing.B) {
-				p := newReadyPicker(b, instances, s.builder, s.config)
+				p := newReadyPicker(b, instances, s.builder, s.strategy, s.config)
 				b.ReportAllocs()
 				for b.Loop() {
 					r, err := p.Pick(info)
@@ -289,7 +289,7 @@ func BenchmarkConnect(b *testing.B) {
 		b.Run(fmt.Sprint(instances), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				cc, balancer := startBalancer(b, instances, balancerBuilder{}, &balancerConfig{Strategy: defaultStrategy})
+				cc, balancer := startBalancer(b, instances, balancerBuilder{}, defaultStrategy, nil)
 				for cc.conns() < instances {
 					time.Sleep(time.Millisecond)
 				}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"strconv"
@@ -28,6 +29,9 @@ import (
 // Scheme is the scheme of targets, as in muster:///payments.
 const Scheme = "muster"
 
+// balancerConfig selects the balancer in a service config.
+const balancerConfig = `[{"` + Name + `":{}}]`
+
 // Option configures the resolver and its balancer.
 type Option func(*options)
 
@@ -39,6 +43,16 @@ type options struct {
 }
 
 const defaultStrategy = "adaptive"
+
+// newBalancer returns a balancer with the same defaults as that of package mesh.
+func (o *options) newBalancer(source lb.Source) (*lb.Balancer, error) {
+	var opts []lb.Option
+	if o.strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
+		opts = append(opts, lb.WithEjection(lb.Ejection{}))
+	}
+	opts = append(opts, o.balancing...)
+	return lb.New(o.strategy, source, append(opts, lb.WithIdleTimeout(math.MaxInt64/4))...)
+}
 
 // WithStrategy sets the load balancing strategy, one of [lb.Strategies]. The default is adaptive. If nearly all calls
 // are streams, use least-connections: the duration of streams is not measured.
@@ -55,7 +69,8 @@ func WithBalancing(opts ...lb.Option) Option {
 }
 
 // DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both interceptors,
-// no proxy, and keepalive. Its errors are those of New.
+// and keepalive. Its errors are those of New. Of these, only keepalive affects targets with other schemes. Put your own
+// options last: these replace an earlier [grpc.WithDefaultServiceConfig].
 //
 // On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are sent only every 5 min,
 // because gRPC servers by default disconnect clients that send more. Append [grpc.WithKeepaliveParams] to change that.
@@ -65,11 +80,10 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 		return nil, err
 	}
 	b := r.(*builder)
-	b.configIsDefault = true
+	b.balancerIsDefault = true
 	return []grpc.DialOption{
 		grpc.WithResolvers(b),
-		grpc.WithDefaultServiceConfig(b.serviceConfig),
-		grpc.WithNoProxy(),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`), // for grpc.WithDisableServiceConfig
 		grpc.WithChainUnaryInterceptor(UnaryInterceptor),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
@@ -79,7 +93,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 // New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an error that matches
 // [lb.ErrInvalid]. Do not close the source before the connections.
 //
-// If HTTPS_PROXY is set, use [google.golang.org/grpc.WithNoProxy], too. This package does not support proxies.
+// Connections to instances do not use the proxy of HTTPS_PROXY.
 // With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: defaultStrategy}
@@ -87,7 +101,7 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	b, err := lb.New(o.strategy, source, o.balancing...) // only to check the options
+	b, err := o.newBalancer(source) // only to check the options
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +120,7 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 			return nil, fmt.Errorf("%w: WithServiceConfig: %s is set: use WithStrategy", lb.ErrInvalid, field)
 		}
 	}
-	config["loadBalancingConfig"] = []any{map[string]any{Name: balancerConfig{Strategy: o.strategy}}}
+	config["loadBalancingConfig"] = json.RawMessage(balancerConfig)
 	text, err := json.Marshal(config)
 	if err != nil {
 		return nil, err
@@ -126,10 +140,10 @@ func Register(source lb.Source, opts ...Option) error {
 }
 
 type builder struct {
-	source          lb.Source
-	options         *options
-	serviceConfig   string
-	configIsDefault bool // whether gRPC also has serviceConfig as its default
+	source            lb.Source
+	options           *options
+	serviceConfig     string
+	balancerIsDefault bool // whether gRPC's default service config selects the balancer
 }
 
 // Scheme implements [resolver.Builder].
@@ -137,7 +151,7 @@ func (b *builder) Scheme() string { return Scheme }
 
 // Build implements [resolver.Builder]. It starts to watch the service.
 func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
-	if o.DisableServiceConfig && !b.configIsDefault { // gRPC would send all calls to one instance.
+	if o.DisableServiceConfig && !b.balancerIsDefault { // gRPC would send all calls to one instance.
 		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
 			"remove the option, or use grpcresolver.DialOptions")
 	}
@@ -217,9 +231,10 @@ func (r *serviceResolver) healthy(all []registry.Instance) ([]registry.Instance,
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.
 type resolverState struct {
-	service  string
-	options  *options
-	emptyErr error // why there are no instances
+	service   string
+	options   *options
+	endpoints []resolver.Endpoint
+	emptyErr  error // why there are no instances
 }
 
 type (
@@ -231,9 +246,9 @@ type (
 // the balancer rejects the instances, and then calls fail with that error, too.
 func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) {
 	r.known = true
+	state := &resolverState{r.service, r.options, endpoints(instances), emptyErr}
 	_ = r.cc.UpdateState(resolver.State{
-		Endpoints: endpoints(instances), ServiceConfig: r.config,
-		Attributes: attributes.New(stateKey{}, &resolverState{r.service, r.options, emptyErr}),
+		Endpoints: state.endpoints, ServiceConfig: r.config, Attributes: attributes.New(stateKey{}, state),
 	})
 }
 
@@ -257,8 +272,6 @@ func endpoints(instances []registry.Instance) []resolver.Endpoint {
 	return list
 }
 
-// instanceOf returns nil if the endpoint is not from this package.
 func instanceOf(e resolver.Endpoint) *registry.Instance {
-	i, _ := e.Attributes.Value(instanceKey{}).(*registry.Instance)
-	return i
+	return e.Attributes.Value(instanceKey{}).(*registry.Instance)
 }

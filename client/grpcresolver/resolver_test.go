@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,9 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/grpcresolver"
@@ -159,23 +163,62 @@ func TestInvalidOptions(t *testing.T) {
 	}
 }
 
-func TestBalancerRejectsOtherResolvers(t *testing.T) {
-	connect := func(config string) (*grpc.ClientConn, error) {
-		return grpc.NewClient("passthrough:///127.0.0.1:1", inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"muster":`+config+`}]}`))
+// dialWithOptions returns a client with DialOptions, followed by more options.
+func dialWithOptions(
+	t *testing.T, target string, source lb.Source, more []grpc.DialOption, opts ...grpcresolver.Option,
+) healthpb.HealthClient {
+	t.Helper()
+	dialing, err := grpcresolver.DialOptions(source, opts...)
+	if err != nil {
+		t.Fatal(err)
 	}
-	conn, err := connect(`{"strategy":"p2c"}`)
+	dialing = append(dialing, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(target, append(dialing, more...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	checkUnavailable(t, healthpb.NewHealthClient(conn), "not from the muster resolver", "WithNoProxy")
-	for _, invalid := range []string{`{"strategy":"best"}`, `{"strateggy":"p2c"}`} {
-		if c, err := connect(invalid); err == nil {
-			_ = c.Close()
-			t.Errorf("the config %s was accepted", invalid)
+	return healthpb.NewHealthClient(conn)
+}
+
+// TestDialOptionsDoNotChangeOtherTargets: calls use one of the addresses, have no timeout, and get the whole trailer.
+func TestDialOptionsDoNotChangeOtherTargets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startServer(t, "a"), startServer(t, "b")
+		a.handle(func(ctx context.Context) error {
+			time.Sleep(2 * time.Second)
+			return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", loadReport(1)))
+		})
+		other := manual.NewBuilderWithScheme("other")
+		other.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: a.address}, {Addr: b.address}}})
+		client := dialWithOptions(t, "other:///host", polledSource{}, []grpc.DialOption{inMemory, grpc.WithResolvers(other)},
+			grpcresolver.WithServiceConfig(`{"methodConfig":[{"name":[{}],"timeout":"1s"}]}`))
+		for range 10 {
+			var trailer metadata.MD
+			if address, err := call(t.Context(), client, grpc.Trailer(&trailer)); err != nil || address != a.address || len(trailer) != 1 {
+				t.Fatalf("got %v from %q with the trailer %v, want success from %s with a load report", err, address, trailer, a.address)
+			}
 		}
+	})
+}
+
+// TestOnlyOtherTargetsUseTheProxy: Go reads HTTPS_PROXY once. No other test causes that, because they have their own dialer.
+func TestOnlyOtherTargetsUseTheProxy(t *testing.T) {
+	const proxy = "127.0.0.1:1" // refuses connections
+	t.Setenv("HTTPS_PROXY", "http://"+proxy)
+	t.Setenv("NO_PROXY", "none.invalid")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
+	serve(t, "a", listener)
+	port := listener.Addr().(*net.TCPAddr).Port
+	const host = "0.0.0.0" // reaches the listener, but is not exempt from proxies like 127.0.0.1
+	source := polledSource{instances: []registry.Instance{{Service: "payments", Address: host, Port: port}}}
+	if _, err := call(t.Context(), dialWithOptions(t, "muster:///payments", source, nil)); err != nil {
+		t.Errorf("a service: %v, want success without the proxy", err)
+	}
+	checkUnavailable(t, dialWithOptions(t, fmt.Sprintf("dns:///%s:%d", host, port), source, nil), proxy)
 }
 
 func TestNoCallFailsWhileInstancesChange(t *testing.T) {
@@ -291,17 +334,7 @@ func TestInstanceWithoutConnectionIsNotChosen(t *testing.T) {
 // newFullClient returns a client with DialOptions that does not accept service configs from resolvers.
 func newFullClient(t *testing.T, reg *registry.Registry, opts ...grpcresolver.Option) healthpb.HealthClient {
 	t.Helper()
-	dialing, err := grpcresolver.DialOptions(lb.Local(reg), opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	dialing = append(dialing, grpc.WithDisableServiceConfig(), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	conn, err := grpc.NewClient("muster:///payments", dialing...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close() })
-	return healthpb.NewHealthClient(conn)
+	return dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{grpc.WithDisableServiceConfig(), inMemory}, opts...)
 }
 
 func TestDisabledServiceConfig(t *testing.T) {
