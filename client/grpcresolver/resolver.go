@@ -240,6 +240,7 @@ type resolverState struct {
 type (
 	stateKey    struct{}
 	instanceKey struct{}
+	processKey  struct{}
 )
 
 // update passes the instances to gRPC. When it returns, the balancer uses them. UpdateState returns an error only if
@@ -253,19 +254,22 @@ func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) 
 }
 
 // endpoints returns gRPC's endpoints with the instances as attributes. Of several instances with the same address, only
-// the first one is used: gRPC would merge them into one endpoint.
+// the newest one is used: gRPC would merge them into one endpoint.
 func endpoints(instances []registry.Instance) []resolver.Endpoint {
 	list := make([]resolver.Endpoint, 0, len(instances)) // not nil: gRPC would use State.Addresses then
 	seen := make(map[string]bool, len(instances))
-	for _, i := range instances {
+	newestFirst := func(a, b registry.Instance) int { return cmp.Compare(b.Incarnation, a.Incarnation) }
+	for _, i := range slices.SortedStableFunc(slices.Values(instances), newestFirst) {
 		address := net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
 		if seen[address] {
 			continue
 		}
 		seen[address] = true
 		i.ID = cmp.Or(i.ID, address) // Custom sources may omit the ID.
+		// If this attribute changes, gRPC connects again, without the backoff that the previous process has caused.
+		process := attributes.New(processKey{}, cmp.Or(i.RegistrationID, strconv.FormatUint(i.Incarnation, 10)))
 		list = append(list, resolver.Endpoint{
-			Addresses:  []resolver.Address{{Addr: address}},
+			Addresses:  []resolver.Address{{Addr: address, Attributes: process}},
 			Attributes: attributes.New(instanceKey{}, &i),
 		})
 	}

@@ -331,6 +331,42 @@ func TestInstanceWithoutConnectionIsNotChosen(t *testing.T) {
 	})
 }
 
+// TestNewProcessIsConnectedAtOnce: the address of the old process has refused connections for a minute.
+func TestNewProcessIsConnectedAtOnce(t *testing.T) {
+	for name, change := range map[string]func(*registry.Instance){
+		"registration ID": func(i *registry.Instance) { i.RegistrationID = "second" },
+		"version":         func(i *registry.Instance) { i.Tags = []string{"v2"} },
+		"instance ID":     func(i *registry.Instance) { i.ID = "b" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				reg := registry.New()
+				s := startServers(t, reg, "a")[0]
+				var up atomic.Bool
+				dialer := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+					if !up.Load() {
+						return nil, errors.New("refused")
+					}
+					return network.DialContext(ctx, "tcp", address)
+				})
+				client := dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{dialer})
+				checkUnavailable(t, client, "refused")
+				time.Sleep(time.Minute)
+				up.Store(true)
+				i := s.instance()
+				change(&i)
+				if _, err := reg.Register(i); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				if _, err := call(t.Context(), client); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
 // newFullClient returns a client with DialOptions that does not accept service configs from resolvers.
 func newFullClient(t *testing.T, reg *registry.Registry, opts ...grpcresolver.Option) healthpb.HealthClient {
 	t.Helper()
