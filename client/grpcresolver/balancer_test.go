@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/grpcresolver"
+	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -102,6 +104,63 @@ func TestBreakerOpens(t *testing.T) {
 		defer cancel()
 		if _, err := call(ctx, client, grpc.WaitForReady(true)); status.Code(err) != codes.DeadlineExceeded {
 			t.Errorf("with all breakers open and WaitForReady: %v", err)
+		}
+	})
+}
+
+func TestDefaultBreakerRejectsOnlyTheBrokenMethod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		a := startServers(t, reg, "a")[0]
+		a.handle(fail(codes.Unavailable))
+		client := newClient(t, lb.Local(reg))
+		callMany(t, client, 1, 30)
+		if got, want := a.calls.Load(), breaker.DefaultConfig().ConsecutiveFailures; got != int64(want) {
+			t.Errorf("the broken method got %d calls, want %d", got, want)
+		}
+		a.handle(succeed)
+		if err := watch(t, client); err != nil {
+			t.Errorf("another method: %v", err)
+		}
+	})
+}
+
+// openBreaker returns a client with retries whose only instance has an open circuit breaker. New connections take a second.
+func openBreaker(t *testing.T, reg *registry.Registry) healthpb.HealthClient {
+	t.Helper()
+	startServers(t, reg, "broken")[0].handle(fail(codes.Unavailable))
+	slow := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		pause.For(ctx, time.Second)
+		return network.DialContext(ctx, "tcp", address)
+	})
+	client := dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{slow},
+		withBreaker(time.Hour), grpcresolver.WithServiceConfig(retryConfig))
+	callMany(t, client, 1, 5)
+	checkUnavailable(t, client, "is open")
+	return client
+}
+
+func TestCallWaitsForConnectionIfBreakersAreOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		client := openBreaker(t, reg)
+		startServers(t, reg, "new")
+		synctest.Wait()
+		if _, err := call(t.Context(), client); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRetryOnTheOnlyInstanceWithClosedBreaker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		client := openBreaker(t, reg)
+		s := startServers(t, reg, "new")[0]
+		waitForServers(t, client, s)
+		s.handle(func(ctx context.Context) error { s.handle(succeed); return fail(codes.Unavailable)(ctx) })
+		if _, err := call(t.Context(), client); err != nil {
+			t.Error(err)
 		}
 	})
 }

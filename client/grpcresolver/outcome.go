@@ -25,16 +25,16 @@ func outcome(info *balancer.DoneInfo, deadline time.Time) lb.Outcome {
 }
 
 func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
-	if info.Err == nil {
-		if !info.BytesSent { // The connection broke before the request was sent, and gRPC picks again.
-			return lb.Neutral
-		}
-		return lb.Success
+	if !info.BytesSent { // For example, the caller has no credentials, or the connection broke and gRPC picks again.
+		return lb.Neutral
 	}
 	switch status.Code(info.Err) {
 	case codes.Canceled:
 		return lb.Neutral
 	case codes.ResourceExhausted:
+		if !info.BytesReceived { // The request is too large for the client.
+			return lb.Neutral
+		}
 		return lb.Rejected
 	case codes.Unavailable:
 		if len(info.Trailer[pushbackTrailer]) > 0 {
@@ -50,7 +50,7 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 		codes.Unknown,       // for example, the server panicked
 		codes.Unimplemented: // Another program uses the address, or only newer instances have the method.
 		return lb.ServerError
-	default: // The code says something about the request, for example NotFound.
+	default: // The code is OK, or says something about the request, for example NotFound.
 		return lb.Success
 	}
 }

@@ -21,7 +21,8 @@ func TestResultOfStatus(t *testing.T) {
 		codes.PermissionDenied: lb.Success, codes.Unauthenticated: lb.Success, codes.FailedPrecondition: lb.Success,
 		codes.Aborted: lb.Success, codes.OutOfRange: lb.Success,
 	} {
-		if got := resultOf(&balancer.DoneInfo{Err: status.Error(code, "test"), BytesSent: true}, time.Time{}); got != want {
+		info := balancer.DoneInfo{Err: status.Error(code, "test"), BytesSent: true, BytesReceived: true}
+		if got := resultOf(&info, time.Time{}); got != want {
 			t.Errorf("%v: result %d, want %d", code, got, want)
 		}
 	}
@@ -31,11 +32,18 @@ func TestResultOfStatus(t *testing.T) {
 			t.Errorf("DeadlineExceeded %v before the deadline: result %d, want %d", time.Until(deadline), got, want)
 		}
 	}
-	busy := balancer.DoneInfo{Err: status.Error(codes.Unavailable, "busy"), Trailer: metadata.Pairs("grpc-retry-pushback-ms", "500")}
+	unavailable, pushback := status.Error(codes.Unavailable, "test"), metadata.Pairs("grpc-retry-pushback-ms", "500")
 	for name, c := range map[string]struct {
 		info balancer.DoneInfo
 		want lb.Result
-	}{"success": {balancer.DoneInfo{BytesSent: true}, lb.Success}, "not sent": {balancer.DoneInfo{}, lb.Neutral}, "pushback": {busy, lb.Rejected}} {
+	}{
+		"success":           {balancer.DoneInfo{BytesSent: true}, lb.Success},
+		"not sent":          {balancer.DoneInfo{}, lb.Neutral},
+		"no credentials":    {balancer.DoneInfo{Err: unavailable}, lb.Neutral},
+		"request too large": {balancer.DoneInfo{Err: status.Error(codes.ResourceExhausted, "test"), BytesSent: true}, lb.Neutral},
+		"broken connection": {balancer.DoneInfo{Err: unavailable, BytesSent: true}, lb.Failure},
+		"pushback":          {balancer.DoneInfo{Err: unavailable, BytesSent: true, Trailer: pushback}, lb.Rejected},
+	} {
 		if got := resultOf(&c.info, time.Time{}); got != c.want {
 			t.Errorf("%s: result %d, want %d", name, got, c.want)
 		}

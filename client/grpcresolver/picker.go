@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -51,26 +52,16 @@ func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picke
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
 	query := lb.Query{
-		Key: o.key, Zone: o.zone, Filter: o.filter,
+		Key: o.key, Zone: o.zone, Filter: o.filter, Route: info.FullMethodName,
 		Tried: o.tried, Stream: o.stream || p.balancer.streams.has(info.FullMethodName),
 	}
 	call, err := p.service.Acquire(info.Ctx, query)
-	if o.tried.Len() > 0 && errors.Is(err, lb.ErrAllTried) {
+	if err != nil && o.tried.Len() > 0 { // No other instance accepts the call.
 		o.tried.Reset()
 		call, err = p.service.Acquire(info.Ctx, query)
 	}
-	switch {
-	case err == nil:
-	case errors.Is(err, registry.ErrInvalid): // gRPC does not allow the code InvalidArgument here.
-		return balancer.PickResult{}, status.Error(codes.Internal, err.Error())
-	case errors.Is(err, registry.ErrNoHealthyInstances) && p.final.Load(): // No instance matches the filters.
-		return balancer.PickResult{}, err
-	case errors.Is(err, registry.ErrNoHealthyInstances), errors.Is(err, registry.ErrServiceNotFound),
-		errors.Is(err, lb.ErrClosed):
-		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable // The call waits for the next picker.
-	default:
-		p.balancer.publishAfter(breakerRetryDelay)
-		return balancer.PickResult{}, err
+	if err != nil {
+		return balancer.PickResult{}, p.reject(err)
 	}
 	conn, ok := p.conns[call.Instance().ID]
 	if !ok { // The instance is new. The picker that has its connection will follow.
@@ -96,6 +87,20 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	}
 	result.Done = c.done
 	return result, nil
+}
+
+// reject returns the error for gRPC if no instance accepts a call.
+func (p *picker) reject(err error) error {
+	if errors.Is(err, registry.ErrInvalid) { // gRPC does not allow the code InvalidArgument here.
+		return status.Error(codes.Internal, err.Error())
+	}
+	if errors.Is(err, breaker.ErrOpen) || errors.Is(err, lb.ErrAllTried) { // Breakers and ejections change with time.
+		p.balancer.publishAfter(breakerRetryDelay)
+	}
+	if !p.final.Load() || errors.Is(err, lb.ErrClosed) {
+		return balancer.ErrNoSubConnAvailable // The call waits for the next picker.
+	}
+	return err
 }
 
 // pickedCall is a running call. It is reused together with its done function, which would otherwise be two allocations

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/traffic"
@@ -46,7 +47,7 @@ const defaultStrategy = "adaptive"
 
 // newBalancer returns a balancer with the same defaults as that of package mesh.
 func (o *options) newBalancer(source lb.Source) (*lb.Balancer, error) {
-	var opts []lb.Option
+	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig())}
 	if o.strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
 		opts = append(opts, lb.WithEjection(lb.Ejection{}))
 	}
@@ -62,8 +63,9 @@ func WithStrategy(name string) Option { return func(o *options) { o.strategy = n
 // contain loadBalancingConfig. gRPC ignores [google.golang.org/grpc.WithDefaultServiceConfig] with this resolver.
 func WithServiceConfig(json string) Option { return func(o *options) { o.serviceConfig = json } }
 
-// WithBalancing adds options of [lb.New], for example for filters, zones or circuit breakers. [lb.WithIdleTimeout] has
-// no effect. [lb.WithSubset] limits which connections are used, but not how many are opened.
+// WithBalancing adds options of [lb.New], for example for filters or zones. By default each instance has a circuit
+// breaker with [breaker.DefaultConfig]. [lb.WithIdleTimeout] has no effect. [lb.WithSubset] limits which connections are
+// used, but not how many are opened.
 func WithBalancing(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
