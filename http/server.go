@@ -71,7 +71,7 @@ func New(c Config) (*Server, error) {
 			ReadHeaderTimeout: headerTimeout,
 			ReadTimeout:       requestTimeout,
 			IdleTimeout:       idleTimeout,
-			MaxHeaderBytes:    maxHeader,
+			MaxHeaderBytes:    maxHeader + maxWatchQuery,
 			ErrorLog:          slog.NewLogLogger(c.Logger.Handler(), slog.LevelWarn),
 
 			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
@@ -123,6 +123,11 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	defer h.observe(w, r, time.Now())
 	defer h.handlePanic(w, r)
 	h.setCommonHeaders(w)
+	if headerTooLarge(r) {
+		w.Header().Set("Connection", "close")
+		nethttp.Error(w, "431 Request Header Fields Too Large", nethttp.StatusRequestHeaderFieldsTooLarge)
+		return
+	}
 	h.router.ServeHTTP(w, r)
 }
 

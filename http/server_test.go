@@ -181,6 +181,10 @@ func TestHeadersAreLimited(t *testing.T) {
 		conn := n.dial("GET /healthz HTTP/1.1\r\nHost: n\r\n")
 		go func() { _, _ = io.WriteString(conn, "X: "+strings.Repeat("x", 64<<10)+"\r\n\r\n") }()
 		n.readResponse(conn).wantStatus(nethttp.StatusRequestHeaderFieldsTooLarge)
+
+		longURL := n.dial("GET /healthz?x=")
+		go func() { _, _ = io.WriteString(longURL, strings.Repeat("x", 64<<10)+" HTTP/1.1\r\nHost: n\r\n\r\n") }()
+		n.readResponse(longURL).wantStatus(nethttp.StatusRequestHeaderFieldsTooLarge)
 	})
 }
 
