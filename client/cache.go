@@ -104,6 +104,7 @@ type cachedService struct {
 	minIndex   uint64       // a direct read has returned a change that data lacks, at this index; 0 if none
 	subscribed bool         // the stream includes the service
 	streamed   bool         // data is from the current stream
+	overdue    bool         // a watch has waited too long for the stream, so data is used without it
 	watchers   map[*watcher]struct{}
 	lastUsed   time.Time
 }
@@ -162,24 +163,14 @@ func (c *cache) evict() bool {
 	return true
 }
 
-// current returns the data of a service if it can be used without asking a node: it is from the client's cluster and
-// includes the client's own writes up to the index written and everything that direct reads have returned, or no node
-// answers.
-func (c *cache) current(s *cachedService, cluster string, written uint64) *serviceData {
+// get returns the data of a service, however old, or nil. If current is true, it can be used without asking a node: it is from the
+// client's cluster and includes the client's own writes up to the index written and everything that direct reads have returned,
+// or no node answers.
+func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *serviceData, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	upToDate := s.streamed && s.version.cluster == cluster && s.version.index >= max(written, s.minIndex)
-	if c.unavailable != nil || upToDate {
-		return s.data
-	}
-	return nil
-}
-
-// latest returns the data of a service, however old, or nil.
-func (c *cache) latest(s *cachedService) *serviceData {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return s.data
+	upToDate := (s.streamed || s.overdue) && s.version.cluster == cluster && s.version.index >= max(written, s.minIndex)
+	return s.data, s.data != nil && (upToDate || c.unavailable != nil)
 }
 
 func (c *cache) age(service string) (time.Duration, bool) {
@@ -243,7 +234,7 @@ func (s *cachedService) setData(d *serviceData) {
 // invalidate marks the data as part of an earlier history. It stays in use until there is new data. The caller must
 // hold the lock of the cache.
 func (s *cachedService) invalidate() {
-	s.version.index, s.minIndex, s.streamed = 0, 0, false
+	s.version.index, s.minIndex, s.streamed, s.overdue = 0, 0, false, false
 	for w := range s.watchers {
 		w.newHistory = true
 	}
@@ -292,7 +283,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		if s.data == nil || s.version.index == 0 && !changed[s.name] {
 			s.setData(newServiceData(s.name, index, nil)) // The service does not exist.
 		}
-		s.version, s.streamed = v, true
+		s.version, s.streamed, s.overdue = v, true, false
 		for w := range s.watchers {
 			w.available()
 		}

@@ -32,14 +32,14 @@ func TestCacheIncludesOwnWrites(t *testing.T) {
 	e, _ := cache.use("payments")
 	cache.store(e, knownOf(5, "p1"), version{index: 5, cluster: "C1"})
 	e.streamed = true
-	if cache.current(e, "C1", 5) == nil {
+	if _, current := cache.get(e, "C1", 5); !current {
 		t.Error("data at index 5 was not used after a write at 5")
 	}
-	if cache.current(e, "C1", 6) != nil {
+	if _, current := cache.get(e, "C1", 6); current {
 		t.Error("data at index 5 was used after a write at 6")
 	}
 	cache.setUnavailable(errors.New("no node answers"))
-	if cache.current(e, "C1", 6) == nil {
+	if _, current := cache.get(e, "C1", 6); !current {
 		t.Error("cached data was not used while no node answers")
 	}
 }
@@ -50,11 +50,11 @@ func TestOlderDataDoesNotReplaceNewerData(t *testing.T) {
 	cache.load(savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1"})
 	e, _ := cache.use("payments")
 	cache.store(e, knownOf(5, "gone"), version{index: 8, cluster: "C1"})
-	if ids := idsOf(cache.latest(e).snapshot.Instances); len(ids) > 0 || e.version.index != 9 {
+	if ids := idsOf(e.data.snapshot.Instances); len(ids) > 0 || e.version.index != 9 {
 		t.Errorf("older data replaced newer data: %v at %d, want nothing at 9", ids, e.version.index)
 	}
 	cache.store(e, knownOf(10, "new"), version{index: 10, cluster: "C1"})
-	if ids := idsOf(cache.latest(e).snapshot.Instances); !slices.Equal(ids, []string{"new"}) || e.version.index != 10 {
+	if ids := idsOf(e.data.snapshot.Instances); !slices.Equal(ids, []string{"new"}) || e.version.index != 10 {
 		t.Errorf("%v as of %d, want [new] as of 10", ids, e.version.index)
 	}
 }
@@ -71,7 +71,7 @@ func TestDataOfAnotherClusterIsANewHistory(t *testing.T) {
 		cache.store(e, knownOf(9, "p1"), version{index: 9, cluster: "C1"})
 		e.subscribed = carried
 		cache.store(e, knownOf(3, "q1"), version{index: 3, cluster: "C2"})
-		ids := fmt.Sprint(idsOf(cache.latest(e).snapshot.Instances))
+		ids := fmt.Sprint(idsOf(e.data.snapshot.Instances))
 		if carried && (ids != "[p1]" || e.version.cluster != "C1" || watch.newHistory) {
 			t.Errorf("subscribed: %s of cluster %s; new history: %v", ids, e.version.cluster, watch.newHistory)
 		}
@@ -116,7 +116,7 @@ func TestOlderEventsAreIgnored(t *testing.T) {
 	if _, err := cache.apply(cache.currentSubscription(), 7, "C1", past); err != nil {
 		t.Fatal(err)
 	}
-	if ids := idsOf(cache.latest(payments).snapshot.Instances); !slices.Equal(ids, []string{"p1"}) ||
+	if ids := idsOf(payments.data.snapshot.Instances); !slices.Equal(ids, []string{"p1"}) ||
 		payments.version.index != 10 ||
 		orders.version.index != 7 {
 		t.Errorf("payments: %v as of %d; orders as of %d", ids, payments.version.index, orders.version.index)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -156,6 +157,7 @@ type Client struct {
 	config        Config
 	calls         *api.Client
 	cache         *cache
+	cacheIsOld    atomic.Bool // according to the log
 	registrations *registrations
 	callCounter   traffic.Counter
 	newCallee     chan struct{} // a service was called for the first time
@@ -172,7 +174,7 @@ func New(config Config) (*Client, error) {
 	}
 	config = config.withDefaults()
 	calls, err := api.NewWith(api.Options{
-		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true,
+		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Overlap: true,
 		Token: config.Token, Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport,
 	})
 	if err != nil {

@@ -8,15 +8,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/registry"
 )
 
-const (
-	closeTimeout = 10 * time.Second // limit for [Registration.Close]
-
-	// deregisterTimeout is how long one node may take for a deregistration, without the drain.
-	deregisterTimeout = 3 * time.Second
-)
+// closeTimeout is the limit for [Registration.Close].
+const closeTimeout = 10 * time.Second
 
 // Close stops the heartbeats and deregisters the instance. It retries until ctx ends, for at most 10 s. If the
 // outcome of an earlier registration is unknown, Close decides it first, so that the instance cannot come back later.
@@ -106,7 +101,7 @@ func (r *Registration) decideUncertain(ctx context.Context) error {
 		}
 		a := r.uncertain[0]
 		r.group.mu.Unlock()
-		if err := r.group.try(ctx, a, deregisterTimeout); err != nil && !isRefused(err) {
+		if err := r.group.try(ctx, a); err != nil && !isRefused(err) {
 			return err
 		}
 	}
@@ -115,14 +110,11 @@ func (r *Registration) decideUncertain(ctx context.Context) error {
 // sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
 // and always answered with the same index.
 func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
-	call := api.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain).WithTimeout(drain + deregisterTimeout)
+	call := api.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain)
 	r.group.mu.Lock()
 	r.deregisterKey = cmp.Or(r.deregisterKey, call.Key())
-	key, state := r.deregisterKey, r.status.State
+	key := r.deregisterKey
 	r.group.mu.Unlock()
-	if state == Superseded {
-		return api.DeregisterResponse{}, registry.ErrSuperseded
-	}
 	answer, err := api.Do(ctx, r.group.calls, call.WithKey(key))
 	if isSuperseded(err) {
 		r.group.mu.Lock()
@@ -140,7 +132,11 @@ func (r *Registration) deregistered(index uint64) {
 		return
 	}
 	r.done = true
-	if r.group.byName[r.name] == r && r.status.State != Superseded { // A superseded instance must not be registered again.
+	if index == 0 && r.status.State == Superseded { // It stays in byName, so that Register does not act as a new process.
+		r.setState(Superseded, r.status.Err)
+		return
+	}
+	if r.group.byName[r.name] == r {
 		delete(r.group.byName, r.name)
 	}
 	r.status.Index = cmp.Or(index, r.status.Index)

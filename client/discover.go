@@ -10,8 +10,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// refreshTimeout limits the request for a service that is in the cache, but may be outdated. After that, the cached
-// data is used.
+// refreshTimeout limits the wait for a service that is in the cache, but may be outdated. After that, the cached data is used.
 const refreshTimeout = time.Second
 
 // Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
@@ -29,10 +28,10 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	}
 	cluster, written := c.calls.LastWrite()
 	s, cached := c.cache.use(service)
-	if data := c.cache.current(s, cluster, written); data != nil {
-		return data.discover()
+	old, current := c.cache.get(s, cluster, written)
+	if current {
+		return old.discover()
 	}
-	old := c.cache.latest(s)
 	if old != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
@@ -41,6 +40,7 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	data, v, err := c.fetch(ctx, service)
 	switch {
 	case err != nil && old != nil:
+		c.logCacheState(err)
 		return old.discover()
 	case err != nil:
 		return nil, err

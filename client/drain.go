@@ -11,14 +11,10 @@ import (
 	"github.com/musterhq/muster/internal/pause"
 )
 
+// A node is asked to wait for minDrainWait at first, and twice as long each time. So if a node fails, little time is lost.
 const (
-	// A node is asked to wait for minDrainWait at first, and twice as long each time. So if a node fails, little time
-	// is lost.
 	minDrainWait = time.Second
 	maxDrainWait = 8 * time.Second
-
-	// drainReserve is the time that the answer to a drain may take after the wait.
-	drainReserve = 500 * time.Millisecond
 )
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
@@ -60,9 +56,11 @@ func (r *Registration) Drain(ctx context.Context) error {
 	}
 	var result *DrainError // nil until the instance is deregistered
 	wait := minDrainWait
+	deadline, _ := ctx.Deadline()
 	err := r.retryDeregistration(ctx, func() error {
 		for {
-			answer, err := r.drainFor(ctx, wait)
+			// The last node may be asked after half of the time, and has to answer before the deadline, too.
+			answer, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
 			switch {
 			case isNotFound(err), isSuperseded(err):
 				if result == nil {
@@ -92,14 +90,4 @@ func (r *Registration) Drain(ctx context.Context) error {
 		return nil
 	}
 	return result
-}
-
-// drainFor deregisters the instance and makes a node wait for acknowledgements, but not longer than until the
-// deadline of ctx. If the instance is deregistered already, the node only waits.
-func (r *Registration) drainFor(ctx context.Context, wait time.Duration) (api.DeregisterResponse, error) {
-	if deadline, ok := ctx.Deadline(); ok {
-		left := time.Until(deadline)
-		wait = min(wait, max(left-drainReserve, left/2, time.Millisecond))
-	}
-	return r.sendDeregistration(ctx, wait)
 }

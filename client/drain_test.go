@@ -49,6 +49,7 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
 		startWatchers(t, f.nodes[0], time.Hour, "w1")
 		f.nodes[1].member.Handle(drain.CallProgress, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
+		f.silence(f.nodes[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		began := time.Now()

@@ -63,6 +63,18 @@ func (f *faultyNetwork) set(change func()) {
 // down makes all connections fail.
 func (f *faultyNetwork) down(down bool) { f.set(func() { f.away = down }) }
 
+// silence makes nodes accept writes and heartbeats without an answer.
+func (f *faultyNetwork) silence(nodes ...*testNode) {
+	f.set(func() {
+		f.onRequest = func(r *http.Request, _ string) error {
+			if slices.ContainsFunc(nodes, func(n *testNode) bool { return n.URL == "http://"+r.URL.Host }) {
+				return hang(r.Context())
+			}
+			return nil
+		}
+	})
+}
+
 // count returns the number of calls since a time whose path contains words.
 func (f *faultyNetwork) count(words string, since time.Time) (n int) {
 	f.mu.Lock()

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -16,11 +17,9 @@ const (
 	// be long and the size of the body is limited.
 	maxHeartbeats = 2_500
 
-	// A node may take a sixth of the TTL, within these limits, before the client tries the next one. A node
-	// without a leader answers after 2 s.
-	timeoutsPerTTL      = 6
-	minHeartbeatTimeout = 500 * time.Millisecond
-	maxHeartbeatTimeout = 6 * time.Second
+	// Limits of [heartbeatLoop.timeout].
+	minLoopTimeout = 2 * time.Second
+	maxLoopTimeout = 12 * time.Second
 )
 
 // heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and registers them if
@@ -34,8 +33,6 @@ type heartbeatLoop struct {
 	members map[*Registration]struct{} // guarded by group.mu
 	wake    chan struct{}              // a registration is due
 	stopped chan struct{}              // closed when the last member has left
-
-	failures int // in a row; used only by run
 }
 
 func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
@@ -47,14 +44,10 @@ func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
 
 func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerTTL }
 
-// timeout returns how long a node may take. It doubles after a failure: if overloaded nodes have more requests queued
-// than they can answer in time, and all clients give up and try again, no request ever succeeds.
+// timeout returns how long the heartbeats or the registrations of a round may take: the rest of the lease. If all clients gave up
+// early on overloaded nodes and tried again, no request would ever succeed.
 func (l *heartbeatLoop) timeout() time.Duration {
-	timeout := max(l.ttl/timeoutsPerTTL, minHeartbeatTimeout)
-	if l.failures > 0 {
-		timeout *= 2
-	}
-	return min(timeout, maxHeartbeatTimeout)
+	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
 }
 
 // run sends heartbeats until the last member has left or ctx ends.
@@ -62,6 +55,7 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 	// The first delay is random, so that programs that start together spread their heartbeats.
 	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
 	defer timer.Stop()
+	failures := 0 // in a row
 	for {
 		heartbeatsDue := false
 		select {
@@ -87,56 +81,36 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 			err = l.registerOutdated(ctx)
 		}
 		switch {
-		case err != nil && (heartbeatsDue || l.failures == 0):
-			timer.Reset(backoff(l.failures, l.interval()))
-			l.failures++
+		case err != nil && (heartbeatsDue || failures == 0):
+			timer.Reset(backoff(failures, l.interval()))
+			failures++
 		case err == nil && heartbeatsDue:
 			timer.Reset(jitter(l.interval()) - time.Since(sent))
-			l.failures = 0
+			failures = 0
 		}
 	}
 }
 
-// heartbeat is a heartbeat with the digest that was sent.
-type heartbeat struct {
-	*Registration
-	sentDigest string
-}
-
-// sendHeartbeats sends a heartbeat for each registered member.
+// sendHeartbeats sends a heartbeat for each member that does not wait for its registration.
 func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, l.timeout())
+	defer cancel()
+	var due []api.Heartbeat
 	l.group.mu.Lock()
-	var due []heartbeat
 	for r := range l.members {
 		if r.outdated == nil {
-			due = append(due, heartbeat{r, r.digest})
+			due = append(due, api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
 		}
 	}
 	l.group.mu.Unlock()
-	for len(due) > 0 {
-		batch := due[:min(len(due), maxHeartbeats)]
-		body := make([]api.Heartbeat, len(batch))
-		for n, h := range batch {
-			body[n] = api.Heartbeat{Service: h.name.Service, ID: h.name.ID, Digest: h.sentDigest, RegistrationID: l.group.id}
-		}
-		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), body...))
+	for batch := range slices.Chunk(due, maxHeartbeats) {
+		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), batch...))
 		if err != nil {
-			l.heartbeatsFailed(ctx, due, err)
+			l.heartbeatsAnswered(due, answer.Body, err)
 			return err
 		}
-		l.heartbeatsAnswered(batch, answer.Body)
+		l.heartbeatsAnswered(batch, answer.Body, nil)
 		due = due[len(batch):]
 	}
 	return nil
-}
-
-func (l *heartbeatLoop) heartbeatsFailed(ctx context.Context, heartbeats []heartbeat, err error) {
-	if ctx.Err() != nil {
-		return
-	}
-	l.group.mu.Lock()
-	defer l.group.mu.Unlock()
-	for _, h := range heartbeats {
-		h.failed(err)
-	}
 }

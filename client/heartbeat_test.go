@@ -7,21 +7,6 @@ import (
 	"time"
 )
 
-func TestHeartbeatTimeoutDoublesAfterFailure(t *testing.T) {
-	for _, c := range []struct{ ttl, first, then time.Duration }{
-		{time.Second, 500 * time.Millisecond, time.Second},
-		{15 * time.Second, 2500 * time.Millisecond, 5 * time.Second},
-		{time.Hour, 6 * time.Second, 6 * time.Second},
-	} {
-		l := newHeartbeatLoop(nil, c.ttl)
-		first := l.timeout()
-		l.failures = 3
-		if then := l.timeout(); first != c.first || then != c.then {
-			t.Errorf("with a lease of %s: %s, then %s, want %s, then %s", c.ttl, first, then, c.first, c.then)
-		}
-	}
-}
-
 const beat = DefaultTTL / heartbeatsPerTTL
 
 func TestThreeHeartbeatsPerTTL(t *testing.T) {
@@ -72,14 +57,7 @@ func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
 func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
 	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
-		f.set(func() {
-			f.onRequest = func(r *http.Request, _ string) error {
-				if r.URL.Host == f.nodes[0].Listener.Addr().String() {
-					return hang(r.Context())
-				}
-				return nil
-			}
-		})
+		f.silence(f.nodes[0])
 		for range 100 {
 			time.Sleep(time.Second)
 			if s := r.Status(); time.Since(s.LastHeartbeat) > DefaultTTL*2/3 {

@@ -18,13 +18,8 @@ import (
 // DefaultTTL is the TTL of the lease if neither the instance nor [WithTTL] sets it.
 const DefaultTTL = 15 * time.Second
 
-const (
-	// registerTimeout is how long one node may take for a registration. A node waits up to 7 s for a leader.
-	registerTimeout = 8 * time.Second
-
-	// refusedRetryDelay is the delay before a refused registration is repeated.
-	refusedRetryDelay = 30 * time.Second
-)
+// refusedRetryDelay is the delay before a refused registration is repeated.
+const refusedRetryDelay = 30 * time.Second
 
 // RegisterOption is an option of [Client.Register].
 type RegisterOption func(*registerOptions)
@@ -63,8 +58,8 @@ func InBackground() RegisterOption {
 // the previous document stays.
 //
 // If another client registers the same service and id later, it takes the instance over, and the state becomes
-// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. The client sets
-// [registry.Instance.RegistrationID] for this purpose.
+// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client deregisters it or lets
+// its lease expire, this one registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
 func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (*Registration, error) {
 	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
 	if instance.Lease != nil {
@@ -247,7 +242,7 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 		}
 		g.mu.Lock()
 		current := g.byName[name] == r
-		if current && r.status.State == Superseded {
+		if current && r.done {
 			g.mu.Unlock()
 			r.unlock()
 			return nil, fmt.Errorf("register %s %s: %w", name.Service, name.ID, registry.ErrSuperseded)
@@ -273,13 +268,13 @@ func (r *Registration) register(ctx context.Context, document registry.Instance)
 	g.mu.Lock()
 	a := newAttempt(g.calls, target{r, g.nextVersion(), document})
 	g.mu.Unlock()
-	err := retry(ctx, func() error { return g.try(ctx, a, registerTimeout) })
+	err := retry(ctx, func() error { return g.try(ctx, a) })
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch {
-	case isSuperseded(err) || r.status.State == Superseded:
+	if isSuperseded(err) {
 		r.superseded()
-		err = registry.ErrSuperseded
+	}
+	switch {
 	case err == nil && r.closing: // Close was called and waits for the lock.
 	case err == nil && g.closed:
 		err = ErrClosed
@@ -314,7 +309,7 @@ type registered struct {
 // once. Once it is decided, copies that are still on their way have no effect.
 type attempt struct {
 	targets []target
-	send    func(ctx context.Context, timeout time.Duration) ([]registered, error)
+	send    func(ctx context.Context) ([]registered, error)
 	decided bool // guarded by registrations.mu
 }
 
@@ -324,8 +319,8 @@ func newAttempt(calls *api.Client, targets ...target) *attempt {
 	a, again := &attempt{targets: targets}, targets[0].wasRegistered()
 	if len(targets) == 1 {
 		call := api.Register(targets[0].document).Again(again)
-		a.send = func(ctx context.Context, timeout time.Duration) ([]registered, error) {
-			answer, err := api.Do(ctx, calls, call.WithTimeout(timeout))
+		a.send = func(ctx context.Context) ([]registered, error) {
+			answer, err := api.Do(ctx, calls, call)
 			return []registered{{answer.Body, answer.Digest, answer.Created, answer.Index}}, err
 		}
 		return a
@@ -335,8 +330,8 @@ func newAttempt(calls *api.Client, targets ...target) *attempt {
 		documents[n] = t.document
 	}
 	call := api.RegisterAll(documents...).Again(again)
-	a.send = func(ctx context.Context, timeout time.Duration) ([]registered, error) {
-		answer, err := api.Do(ctx, calls, call.WithTimeout(timeout))
+	a.send = func(ctx context.Context) ([]registered, error) {
+		answer, err := api.Do(ctx, calls, call)
 		if err != nil {
 			return nil, err
 		}
@@ -353,8 +348,8 @@ func newAttempt(calls *api.Client, targets ...target) *attempt {
 }
 
 // try sends an attempt and records the result. The caller must have locked all targets.
-func (g *registrations) try(ctx context.Context, a *attempt, timeout time.Duration) error {
-	results, err := a.send(ctx, timeout)
+func (g *registrations) try(ctx context.Context, a *attempt) error {
+	results, err := a.send(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a.decided = a.decided || err == nil || isRefused(err)

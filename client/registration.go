@@ -14,7 +14,7 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// The states. The last three are final.
+// The states. Deregistered and Abandoned are final, and so is Superseded after Close or Drain.
 const (
 	Registering  State = "registering"  // not acknowledged yet
 	Registered   State = "registered"   // acknowledged, and heartbeats succeed
@@ -22,7 +22,7 @@ const (
 	Refused      State = "refused"      // the registry refused the instance; another attempt follows every 30 s
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
-	Superseded   State = "superseded"   // a newer process has registered the instance; the client leaves it alone
+	Superseded   State = "superseded"   // a newer process has registered the instance; the client waits until that is gone
 )
 
 // Reasons for another registration; see [Status.Reason].
@@ -41,10 +41,6 @@ type Status struct {
 	Created       bool      // the last registration created the instance; false if it existed
 	Reregistered  int       // how often the client had to register the instance again
 	Reason        error     // why it last had to: [ErrForgotten] or [ErrReplaced]
-}
-
-func (s Status) isFinal() bool {
-	return s.State == Deregistered || s.State == Abandoned || s.State == Superseded
 }
 
 // Registration is an instance that the client keeps registered. It is safe for concurrent use.
@@ -72,7 +68,7 @@ type Registration struct {
 	done          bool       // the instance is deregistered, or another Registration has taken over
 	deregisterKey string     // idempotency key of the deregistration
 
-	report        *api.HealthReport // the last report
+	report        *api.HealthReport // the last report; to change it, also hold writing
 	reportPending bool              // the registry does not have the report
 
 	status  Status
@@ -104,8 +100,9 @@ func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 		for {
 			r.group.mu.Lock()
 			status, changed := r.status, r.changed
+			final := status.State == Deregistered || status.State == Abandoned || r.done
 			r.group.mu.Unlock()
-			if !yield(status) || status.isFinal() {
+			if !yield(status) || final {
 				return
 			}
 			select {
@@ -121,29 +118,35 @@ func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 // stays registered. If the instance has to be registered again, the client repeats the last report. It also does so
 // if Report returns an error, unless the registry refused the report.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) error {
-	report := &api.HealthReport{Status: status, Output: output, RegistrationID: r.group.id}
 	if err := r.lock(ctx); err != nil {
 		return err
 	}
 	defer r.unlock()
 	r.group.mu.Lock()
 	previous := r.report
-	r.report, r.reportPending = report, true
+	r.report = &api.HealthReport{Status: status, Output: output, RegistrationID: r.group.id}
 	r.group.mu.Unlock()
-	_, err := api.Do(ctx, r.group.calls, api.ReportHealth(r.name.Service, r.name.ID, *report))
+	if err := r.sendReport(ctx, previous); err != nil {
+		return fmt.Errorf("report %s %s: %w", r.name.Service, r.name.ID, err)
+	}
+	return nil
+}
+
+// sendReport sends the last report. If the registry refuses its content, fallback takes its place. The caller must have locked r.
+func (r *Registration) sendReport(ctx context.Context, fallback *api.HealthReport) error {
+	_, err := api.Do(ctx, r.group.calls, api.ReportHealth(r.name.Service, r.name.ID, *r.report))
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
-	if err == nil {
-		r.reportPending = false
-		return nil
+	r.reportPending = err != nil
+	switch {
+	case isSuperseded(err):
+		if r.wasRegistered() { // Otherwise the instance is still that of an older process.
+			r.superseded()
+		}
+	case isRefused(err) && !isNotFound(err):
+		r.report, r.reportPending = fallback, false
 	}
-	if isSuperseded(err) {
-		r.superseded()
-	}
-	if isRefused(err) && !isNotFound(err) {
-		r.report, r.reportPending = previous, false
-	}
-	return fmt.Errorf("report %s %s: %w", r.name.Service, r.name.ID, err)
+	return err
 }
 
 // lock waits until no other call changes the instance.
@@ -198,22 +201,23 @@ func (r *Registration) failed(err error) {
 	case isRefused(err):
 		r.retryAt = time.Now().Add(jitter(refusedRetryDelay))
 		r.setState(Refused, err)
-	default:
+	case r.status.State != Superseded:
 		r.setState(Retrying, err)
 	}
 }
 
-// superseded stops all heartbeats and registrations, because a newer process has the instance. The caller must hold
-// group.mu.
+// superseded records that a newer process has the instance. Heartbeats continue: they renew nothing, but tell when that process
+// is gone. The caller must hold group.mu.
 func (r *Registration) superseded() {
-	r.closing = true
-	r.group.stopHeartbeats(r)
-	r.setState(Superseded, registry.ErrSuperseded)
+	r.outdated = nil
+	if r.status.State != Superseded {
+		r.setState(Superseded, registry.ErrSuperseded)
+	}
 }
 
 // setState changes the state and notifies [Registration.Changes]. The caller must hold group.mu.
 func (r *Registration) setState(state State, err error) {
-	if r.status.State == Superseded || r.status.isFinal() && state != Deregistered {
+	if r.status.State == Deregistered || r.status.State == Abandoned && state != Deregistered {
 		return
 	}
 	previous := r.status.State

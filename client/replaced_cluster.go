@@ -28,6 +28,7 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 	ctx, cancel := context.WithDeadline(sub.ctx, c.calls.ReplacedAt().Add(registrationTime))
 	defer cancel()
 	for ctx.Err() == nil {
+		c.logCacheState(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
 		answer, err := api.Do(ctx, c.calls, api.ListServices(api.Query{}))
 		missing := c.cache.healthyCounts(sub)

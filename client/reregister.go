@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -12,9 +14,6 @@ import (
 )
 
 const (
-	// minWriteTimeout is the lower limit for registrations and reports of a heartbeat loop.
-	minWriteTimeout = 2 * time.Second
-
 	// Registrations are sent in batches, with a delay in between. If the registry has lost all instances, this leaves
 	// room for other clients.
 	maxBatchSize  = 100       // registrations
@@ -22,7 +21,8 @@ const (
 	batchDelay    = 50 * time.Millisecond
 )
 
-func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.HeartbeatResponse) {
+// heartbeatsAnswered records the answer to heartbeats, or their error.
+func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []api.Heartbeat, answer api.HeartbeatResponse, err error) {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
 	outdated := make(map[api.InstanceName]error, len(answer.Missing)+len(answer.Differs))
@@ -36,11 +36,16 @@ func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.He
 		outdated[name] = registry.ErrSuperseded
 	}
 	for _, h := range heartbeats {
-		r, reason := h.Registration, outdated[h.name]
-		switch {
-		case r.closing || r.digest != h.sentDigest: // The answer is about an earlier document.
+		name := api.InstanceName{Service: h.Service, ID: h.ID}
+		switch r, reason := l.group.byName[name], outdated[name]; {
+		case r == nil || r.closing || r.digest != h.Digest: // The answer is about an earlier document.
+		case err != nil:
+			r.failed(err)
 		case errors.Is(reason, registry.ErrSuperseded):
 			r.superseded()
+		case reason != nil && r.status.State == Superseded:
+			// If the registry has only lost the instance, the newer process must be the first to register it again.
+			r.outdated, r.retryAt = reason, time.Now().Add(l.ttl/2)
 		case reason != nil:
 			r.outdated, r.retryAt = reason, time.Time{}
 		default:
@@ -52,27 +57,26 @@ func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []heartbeat, answer api.He
 	}
 }
 
-// registerOutdated registers the members that need it, and then repeats lost health reports. After half of the
+// registerOutdated registers the members that need it, and then repairs the others. After half of the
 // heartbeat interval, it leaves the rest for the next round, so that heartbeats are sent on time.
 func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, l.timeout())
+	defer cancel()
 	end := time.Now().Add(l.interval() / 2)
 	for {
 		a := l.nextAttempt()
 		if a == nil {
-			return l.repeatReports(ctx)
+			return l.repairMembers(ctx)
 		}
-		err := l.group.try(ctx, a, max(l.timeout(), minWriteTimeout))
-		l.attemptDone(ctx, a, err)
+		err := l.group.try(ctx, a)
+		l.attemptDone(a, err)
 		for _, t := range a.targets {
 			t.unlock()
 		}
 		if err != nil && !isRefused(err) {
 			return err
 		}
-		if !pause.For(ctx, jitter(batchDelay)) {
-			return nil
-		}
-		if time.Now().After(end) {
+		if !pause.For(ctx, jitter(batchDelay)) || time.Now().After(end) {
 			notify(l.wake)
 			return nil
 		}
@@ -136,8 +140,8 @@ func (a *attempt) tryLockOthers(r *Registration) bool {
 
 // attemptDone records the error of an attempt. If a batch was refused because of one instance, only that one has
 // failed.
-func (l *heartbeatLoop) attemptDone(ctx context.Context, a *attempt, err error) {
-	if err == nil || ctx.Err() != nil {
+func (l *heartbeatLoop) attemptDone(a *attempt, err error) {
+	if err == nil {
 		return
 	}
 	l.group.mu.Lock()
@@ -157,49 +161,49 @@ func (l *heartbeatLoop) attemptDone(ctx context.Context, a *attempt, err error) 
 	}
 }
 
-// repeatReports repeats the health reports that the registry has lost.
-func (l *heartbeatLoop) repeatReports(ctx context.Context) error {
+// repairMembers calls [Registration.repair] for all members that no other call changes.
+func (l *heartbeatLoop) repairMembers(ctx context.Context) error {
 	l.group.mu.Lock()
-	var pending []*Registration
-	for r := range l.members {
-		if r.reportPending && r.outdated == nil {
-			pending = append(pending, r)
-		}
-	}
+	members := slices.Collect(maps.Keys(l.members))
 	l.group.mu.Unlock()
-	for _, r := range pending {
+	for _, r := range members {
 		if !r.tryLock() {
 			continue
 		}
-		err := r.repeatReport(ctx, max(l.timeout(), minWriteTimeout))
+		err := r.repair(ctx)
 		r.unlock()
-		if err != nil {
+		if err != nil && !isRefused(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-// repeatReport repeats the last report if the registry does not have it. The caller must have locked r.
-func (r *Registration) repeatReport(ctx context.Context, timeout time.Duration) error {
+// repair repeats a report that the registry does not have, or deregisters a newer process whose lease has expired, so that the
+// next round can register r. The caller must have locked r.
+func (r *Registration) repair(ctx context.Context) error {
 	r.group.mu.Lock()
-	report, pending := r.report, r.reportPending && !r.closing && r.outdated == nil
+	idle, superseded, reportPending := r.closing || r.outdated != nil, r.status.State == Superseded, r.reportPending
 	r.group.mu.Unlock()
-	if !pending {
-		return nil
-	}
-	_, err := api.Do(ctx, r.group.calls, api.ReportHealth(r.name.Service, r.name.ID, *report).WithTimeout(timeout))
-	if isNotFound(err) {
-		return nil // The next heartbeat detects that the instance is missing.
-	}
-	if err != nil && !isRefused(err) {
+	switch {
+	case idle:
+	case superseded:
+		newer, err := api.Do(ctx, r.group.calls, api.GetInstance(r.name.Service, r.name.ID))
+		if err != nil || !newer.Body.Expired {
+			return err
+		}
+		if _, err := api.Do(ctx, r.group.calls, api.DeregisterUnchanged(newer.Body)); err != nil {
+			return err
+		}
+		r.group.mu.Lock()
+		defer r.group.mu.Unlock()
+		r.outdated, r.retryAt = ErrForgotten, time.Time{}
+	case reportPending:
+		err := r.sendReport(ctx, nil)
+		if isRefused(err) && !isNotFound(err) {
+			r.group.logger.Warn("health report refused", "service", r.name.Service, "id", r.name.ID, "error", err)
+		}
 		return err
 	}
-	if err != nil {
-		r.group.logger.Warn("health report refused", "service", r.name.Service, "id", r.name.ID, "error", err)
-	}
-	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
-	r.reportPending = false
 	return nil
 }

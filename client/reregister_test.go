@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -159,6 +160,98 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 		}
 		if most > 150 {
 			t.Errorf("%d calls in 100 ms, want at most 150", most)
+		}
+	})
+}
+
+// withSuccessor runs a test with two processes that have registered p1 one after the other, the second with the port 2.
+func withSuccessor(t *testing.T, test func(t *testing.T, f *faultyNetwork, first, second *Registration, successor *Client)) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		first, successor, moved := mustRegister(t, c, payments("p1")), f.client(t), payments("p1")
+		moved.Port = 2
+		second := mustRegister(t, successor, moved)
+		time.Sleep(2 * beat)
+		if s := first.Status(); s.State != Superseded {
+			t.Fatalf("got %+v, want Superseded", s)
+		}
+		test(t, f, first, second, successor)
+	})
+}
+
+// expire lets the lease of p1 expire.
+func (c *testCluster) expire() {
+	i := c.state().Service("payments").Get("p1")
+	c.write(operation.ExpireLease{LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: i.LeaseIndex}})
+}
+
+func TestFirstProcessReturnsWhenItsSuccessorIsGone(t *testing.T) {
+	for _, end := range []string{"crash", "deregister"} {
+		withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, successor *Client) {
+			if err := first.Report(t.Context(), registry.Unhealthy, "busy"); !errors.Is(err, registry.ErrSuperseded) {
+				t.Errorf("got %v, want %v", err, registry.ErrSuperseded)
+			}
+			if end == "crash" {
+				_ = successor.Close()
+				f.expire()
+			} else if err := second.Close(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(DefaultTTL * 12 / 10)
+			i, err := f.state().Instance("payments", "p1")
+			if s := first.Status(); err != nil || i.Port != 8080 || i.Expired || i.Reported.Output != "busy" || s.State != Registered {
+				t.Errorf("%s: got %+v, %v, %+v, want the first process with its report", end, i, err, s)
+			}
+		})
+	}
+}
+
+func TestFirstProcessLeavesARunningSuccessorAlone(t *testing.T) {
+	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, _ *Client) {
+		time.Sleep(10 * DefaultTTL)
+		if n := f.count("instances", time.Time{}); n != 2 {
+			t.Errorf("%d writes, want only the two registrations", n)
+		}
+		for range 20 {
+			f.forgetAll()
+			time.Sleep(2 * DefaultTTL)
+		}
+		if a, b := first.Status(), second.Status(); a.State != Superseded || a.Reregistered != 0 || b.State != Registered {
+			t.Errorf("after the registry has lost the instance: %+v and %+v, want Superseded and Registered", a, b)
+		}
+	})
+}
+
+func TestRevivedSuccessorIsNotDeregistered(t *testing.T) {
+	withSuccessor(t, func(t *testing.T, f *faultyNetwork, _, _ *Registration, successor *Client) {
+		_ = successor.Close()
+		running := *f.state().Service("payments").Get("p1").Clone()
+		f.set(func() {
+			f.onRequest = func(r *http.Request, _ string) error {
+				if r.Method == http.MethodDelete {
+					f.write(operation.Register{Instance: running.Normalize()})
+				}
+				return nil
+			}
+		})
+		f.expire()
+		time.Sleep(2 * beat)
+		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 || f.count("DELETE", time.Time{}) != 1 {
+			t.Errorf("got %+v, %v, want the port 2 after one refused deregistration", i, err)
+		}
+	})
+}
+
+func TestClosedRegistrationDoesNotReturn(t *testing.T) {
+	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, _ *Client) {
+		time.AfterFunc(time.Second, func() { _ = first.Close(t.Context()) })
+		for range first.Changes(t.Context()) {
+		}
+		if err := second.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * DefaultTTL)
+		if s := first.Status(); f.has("p1") || s.State != Superseded {
+			t.Errorf("got %+v, want Superseded and no instance", s)
 		}
 	})
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestOnlySupersededStopsRegistering(t *testing.T) {
+func TestNoRefusalStopsRegistering(t *testing.T) {
 	for refusal, want := range map[error]struct{ during, after State }{
 		fault.ErrNodeTooOld:    {Retrying, Registered},
 		fault.ErrConflict:      {Refused, Registered},
-		registry.ErrSuperseded: {Superseded, Superseded},
+		registry.ErrSuperseded: {Superseded, Registered},
 	} {
 		withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 			f.refusal.Store(&refusal)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
@@ -38,13 +39,27 @@ func (c *Client) stream(ctx context.Context) {
 			continue
 		}
 		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", err)
+		if errors.Is(err, fault.ErrTimeout) {
+			c.logCacheState(err) // It takes long to notice a silent stream.
+		}
 		if w.AllFailed() || w.IsPermanent(err) {
+			c.logCacheState(err)
 			c.cache.setUnavailable(err)
 			if errors.Is(err, fault.ErrIndexNotReached) {
 				c.checkHistory(sub)
 			}
 		}
 		pause.For(sub.ctx, w.Delay())
+	}
+}
+
+// logCacheState logs when the cache becomes old, with the reason, and when it is current again. Then the reason is nil.
+func (c *Client) logCacheState(reason error) {
+	switch wasOld := c.cacheIsOld.Swap(reason != nil); {
+	case reason != nil && !wasOld:
+		c.config.Logger.Warn("the cache may be outdated", "error", reason)
+	case reason == nil && wasOld:
+		c.config.Logger.Info("the cache is current again")
 	}
 }
 
@@ -97,6 +112,10 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 		c.calls.Reset(*e.ID)
 	}
 	c.calls.Observe(w.Cluster(), *e.ID)
+	if time.Duration(decoded.Age) > api.MaxWatchAge {
+		err = fmt.Errorf("%s has not heard from a leader for %s", w.Node(), decoded.Age)
+	}
+	c.logCacheState(err)
 	return nil
 }
 

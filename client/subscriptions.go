@@ -130,6 +130,7 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 		case s.subscribed:
 			empty = false
 		case unused(s, c.linger):
+			s.overdue = false
 		case started && time.Since(s.version.verifiedAt) > recentlyVerified:
 			outdated, empty = append(outdated, s), false
 		default:

@@ -11,7 +11,7 @@ import (
 
 // Watch yields a snapshot of a service with instances of every status, and another one after each change, until ctx
 // ends. If the service does not exist, the snapshot is empty. A slow consumer misses intermediate snapshots, but
-// never the newest.
+// never the newest. If no node answers within a second, the first snapshot is what the cache holds.
 //
 // Watch also yields errors, and continues afterwards:
 //
@@ -35,6 +35,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			return
 		}
 		defer c.cache.removeWatcher(w)
+		overdue := time.After(refreshTimeout)
 		for {
 			snapshot, ok, err := c.cache.next(w)
 			if ctx.Err() != nil {
@@ -52,6 +53,10 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			}
 			select {
 			case <-w.wake:
+			case <-overdue:
+				if c.cache.stopWaiting(w.service) {
+					c.logCacheState(fmt.Errorf("no node has answered for %q within %s", service, refreshTimeout))
+				}
 			case <-ctx.Done():
 			case <-c.ctx.Done():
 			}
@@ -94,6 +99,14 @@ func (c *cache) removeWatcher(w *watcher) {
 	notify(c.ackReady)
 }
 
+// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether that is so.
+func (c *cache) stopWaiting(s *cachedService) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.overdue = !s.streamed && s.data != nil
+	return s.overdue
+}
+
 // dataChanged notifies the consumer of a change whose index is at least from.
 func (w *watcher) dataChanged(from uint64) {
 	w.changed = true
@@ -125,7 +138,7 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	case w.newHistory && s.streamed:
 		w.newHistory, w.changed = false, true
 		return registry.Snapshot{}, true, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
-	case w.changed && s.data != nil && (s.streamed || c.unavailable != nil):
+	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
 		w.changed, w.handling, w.waiting = false, w.waiting, 0
 		return s.data.copySnapshot(), true, nil
 	case c.unavailable != nil && !w.lossReported:

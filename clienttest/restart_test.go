@@ -115,7 +115,9 @@ func TestOldClientLeavesItsSuccessorAlone(t *testing.T) {
 			}
 			var last client.Status
 			for status := range r.Changes(ctx) {
-				last = status
+				if last = status; last.State == client.Superseded {
+					break
+				}
 			}
 			if !errors.Is(err, want) || last.State != client.Superseded {
 				t.Errorf("error %v, want %v; status %+v", err, want, last)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process stops after its next heartbeat.
+// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process notices its successor with its next heartbeat.
 const maxSuperseded = 4
 
 // Supersedes reports whether another process than the one with a registration ID has registered the instance. It returns

@@ -193,7 +193,7 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 	if err := p.print(response.Body, showRegistration(response)); err != nil {
 		return errors.Join(err, r.deregister(ctx))
 	}
-	r.reportProblems(ctx)
+	r.reportProblems(ctx, false)
 	if err := r.deregister(ctx); err != nil {
 		return err
 	}
@@ -234,9 +234,9 @@ func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error
 	return client.Status{}, context.Cause(ctx)
 }
 
-// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends or the
-// registration is superseded.
-func (r keptRegistration) reportProblems(ctx context.Context) {
+// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends. Unless outlast
+// is set, it also returns when the registration is superseded.
+func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 	i := r.Instance()
 	failing, reregistered := false, 0
 	for status := range r.Changes(ctx) {
@@ -244,7 +244,10 @@ func (r keptRegistration) reportProblems(ctx context.Context) {
 			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Service, i.ID, status.Index, status.Reason)
 		}
 		switch {
-		case status.State == client.Superseded: // The caller reports it.
+		case status.State == client.Superseded && !outlast:
+			return // The caller reports it.
+		case status.State == client.Superseded:
+			fmt.Fprintf(r.stderr, "muster: %s; the program continues without a registration until that process is gone\n", status.Err)
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Service, i.ID, errorMessage(status.Err))
 		case status.Err == nil && failing:

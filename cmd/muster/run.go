@@ -190,10 +190,7 @@ func (p *program) keepListed(
 		stop := concurrent.Start(ctx, func(ctx context.Context) { reportPort(ctx, r.Registration, &instance) })
 		defer stop()
 	}
-	r.reportProblems(ctx)
-	if status := r.Status(); status.State == client.Superseded {
-		p.warn(fmt.Errorf("%w; the program continues without a registration", status.Err))
-	}
+	r.reportProblems(ctx, true)
 	return r.Registration
 }
 

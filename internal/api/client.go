@@ -37,6 +37,7 @@ type Client struct {
 	token     string
 	userAgent string
 	timeout   time.Duration
+	overlap   bool
 	http      *http.Client
 	closed    atomic.Bool
 }
@@ -46,6 +47,7 @@ type Options struct {
 	Addresses []string          // see [New]
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Session   bool              // reads never show older data than the client has already seen, on any node
+	Overlap   bool              // calls that are safe to repeat also ask the next node while one is silent
 	Token     string            // bearer token
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
@@ -68,8 +70,9 @@ func NewPinned(address string) (*Client, error) {
 // NewWith returns a client with options.
 func NewWith(o Options) (*Client, error) {
 	c := &Client{
-		refresher: refresher{failed: make(chan struct{}, 1)},
+		refresher: refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:   session{ordered: o.Session},
+		overlap:   o.Overlap,
 		token:     o.Token,
 		userAgent: userAgent(),
 		timeout:   cmp.Or(o.Timeout, defaultTimeout),

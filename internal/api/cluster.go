@@ -186,7 +186,7 @@ type RemoveNodeResponse struct {
 
 // GetCluster returns the members of the cluster and the state of Raft.
 func GetCluster() Call[Cluster] {
-	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout}}
+	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout, patience: leaderPatience}}
 }
 
 // GetSelf describes the node with a label or Raft id. If node is empty, it describes the node that answers.

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/pause"
@@ -178,13 +177,13 @@ const (
 
 // refresher tells [KeepEndpointsFresh] when to update the endpoints.
 type refresher struct {
-	used   atomic.Bool   // a call was made since the last refresh
+	used   chan struct{} // has an element if a call was made since the last refresh
 	failed chan struct{} // has an element if a node failed
 }
 
-func (r *refresher) nodeFailed() {
+func notify(signal chan struct{}) {
 	select {
-	case r.failed <- struct{}{}:
+	case signal <- struct{}{}:
 	default:
 	}
 }
@@ -207,13 +206,21 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 	return nil
 }
 
-// KeepEndpointsFresh calls [RefreshEndpoints] regularly and after failures, until ctx ends. It makes no calls while
-// the client is not used.
+// KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after failures, until ctx ends. It makes
+// no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
 	for pause.For(ctx, delay) {
-		if c.refresher.used.Swap(false) && RefreshEndpoints(ctx, c) == nil {
-			c.refresher.used.Store(false) // The refresh itself was a call.
+		select {
+		case <-c.refresher.used:
+		case <-ctx.Done():
+			return
+		}
+		if RefreshEndpoints(ctx, c) == nil {
+			select {
+			case <-c.refresher.used: // The refresh itself was a call.
+			default:
+			}
 		}
 		select {
 		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):

@@ -164,8 +164,8 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 			KeepEndpointsFresh(ctx, c)
 		}()
 		for range 6_000 {
-			c.refresher.used.Store(true)
-			c.refresher.nodeFailed()
+			notify(c.refresher.used)
+			notify(c.refresher.failed)
 			time.Sleep(100 * time.Millisecond)
 		}
 		cancel()

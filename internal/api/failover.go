@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"math/rand/v2"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -18,55 +17,136 @@ import (
 // slowAfter is how long a node may take before the end of the caller's context counts as a failure of the node.
 const slowAfter = 500 * time.Millisecond
 
+// How long a node may be silent before a call that overlaps also asks the next one. A short deadline shortens these times.
+const (
+	localPatience  = 250 * time.Millisecond // reads that a node answers from its memory
+	leaderPatience = time.Second            // calls that need the leader; each try adds to its load
+	minPatience    = 10 * time.Millisecond
+)
+
 // Do sends a call to one node after the other until one answers. Reads and writes with an idempotency key continue
-// after any failure of a node. Other calls continue only if the failed node has certainly not applied them.
+// after any failure of a node. Other calls continue only if the failed node has certainly not applied them. With
+// [Options.Overlap], a call does not wait for the failure of a silent node.
 //
 // The error is a [*Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
 // [*Problem].
 func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
-	var response Response[T]
-	err := c.tryNodes(ctx, call.request, func(node *url.URL) (err error) {
-		response, err = send[T](ctx, c, node, call.request)
-		return err
+	return tryNodes(ctx, c, call.request, c.nodesFor(call.request), func(ctx context.Context, node *endpoint) (Response[T], error) {
+		return send[T](ctx, c, node.url, call.request)
 	})
-	return response, err
 }
 
-// tryNodes calls try for one node after the other until one succeeds or the next node may not be tried.
-func (c *Client) tryNodes(ctx context.Context, call request, try func(node *url.URL) error) error {
-	c.refresher.used.Store(true)
+// nodesFor returns all nodes in the order in which a call asks them.
+func (c *Client) nodesFor(call request) []*endpoint {
+	notify(c.refresher.used)
+	return c.endpoints.order(!call.isRead(), call.timeout)
+}
+
+// nodeTry is a request to one node. Its result is set when it has ended.
+type nodeTry[T any] struct {
+	node   *endpoint
+	start  time.Time
+	result T
+	err    error
+}
+
+// tryNodes calls try for one node after the other until one answers or the next node may not be tried. If the call overlaps,
+// the next node is also tried while earlier ones are silent. Their tries continue, because the whole cluster may be slow.
+func tryNodes[T any](
+	ctx context.Context, c *Client, call request, nodes []*endpoint, try func(context.Context, *endpoint) (T, error),
+) (T, error) {
+	undecided, decide := context.WithCancel(ctx)
+	defer decide()
+	ended, open := make(chan *nodeTry[T]), 0
+	patience, halfTime := c.overlapTimes(ctx, call, len(nodes))
+	var silent <-chan time.Time
+	tryNext := func() {
+		if len(nodes) == 0 {
+			return
+		}
+		t := &nodeTry[T]{node: nodes[0], start: time.Now()}
+		nodes, open = nodes[1:], open+1
+		if patience > 0 {
+			silent = time.After(patience)
+		}
+		go func() {
+			t.result, t.err = try(undecided, t.node)
+			ended <- t
+		}()
+	}
+	// One node gets a second try. It may have a leader by then, or be a load balancer that chooses another node.
+	again := nodes[0]
 	var attempts []Attempt
-	for nodes := c.endpoints.order(!call.isRead(), call.timeout); len(nodes) > 0; {
-		node, start := nodes[0], time.Now()
-		nodes = nodes[1:]
-		err := try(node.url)
-		if err == nil {
-			return nil
-		}
-		slow := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
-		if slow || ctx.Err() == nil && isNodeFailure(call, err) {
-			if switched := c.nodeFailed(node, err); switched != nil {
-				nodes = slices.Insert(nodes, 0, switched)
+	var last *nodeTry[T]
+	for tryNext(); open > 0 && (last == nil || undecided.Err() == nil); {
+		select {
+		case <-silent:
+			tryNext()
+		case <-halfTime:
+			nodes = append(nodes, again)
+			tryNext()
+		case last = <-ended:
+			open--
+			attempts = append(attempts, Attempt{Node: last.node.url.String(), Err: last.err})
+			if last.err != nil && (wasSlow(ctx, last.start) || ctx.Err() == nil && isNodeFailure(call, last.err)) {
+				if switched := c.nodeFailed(last.node, last.err); switched != nil {
+					nodes = slices.Insert(nodes, 0, switched)
+				}
 			}
+			if last.err == nil || ctx.Err() != nil || !canTryNext(call, last.err) {
+				decide()
+				break
+			}
+			if _, ok := errors.AsType[*Problem](last.err); ok {
+				again = last.node
+			}
+			tryNext()
 		}
-		attempts = append(attempts, Attempt{Node: node.url.String(), Err: err})
-		if ctx.Err() != nil || !canTryNext(call, err) {
-			break
+	}
+	for range open {
+		t := <-ended
+		overtaken := ctx.Err() == nil && t.node != last.node && t.start.Before(last.start)
+		if t.err == nil {
+			last = t
+		} else if overtaken || wasSlow(ctx, t.start) {
+			c.nodeFailed(t.node, t.err)
 		}
+		attempts = slices.Insert(attempts, 0, Attempt{Node: t.node.url.String(), Err: t.err})
+	}
+	if last.err == nil {
+		return last.result, nil
 	}
 	err := mostSpecific(attempts)
 	unknown := func(a Attempt) bool { return fault.IsUnknown(a.Err) }
-	if !fault.IsUnknown(err) && slices.ContainsFunc(attempts, unknown) && !isFinal(attempts[len(attempts)-1].Err) {
-		err = fault.Unknown(err) // An earlier attempt may have been applied.
+	if !fault.IsUnknown(err) && slices.ContainsFunc(attempts, unknown) && !isFinal(last.err) {
+		err = fault.Unknown(err) // Another attempt may have been applied.
 	}
-	return err
+	return last.result, err
+}
+
+// overlapTimes returns how long a node may be silent before the next one is tried, and a channel that receives after half of
+// the time of the call. By then all nodes are tried. Both results are zero if the tries of the call must not overlap.
+func (c *Client) overlapTimes(ctx context.Context, call request, nodes int) (patience time.Duration, halfTime <-chan time.Time) {
+	if !c.overlap || call.patience == 0 {
+		return 0, nil
+	}
+	half := call.timeout / 2
+	if deadline, ok := ctx.Deadline(); ok {
+		half = min(half, time.Until(deadline)/2)
+	}
+	return max(min(call.patience, half/time.Duration(nodes)), minPatience), time.After(max(half, minPatience))
+}
+
+// wasSlow reports whether the deadline of ctx has ended a try that had enough time.
+func wasSlow(ctx context.Context, start time.Time) bool {
+	return errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 }
 
 // nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
 // returns a node of it.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
-	c.refresher.nodeFailed()
+	notify(c.refresher.failed)
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
 
@@ -159,10 +239,9 @@ func mostSpecific(attempts []Attempt) error {
 
 // Delays between the rounds of [Retry].
 const (
-	defaultTimeout    = 10 * time.Second
-	minRetryDelay     = 50 * time.Millisecond
-	maxRetryDelay     = time.Second
-	minAttemptTimeout = 250 * time.Millisecond
+	defaultTimeout = 10 * time.Second
+	minRetryDelay  = 50 * time.Millisecond
+	maxRetryDelay  = time.Second
 )
 
 // Retry repeats [Do] until it succeeds, another attempt is useless or unsafe, or the context reaches its deadline. If
@@ -176,10 +255,13 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
+	deadline, _ := ctx.Deadline()
+	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with much time can wait for slow nodes.
+
 	unknown := false  // whether an earlier round may have been applied
 	var problem error // the last one that a node returned
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		response, err := Do(ctx, c, call.withShortTimeout(ctx))
+		response, err := Do(ctx, c, call)
 		if err == nil {
 			return response, nil
 		}
@@ -199,25 +281,15 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 			call = call.linearizable()
 		}
 		wait := delay/2 + rand.N(delay)
-		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= wait || !pause.For(ctx, wait) {
+		if time.Until(deadline) <= wait || !pause.For(ctx, wait) {
 			return response, err
 		}
 	}
 }
 
-// withShortTimeout leaves at least half of the time until the deadline of ctx for other nodes. It does not change a
-// drain, which has to wait for other clients.
-func (c Call[T]) withShortTimeout(ctx context.Context) Call[T] {
-	deadline, _ := ctx.Deadline()
-	if !c.query.Has(ParamDrain) {
-		c.timeout = min(c.timeout, max(time.Until(deadline)/2, minAttemptTimeout))
-	}
-	return c
-}
-
 func (c Call[T]) linearizable() Call[T] {
 	c.query = maps.Clone(c.query)
 	c.query.Set(ParamConsistency, Linearizable)
-	c.timeout = leaderTimeout
+	c.timeout, c.patience = leaderTimeout, leaderPatience
 	return c
 }

@@ -298,3 +298,63 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 		}
 	})
 }
+
+func TestOverlappingWriteLeavesASilentNodeBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := serve(t, silent), serve(t, answering)
+		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}, Overlap: true}), time.Now()
+		for range 3 {
+			do(t, c, Deregister("payments", "p1", 0))
+		}
+		if took := time.Since(began); took != leaderPatience || first.asked.Load() != 1 {
+			t.Errorf("three writes took %s and asked the silent node %d times, want 1s and once", took, first.asked.Load())
+		}
+	})
+}
+
+func TestCommandsDoNotOverlap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := serve(t, silent), serve(t, answering)
+		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Overlap: true})
+		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) || first.asked.Load()+second.asked.Load() != 1 {
+			t.Errorf("got %v, want an unknown outcome after one request", err)
+		}
+	})
+}
+
+// The silent node may still apply the write.
+func TestRefusalOfANodeDoesNotDecideAnOverlappingWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		addresses := []string{serve(t, silent).url, serve(t, failing(CodeUnauthorized, NotApplied)).url}
+		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0))
+		if ErrorCode(err) != CodeUnauthorized || !fault.IsUnknown(err) {
+			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
+		}
+	})
+}
+
+func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recovering := func(first http.HandlerFunc) string {
+			var n *testNode
+			n = serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if n.asked.Load() == 1 {
+					first(w, r)
+					return
+				}
+				answering(w, r)
+			})
+			return n.url
+		}
+		for name, addresses := range map[string][]string{
+			"a load balancer": {recovering(silent)},
+			"an election":     {serve(t, silent).url, recovering(failing(CodeNoLeader, NotApplied)), unreachable(t)},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0)); err != nil {
+				t.Errorf("%s: %v, want success", name, err)
+			}
+			cancel()
+		}
+	})
+}

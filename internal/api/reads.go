@@ -91,9 +91,9 @@ func (q Query) values() url.Values {
 }
 
 func (q Query) read(path string) request {
-	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, sessionRead: true}
+	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, patience: localPatience, sessionRead: true}
 	if q.Linearizable {
-		r.timeout = leaderTimeout
+		r.timeout, r.patience = leaderTimeout, leaderPatience
 	}
 	return r
 }
@@ -109,6 +109,11 @@ func Discover(service string, q Query) Call[DiscoverResponse] {
 	return validated(q.read(PathService(service)), func(d DiscoverResponse) bool {
 		return d.Service == service && !slices.Contains(d.Instances, nil)
 	})
+}
+
+// GetInstance returns an instance of any status.
+func GetInstance(service, id string) Call[registry.Instance] {
+	return validated(Query{}.read(PathInstance(service, id)), isInstance(service, id))
 }
 
 // History answers GET .../history of an instance.

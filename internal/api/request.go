@@ -63,7 +63,10 @@ type request struct {
 	body    any    // encoded as JSON; nil for none
 	accept  string // media type of the response; empty for JSON
 	key     string // idempotency key; empty if the server does not remember the call
+	ifMatch uint64 // the modify index that the instance must have; 0 for any
 	timeout time.Duration
+
+	patience time.Duration // see [localPatience]; 0 if the call must not be at two nodes at the same time
 
 	snapshot     io.Reader // uploaded in place of body; can be nil
 	snapshotSize int64     // bytes
@@ -119,6 +122,9 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 		request.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
 		request.Body, request.GetBody, request.ContentLength = io.NopCloser(r.snapshot), nil, r.snapshotSize
 	}
+	if r.ifMatch != 0 {
+		request.Header.Set("If-Match", fmt.Sprintf(`"%d"`, r.ifMatch))
+	}
 	if r.key != "" {
 		request.Header.Set(HeaderIdempotencyKey, r.key)
 	}
@@ -140,7 +146,7 @@ func queryOf(parameters map[string]string) url.Values {
 // nodes receive it.
 func write(method, path string, body any) request {
 	w := command(method, path, body)
-	w.key = rand.Text()
+	w.key, w.patience = rand.Text(), leaderPatience
 	return w
 }
 

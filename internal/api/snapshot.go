@@ -20,23 +20,22 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	var saveErr error
-	err := c.tryNodes(ctx, call, func(node *url.URL) error {
+	saveErr, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (saveErr, err error) {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
 		defer idle.stop()
-		_, err := c.roundTrip(ctx, node, call, func(response *http.Response) error {
+		_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
 			saveErr = save(readerFunc(func(b []byte) (int, error) {
 				idle.reset(idleTimeout)
 				defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
 				n, err := response.Body.Read(b)
 				if err != nil && !errors.Is(err, io.EOF) {
-					err = noResponse(ctx, node, call, err)
+					err = noResponse(ctx, node.url, call, err)
 				}
 				return n, err
 			}))
 			return nil // The node has answered, so do not try another one.
 		})
-		return err
+		return saveErr, err
 	})
 	return cmp.Or(err, saveErr)
 }
@@ -55,8 +54,7 @@ func RestoreSnapshot(
 	ctx context.Context, c *Client, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
 ) (Response[RestoreResponse], error) {
 	call := request{method: http.MethodPut, path: PathSnapshot, snapshotSize: size, timeout: restoreTimeout}
-	var response Response[RestoreResponse]
-	err := c.tryNodes(ctx, call, func(node *url.URL) (err error) {
+	return tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[RestoreResponse], error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
 		upload := io.NewSectionReader(snapshot, 0, size)
@@ -68,10 +66,8 @@ func RestoreSnapshot(
 			}
 			return n, err
 		})
-		response, err = exchange[RestoreResponse](ctx, c, node, call)
-		return err
+		return exchange[RestoreResponse](ctx, c, node.url, call)
 	})
-	return response, err
 }
 
 // idleTimer cancels a context after a time without progress, with [fault.ErrTimeout] as the cause.

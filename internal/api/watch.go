@@ -3,6 +3,7 @@ package api
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,9 +14,11 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
@@ -37,8 +40,8 @@ const (
 	// stableAfter is how long a watch must last before the delay starts at minWatchDelay again.
 	stableAfter = maxWatchDelay
 
-	// maxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
-	maxWatchAge = 10 * time.Second
+	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
+	MaxWatchAge = 10 * time.Second
 )
 
 // WatchRequest selects what to watch.
@@ -78,6 +81,15 @@ func (w WatchRequest) request(after Position) request {
 	return request{method: http.MethodGet, path: PathWatch, query: query, accept: TypeNDJSON, timeout: localTimeout}
 }
 
+// probe returns a read that shows whether a node can serve the watch. A maxStale of 0 accepts a state of any age.
+func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
+	query := Query{Status: StatusAny, MaxStale: maxStale}
+	if w.All {
+		return Call[struct{}]{ListServices(query).request}
+	}
+	return Call[struct{}]{query.read(PathService(w.Services[0]))}
+}
+
 // Watcher reads the event stream of one node after the other. The caller decides when to continue, and may change
 // Request and At in between. A Watcher is not safe for concurrent use.
 type Watcher struct {
@@ -104,11 +116,11 @@ func (w *Watcher) Cluster() string { return w.cluster }
 // Run reads events from one node until the connection fails, handle returns an error, or ctx ends. It returns the
 // reason.
 func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
-	w.client.refresher.used.Store(true)
+	notify(w.client.refresher.used)
 	w.node, w.next = w.nextNode(), nil
 	var started time.Time
-	err := w.read(ctx, func(e Event) error {
-		w.client.refresher.used.Store(true)
+	err := w.readPastSilentNode(ctx, func(e Event) error {
+		notify(w.client.refresher.used)
 		if started.IsZero() {
 			started = time.Now()
 		}
@@ -141,16 +153,10 @@ func (w *Watcher) checkAge(ctx context.Context, e Event) error {
 	if e.Event == EventBookmark {
 		_ = json.Unmarshal(e.Data, &bookmark) // An invalid one has no age.
 	}
-	if bookmark.Age == nil || time.Duration(*bookmark.Age) <= maxWatchAge {
+	if bookmark.Age == nil || time.Duration(*bookmark.Age) <= MaxWatchAge {
 		return nil
 	}
-	recent := Query{Status: StatusAny, MaxStale: maxWatchAge / 2}
-	var err error
-	if w.Request.All {
-		_, err = Do(ctx, w.client, ListServices(recent))
-	} else {
-		_, err = Do(ctx, w.client, Discover(w.Request.Services[0], recent))
-	}
+	_, err := Do(ctx, w.client, w.Request.probe(MaxWatchAge/2))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
 		return errors.New("another node has a newer state")
 	}
@@ -186,13 +192,59 @@ func (w *Watcher) Delay() time.Duration {
 	return rand.N(limit)
 }
 
-// read reads events from w.node and updates w.At.
-func (w *Watcher) read(ctx context.Context, handle func(Event) error) error {
+// readPastSilentNode is like read, but changes to another node if that answers before w.node does. It asks the others with a
+// read: a second stream would be one more watch for drains to wait for.
+func (w *Watcher) readPastSilentNode(ctx context.Context, handle func(Event) error) error {
+	if !w.client.overlap {
+		return w.read(ctx, func() {}, handle)
+	}
+	first, leave := context.WithCancel(ctx)
+	defer leave()
+	var faster *endpoint
+	stopSearch := concurrent.Start(ctx, func(ctx context.Context) {
+		if pause.For(ctx, localPatience) {
+			if faster = w.otherNode(ctx); faster != nil {
+				leave()
+			}
+		}
+	})
+	err := w.read(first, stopSearch, handle)
+	stopSearch()
+	if faster == nil {
+		return err
+	}
+	w.client.nodeFailed(w.node, err)
+	w.node = faster
+	return w.read(ctx, func() {}, handle)
+}
+
+// otherNode returns the first node besides w.node that answers a read, or nil.
+func (w *Watcher) otherNode(ctx context.Context) *endpoint {
+	call := w.Request.probe(0).request
+	others := slices.DeleteFunc(w.client.nodesFor(call), func(n *endpoint) bool { return n == w.node })
+	if len(others) == 0 {
+		return nil
+	}
+	node, _ := tryNodes(ctx, w.client, call, others, func(ctx context.Context, node *endpoint) (*endpoint, error) {
+		answer, err := send[struct{}](ctx, w.client, node.url, call)
+		if answer.Cluster == "" || err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
+			return nil, cmp.Or(err, errors.New("the response is not from a node"))
+		}
+		return node, nil
+	})
+	return node
+}
+
+// read reads events from w.node and updates w.At. It calls opened when the node has accepted the watch.
+func (w *Watcher) read(ctx context.Context, opened func(), handle func(Event) error) error {
 	node, call := w.node.url, w.Request.request(w.At)
 	ctx, idle := newIdleTimer(ctx, call.timeout)
 	defer idle.stop()
 	_, err := w.client.roundTrip(ctx, node, call, func(response *http.Response) error {
 		idle.reset(watchIdleTimeout)
+		if opened(); ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		w.cluster = response.Header.Get(HeaderCluster)
 		lines := bufio.NewScanner(response.Body)
 		lines.Buffer(nil, maxEventSize)

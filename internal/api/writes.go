@@ -154,8 +154,16 @@ func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call
 	if drain != 0 {
 		call.query.Set(ParamDrain, drain.String())
 		call.timeout += drain
+		call.patience += drain
 	}
 	return validated(call, func(d DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// DeregisterUnchanged deregisters an instance of any process, unless it has changed since it was read.
+func DeregisterUnchanged(i registry.Instance) Call[DeregisterResponse] {
+	call := Deregister(i.Service, i.ID, 0)
+	call.ifMatch = i.ModifyIndex
+	return call
 }
 
 // ReportHealth reports the health of an instance or of one of its checks.
@@ -237,11 +245,11 @@ type HeartbeatResponse struct {
 	Conflict []InstanceName `json:"conflict,omitempty"` // registered by a newer process, and not renewed
 }
 
-// SendHeartbeats renews the leases of up to [MaxHeartbeats] instances. The timeout for each node should be a fraction
-// of the shortest lease, so that there is time for another node.
+// SendHeartbeats renews the leases of up to [MaxHeartbeats] instances. The timeout should be shorter than the
+// shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...Heartbeat) Call[HeartbeatResponse] {
 	r := command(http.MethodPost, PathHeartbeats, HeartbeatRequest{Instances: instances})
 	r.idempotent = true
-	r.timeout = timeout
+	r.timeout, r.patience = timeout, timeout // All clients send heartbeats, so they overlap as late as possible.
 	return validated(r, func(h HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
