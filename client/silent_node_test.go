@@ -225,7 +225,6 @@ func TestOldCacheIsLoggedOnce(t *testing.T) {
 				time.Sleep(5 * time.Minute)
 				n.frozen.Store(false)
 				n.member.Resume()
-				time.Sleep(time.Second)
 				n.answers(nil)
 				time.Sleep(time.Minute)
 				log.want(t, "WARN", "INFO")
