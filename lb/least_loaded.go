@@ -17,7 +17,7 @@ func newLeastLoaded(s *Service, _ *session, _ poolKey, endpoints []*endpoint) pi
 	l := leastLoaded{endpoints: endpoints, sampler: newSampler(s.strategy.choices, len(endpoints))}
 	for _, e := range endpoints {
 		if e.weight() != endpoints[0].weight() {
-			return &weightedLeastLoaded{leastLoaded: l, table: newAliasTable(endpoints, (*endpoint).weight)}
+			return &weightedLeastLoaded{leastLoaded: l, ranges: newRanges(endpoints, (*endpoint).weight)}
 		}
 	}
 	return &l
@@ -49,12 +49,12 @@ func (l *leastLoaded) pick(_ string, tried *Tried, _ time.Duration, stream bool)
 // flight.
 type weightedLeastLoaded struct {
 	leastLoaded
-	table aliasTable
+	ranges ranges
 }
 
 func (l *weightedLeastLoaded) pick(_ string, tried *Tried, _ time.Duration, stream bool) (best *endpoint) {
 	random := rand.Uint64()
-	first := l.table.draw(random)
+	first := l.ranges.find(random)
 	index := first
 	var lowest, weight float64 // of best
 	for n := 1; ; n++ {

@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"math"
 	"math/rand/v2"
 	"testing"
 	"unsafe"
@@ -50,43 +49,4 @@ func TestSamplerIsFairAndDrawsNoIndexTwice(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestAliasTableFollowsWeights adds up the shares of all slots, so no random numbers are involved.
-func TestAliasTableFollowsWeights(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		weights := rapid.SliceOfN(rapid.Float64Range(0.1, 1000), 1, 300).Draw(t, "weights")
-		var endpoints []*endpoint
-		total := 0.0
-		for _, w := range weights {
-			e := &endpoint{}
-			e.weightBits.Store(math.Float64bits(w))
-			endpoints, total = append(endpoints, e), total+w
-		}
-		slots := make([]float64, len(weights))
-		for i, s := range newAliasTable(endpoints, (*endpoint).weight) {
-			slots[i] += float64(s.own) / (1 << 32)
-			slots[s.alias] += 1 - float64(s.own)/(1<<32)
-		}
-		for i, w := range weights {
-			if want := w / total * float64(len(weights)); math.Abs(slots[i]-want) > 1e-6 {
-				t.Errorf("index %d with weight %v has %v slots, want %v", i, w, slots[i], want)
-			}
-		}
-	})
-}
-
-func TestAliasTableDraw(t *testing.T) {
-	table := aliasTable{{own: 1 << 31, alias: 3}, {own: math.MaxUint32, alias: 1}, {own: 0, alias: 1}, {own: math.MaxUint32, alias: 3}}
-	const quarter = 1 << 62
-	for random, want := range map[uint64]uint32{
-		0: 0, quarter/2 - 1: 0, quarter / 2: 3, quarter - 1: 3,
-		quarter: 1, 2*quarter - 1: 1,
-		2 * quarter: 1, 3*quarter - 1: 1,
-		3 * quarter: 3, math.MaxUint64: 3,
-	} {
-		if got := table.draw(random); got != want {
-			t.Errorf("draw(%#x) = %d, want %d", random, got, want)
-		}
-	}
 }

@@ -75,7 +75,7 @@ func newWeighted(_ *Service, se *session, pool poolKey, endpoints []*endpoint) p
 }
 
 func (w *weighted) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	return w.ranges.find(uint64(w.turn.Add(1)) * goldenRatio).unlessIn(tried)
+	return w.ranges.endpoints[w.ranges.find(uint64(w.turn.Add(1))*goldenRatio)].unlessIn(tried)
 }
 
 // ranges divides the 64-bit integers among endpoints. An index finds the range of an integer in constant time on
@@ -112,11 +112,12 @@ func newRanges(endpoints []*endpoint, weight func(*endpoint) float64) ranges {
 	return r
 }
 
-func (r *ranges) find(x uint64) *endpoint {
+// find returns the index of the endpoint whose range has an integer.
+func (r *ranges) find(x uint64) uint32 {
 	part, _ := bits.Mul64(x, uint64(len(r.index)))
 	owner := r.index[part]
 	for x > r.last[owner] {
 		owner++
 	}
-	return r.endpoints[owner]
+	return owner
 }

@@ -2,7 +2,6 @@ package grpcresolver
 
 import (
 	"errors"
-	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -139,18 +138,12 @@ func (c *pickedCall) end(info balancer.DoneInfo) {
 
 // streamMethods finds out which methods are streams. gRPC does not tell balancers, but generated code describes its
 // methods.
-type streamMethods struct {
-	mu    sync.Mutex // held to add
-	known atomic.Pointer[map[string]bool]
-}
+type streamMethods struct{ known sync.Map }
 
 // has returns false for methods without generated code.
 func (s *streamMethods) has(method string) bool {
-	known := s.known.Load()
-	if known != nil {
-		if stream, ok := (*known)[method]; ok {
-			return stream
-		}
+	if stream, ok := s.known.Load(method); ok {
+		return stream.(bool)
 	}
 	name := strings.Replace(strings.TrimPrefix(method, "/"), "/", ".", 1)
 	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
@@ -159,12 +152,6 @@ func (s *streamMethods) has(method string) bool {
 		return false
 	}
 	stream := m.IsStreamingClient() || m.IsStreamingServer()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := map[string]bool{method: stream}
-	if known := s.known.Load(); known != nil {
-		maps.Copy(next, *known)
-	}
-	s.known.Store(&next)
+	s.known.Store(method, stream)
 	return stream
 }

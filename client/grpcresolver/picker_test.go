@@ -212,8 +212,8 @@ func TestStreamMethods(t *testing.T) {
 			}
 		}
 	}
-	if known := *s.known.Load(); len(known) != 2 {
-		t.Errorf("the cache has %v, want 2 methods", known)
+	if _, cached := s.known.Load("/unknown.Service/Method"); cached {
+		t.Error("a method without generated code is cached")
 	}
 }
 

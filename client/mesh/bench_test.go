@@ -4,6 +4,7 @@ package mesh
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -18,7 +19,6 @@ import (
 // without an SDK of OpenTelemetry. Both call three instances over loopback. The instances run in this process, so their time is
 // included. The two clients take turns, so that other work on the machine affects both alike.
 func BenchmarkCall(b *testing.B) {
-	const batch = 200
 	s := newTestService(b)
 	var urls []string
 	for range 3 {
@@ -31,38 +31,45 @@ func BenchmarkCall(b *testing.B) {
 	defer plain.CloseIdleConnections()
 	defer mesh.Close()
 	for _, method := range []string{"GET", "POST"} {
-		b.Run(method, func(b *testing.B) {
-			var plainTime, meshTime time.Duration
-			for b.Loop() {
-				plainTime += measureCalls(b, plain, batch, method, urls...)
-				meshTime += measureCalls(b, mesh, batch, method, "http://payments/charge")
-			}
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(float64(plainTime)/float64(b.N*batch), "plain-cpu-ns/call")
-			b.ReportMetric(float64(meshTime)/float64(b.N*batch), "mesh-cpu-ns/call")
-			b.ReportMetric(float64(meshTime)/float64(plainTime), "mesh/plain")
-		})
+		for _, callers := range []int{1, 16} {
+			b.Run(fmt.Sprintf("%s/callers=%d", method, callers), func(b *testing.B) {
+				var plainTime, meshTime time.Duration
+				for b.Loop() {
+					plainTime += measureCalls(b, plain, callers, method, urls...)
+					meshTime += measureCalls(b, mesh, callers, method, "http://payments/charge")
+				}
+				b.ReportMetric(0, "ns/op")
+				b.ReportMetric(float64(plainTime)/float64(b.N*batch), "plain-cpu-ns/call")
+				b.ReportMetric(float64(meshTime)/float64(b.N*batch), "mesh-cpu-ns/call")
+				b.ReportMetric(float64(meshTime)/float64(plainTime), "mesh/plain")
+			})
+		}
 	}
 }
 
-// measureCalls returns the CPU time of the process for n calls with a deadline.
-func measureCalls(b *testing.B, transport http.RoundTripper, n int, method string, urls ...string) time.Duration {
+// batch is the number of calls in one turn.
+const batch = 3200
+
+// measureCalls returns the CPU time of the process for a batch of calls with a deadline.
+func measureCalls(b *testing.B, transport http.RoundTripper, callers int, method string, urls ...string) time.Duration {
 	client, before := &http.Client{Transport: transport}, cpuTime(b)
-	for i := range n {
-		var body io.Reader
-		if method == "POST" {
-			body = strings.NewReader(`{"amount":10}`)
+	step{Times: callers, Parallel: true}.repeat(func(int) {
+		for i := range batch / callers {
+			var body io.Reader
+			if method == "POST" {
+				body = strings.NewReader(`{"amount":10}`)
+			}
+			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+			req, _ := http.NewRequestWithContext(ctx, method, urls[i%len(urls)], body)
+			if r, err := client.Do(req); err != nil {
+				b.Error(err)
+			} else {
+				_, _ = io.Copy(io.Discard, r.Body)
+				r.Body.Close()
+			}
+			cancel()
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		req, _ := http.NewRequestWithContext(ctx, method, urls[i%len(urls)], body)
-		r, err := client.Do(req)
-		if err != nil {
-			b.Fatal(err)
-		}
-		_, _ = io.Copy(io.Discard, r.Body)
-		r.Body.Close()
-		cancel()
-	}
+	})
 	return cpuTime(b) - before
 }
 

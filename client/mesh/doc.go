@@ -1,8 +1,8 @@
 // Package mesh makes HTTP calls by service name. A request to http://payments/charge goes to a healthy instance of the
 // service payments.
 //
-// [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on other instances, hedges
-// slow calls, and records traces and metrics. [Handler] is the server side: it records traces and metrics and reports
+// [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on other instances, and
+// records traces and metrics. [Handler] is the server side: it records traces and metrics and reports
 // the load of the server, which clients use to choose an instance.
 //
 // The URL keeps the name of the service, and only the connection goes to the address of the instance. So the Host
@@ -10,6 +10,8 @@
 //
 // # Guarantees
 //
+//   - With the default options, a call that net/http alone would complete against a working instance gets the same answer. The
+//     only exception is the open circuit breaker of an instance that really fails.
 //   - A request that an instance may have received is sent again only if its method is idempotent or the caller allows it. A
 //     request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.

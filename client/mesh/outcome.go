@@ -12,6 +12,9 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
+// loadHeader is the canonical form of [lb.LoadHeader], which would otherwise be computed for each call.
+const loadHeader = "Endpoint-Load-Metrics"
+
 // statusError is the error that circuit breakers report for a response.
 type statusError string
 
@@ -67,9 +70,11 @@ func isLocal(err error) bool {
 // outcomeOf returns what a response says about the instance. It removes the load report from the headers: a report is
 // for one hop, and a gateway that passes the headers on must not report the load of another server as its own.
 func outcomeOf(r *http.Response) lb.Outcome {
-	load, _ := lb.ParseLoad(r.Header.Get(lb.LoadHeader)) // An invalid report counts as none.
-	r.Header.Del(lb.LoadHeader)
-	o := lb.Outcome{Result: lb.Success, Load: load}
+	o := lb.Outcome{Result: lb.Success}
+	if report := r.Header[loadHeader]; len(report) > 0 {
+		o.Load, _ = lb.ParseLoad(report[0]) // An invalid report counts as none.
+		delete(r.Header, loadHeader)
+	}
 	switch code := r.StatusCode; {
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
 		o.Result = lb.Rejected

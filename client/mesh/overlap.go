@@ -38,14 +38,16 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 // A try needs a turn to send its request, and takes it when it gets a connection. An attempt begins with one turn. So of
 // several tries that wait for a connection, only one is sent. A try that overlaps a slow response adds a turn.
 type attempt struct {
-	call    *call
-	results chan result
-	decided sync.WaitGroup
+	call               *call
+	first              result
+	firstDone, decided sync.WaitGroup
 
 	mu           sync.Mutex
 	added, taken int64 // turns
 
 	// Only overlap changes these.
+	best    result
+	results chan result
 	running []*try
 	latest  *try
 	hedges  int
@@ -64,21 +66,16 @@ func (c *call) attempt() result {
 	if delay == never {
 		return first.send()
 	}
-	var winner result
-	a.results = make(chan result, 1)
+	a.firstDone.Add(1)
 	a.decided.Add(1)
-	timer := time.AfterFunc(delay, func() {
-		defer a.decided.Done()
-		a.running = []*try{first}
-		winner = a.overlap()
-	})
-	r := first.send()
+	timer := time.AfterFunc(delay, a.overlap)
+	a.first = first.send()
 	if timer.Stop() {
-		return r
+		return a.first
 	}
-	a.results <- r
+	a.firstDone.Done()
 	a.decided.Wait()
-	return winner
+	return a.best
 }
 
 // takeTurn gives a try the next turn, if one is free.
@@ -132,7 +129,13 @@ func (a *attempt) hedgeDelay() time.Duration {
 }
 
 // overlap starts tries until the result of the attempt is known, and then cancels those that still run.
-func (a *attempt) overlap() result {
+func (a *attempt) overlap() {
+	defer a.decided.Done()
+	a.results, a.running = make(chan result), []*try{a.latest}
+	go func() {
+		a.firstDone.Wait()
+		a.results <- a.first
+	}()
 	var best result
 	for {
 		var due <-chan time.Time
@@ -150,7 +153,8 @@ func (a *attempt) overlap() result {
 			}
 			if a.decides(best) {
 				a.cancelOthers(best)
-				return best
+				a.best = best
+				return
 			}
 			if r.response != nil {
 				a.full = true // The service fails rather than being slow. Retries handle that.

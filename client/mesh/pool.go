@@ -32,14 +32,36 @@ type pool struct {
 	endpoint  endpoint
 	address   string // host:port
 	transport *http.Transport
-	conns     connSet
 	responses atomic.Int64
+	closeAll  context.CancelFunc // closes all connections, also those that are opened later
 
 	mu      sync.Mutex
 	tries   int           // tries that have not ended
 	waiting int           // tries that wait for a response
 	removed bool          // whether the instance was removed; there are no new tries then
 	idle    chan struct{} // closed when no try waits for a response any more; nil unless the instance was removed
+}
+
+// newPool returns a pool with a copy of base that uses no proxy.
+func newPool(base *http.Transport, e endpoint) *pool {
+	open, closeAll := context.WithCancel(context.Background())
+	t, address := base.Clone(), net.JoinHostPort(e.address, strconv.Itoa(e.port))
+	detach(t)
+	t.Proxy = nil
+	dial, dialTLS := dialFuncs(base)
+	t.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		c, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return &pooledConn{c, context.AfterFunc(open, func() { _ = c.Close() })}, nil
+	}
+	if dialTLS != nil {
+		t.DialTLSContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return dialTLS(ctx, network, address)
+		}
+	}
+	return &pool{endpoint: e, address: address, transport: t, closeAll: closeAll}
 }
 
 // responded records that a try has got a response or failed.
@@ -80,16 +102,18 @@ func (p *pool) remove() <-chan struct{} {
 	return p.idle
 }
 
+// close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last request was canceled is not idle
+// yet, nor is a connection that is still being dialed.
 func (p *pool) close() {
 	p.transport.CloseIdleConnections() // This closes HTTP/2 connections gracefully.
-	p.conns.close()
+	p.closeAll()
 }
 
 // pools holds the pools of a transport. It is safe for concurrent use.
 type pools struct {
 	base *http.Transport // only copied, never used
 
-	mu        sync.RWMutex
+	mu        sync.Mutex
 	pools     map[endpoint]*pool
 	instances map[string]map[endpoint]bool // by service, for services that are watched
 }
@@ -100,31 +124,21 @@ func newPools(base *http.Transport) *pools {
 
 // acquire returns the pool of an instance for a try, which must release it. It returns nil if the instance was removed.
 func (p *pools) acquire(e endpoint) *pool {
-	start := func(c *pool) *pool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.tries++
-		c.waiting++
-		return c
-	}
-	p.mu.RLock()
-	if c := p.pools[e]; c != nil {
-		defer p.mu.RUnlock()
-		return start(c)
-	}
-	p.mu.RUnlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if known := p.instances[e.service]; known != nil && !known[e] {
-		return nil
-	}
 	c := p.pools[e]
 	if c == nil {
-		c = &pool{endpoint: e, address: net.JoinHostPort(e.address, strconv.Itoa(e.port))}
-		c.transport = newInstanceTransport(p.base, c.address, &c.conns)
+		if known := p.instances[e.service]; known != nil && !known[e] {
+			return nil
+		}
+		c = newPool(p.base, e)
 		p.pools[e] = c
 	}
-	return start(c)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tries++
+	c.waiting++
+	return c
 }
 
 // update removes the pools of a service whose instances are not in the list any more. It returns the channels of
@@ -165,8 +179,8 @@ func (p *pools) replace(c *pool) {
 }
 
 func (p *pools) closeIdle() {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, c := range p.pools {
 		c.transport.CloseIdleConnections()
 	}
@@ -181,45 +195,18 @@ func (p *pools) close() {
 	clear(p.pools)
 }
 
-// connSet holds the open connections of a pool. [http.Transport] can't close all of them: an HTTP/2 connection whose
-// last request was canceled is not idle yet, nor is a connection that is still being dialed.
-type connSet struct {
-	mu     sync.Mutex
-	conns  map[*trackedConn]bool
-	closed bool
-}
-
-type trackedConn struct {
+// pooledConn is a connection that is closed with its pool.
+type pooledConn struct {
 	net.Conn
-	set *connSet
+	leavePool func() bool
 }
 
-func (s *connSet) add(c net.Conn) (net.Conn, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		_ = c.Close()
-		return nil, net.ErrClosed
-	}
-	if s.conns == nil {
-		s.conns = map[*trackedConn]bool{}
-	}
-	t := &trackedConn{c, s}
-	s.conns[t] = true
-	if tcp, ok := c.(*net.TCPConn); ok {
-		return trackedTCPConn{tcp, t}, nil
-	}
-	return t, nil
-}
-
-func (c *trackedConn) Close() error {
-	c.set.mu.Lock()
-	delete(c.set.conns, c)
-	c.set.mu.Unlock()
+func (c *pooledConn) Close() error {
+	c.leavePool()
 	return c.Conn.Close()
 }
 
-func (c *trackedConn) CloseWrite() error { return closeWrite(c.Conn) }
+func (c *pooledConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 // closeWrite closes the sending side of a connection.
 func closeWrite(conn io.Writer) error {
@@ -227,46 +214,6 @@ func closeWrite(conn io.Writer) error {
 		return c.CloseWrite()
 	}
 	return fmt.Errorf("CloseWrite: %w", http.ErrNotSupported)
-}
-
-// trackedTCPConn is a trackedConn with all methods of a [net.TCPConn].
-type trackedTCPConn struct {
-	*net.TCPConn
-	tracked *trackedConn
-}
-
-func (c trackedTCPConn) Close() error { return c.tracked.Close() }
-
-func (s *connSet) close() {
-	s.mu.Lock()
-	s.closed = true
-	conns := s.conns
-	s.conns = nil
-	s.mu.Unlock()
-	for c := range conns {
-		_ = c.Close()
-	}
-}
-
-// newInstanceTransport returns a copy of base that dials address for every host, without a proxy.
-func newInstanceTransport(base *http.Transport, address string, conns *connSet) *http.Transport {
-	t := base.Clone()
-	detach(t)
-	t.Proxy = nil
-	dial, dialTLS := dialFuncs(base)
-	t.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
-		c, err := dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return conns.add(c)
-	}
-	if dialTLS != nil {
-		t.DialTLSContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return dialTLS(ctx, network, address)
-		}
-	}
-	return t
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)

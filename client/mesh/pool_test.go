@@ -24,8 +24,8 @@ import (
 func waitForNoPools(t testing.TB, tr *Transport) {
 	t.Helper()
 	eventually(t, "there are no pools", func() bool {
-		tr.pools.mu.RLock()
-		defer tr.pools.mu.RUnlock()
+		tr.pools.mu.Lock()
+		defer tr.pools.mu.Unlock()
 		return len(tr.pools.pools) == 0
 	})
 }
@@ -105,23 +105,18 @@ func TestLastCallClosesConnections(t *testing.T) {
 	if _, err := dial(); err != nil {
 		t.Fatal(err)
 	}
-	closed, err := dial()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = closed.Close()
 	idle := pools.update("payments", nil, false)
-	if n := len(p.conns.conns); n != 1 || len(idle) != 1 {
-		t.Errorf("%d connections and %d pools wait for the running call, want 1", n, len(idle))
+	if len(idle) != 1 {
+		t.Errorf("%d pools wait for the running call, want 1", len(idle))
 	}
 	p.responded()
 	<-idle[0]
 	p.release()
-	if _, err := (<-peers).Read(make([]byte, 1)); err == nil {
-		t.Error("the connection was not closed")
-	}
-	if _, err := dial(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("dial after the end of the last call: %v", err)
+	_, _ = dial()
+	for range 2 {
+		if _, err := (<-peers).Read(make([]byte, 1)); err == nil {
+			t.Error("a connection was not closed")
+		}
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"strconv"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,12 +20,8 @@ const (
 	// maxRounds is how often a call can try all instances. In the second round, an instance may have recovered.
 	maxRounds = 2
 
-	// maxRetryAfter limits how long a call waits because of a Retry-After header. If the server asks for more, the
-	// caller gets its response.
-	maxRetryAfter = 2 * time.Second
-
-	minBackoff = 20 * time.Millisecond
-	maxBackoff = 500 * time.Millisecond
+	// roundPause is the average pause before the second round.
+	roundPause = 20 * time.Millisecond
 )
 
 // call is one RoundTrip with all its tries.
@@ -46,7 +42,6 @@ type call struct {
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
-	readyAt       time.Time    // when an instance of this round accepts calls again, according to Retry-After
 	notRetried    error        // what has prevented a retry; can be nil
 }
 
@@ -106,7 +101,7 @@ func isIdempotent(req *http.Request) bool {
 
 // isStream reports whether the response will be a stream, such as server-sent events or a WebSocket.
 func (c *call) isStream() bool {
-	return c.options.stream || c.req.Header.Get("Accept") == "text/event-stream" || len(c.req.Header["Upgrade"]) > 0
+	return c.options.stream || slices.Contains(c.req.Header["Accept"], "text/event-stream") || len(c.req.Header["Upgrade"]) > 0
 }
 
 // run tries until a response is good enough or no more retries are allowed.
@@ -140,7 +135,7 @@ func (c *call) errorOf(r result) error {
 	return &TryError{Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address, Tries: c.tries, Err: err}
 }
 
-// prepareRetry decides whether to retry after a result, and waits until it is time for that.
+// prepareRetry decides whether to retry after a result, and prepares the retry.
 func (c *call) prepareRetry(r result) bool {
 	switch {
 	case r.response != nil && !isUnavailable(r.response.StatusCode):
@@ -161,13 +156,13 @@ func (c *call) prepareRetry(r result) bool {
 	}
 	if r.response != nil {
 		c.statusRetries++
-		if at := time.Now().Add(retryAfter(r.response)); at.After(c.readyAt) {
-			c.readyAt = at // This applies to one instance, so another one can be called at once.
+		if len(r.response.Header["Retry-After"]) > 0 {
+			c.round = maxRounds - 1 // Only other instances may be called at once.
 		}
 		prefetch(r.response)
 	}
-	n := int(c.retries.Add(1))
-	return n == 1 || c.sleep(backoff(n-1))
+	c.retries.Add(1)
+	return true
 }
 
 func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
@@ -200,8 +195,7 @@ func (c *call) pick() (lb.Call, error) {
 	if c.round+1 == maxRounds || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
-	wait := max(backoff(1), time.Until(c.readyAt))
-	if wait > maxRetryAfter || !c.sleep(wait) {
+	if !pause.For(c.ctx, roundPause/2+rand.N(roundPause)) {
 		return picked, err
 	}
 	c.tried.Reset()
@@ -216,31 +210,4 @@ func (c *call) pickUntried() (lb.Call, error) {
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err
-}
-
-// backoff returns a random pause before the nth retry, from 1, that grows exponentially.
-func backoff(n int) time.Duration {
-	d := min(minBackoff<<min(n-1, 10), maxBackoff)
-	return d/2 + rand.N(d/2+1)
-}
-
-// retryAfter parses the Retry-After header, which is a number of seconds or a date. It returns 0 if there is none.
-func retryAfter(r *http.Response) time.Duration {
-	h := r.Header.Get("Retry-After")
-	if s, err := strconv.Atoi(h); err == nil || errors.Is(err, strconv.ErrRange) {
-		return time.Duration(min(max(s, 0), 1<<30)) * time.Second
-	}
-	at, err := http.ParseTime(h)
-	if err != nil {
-		return 0
-	}
-	return max(0, time.Until(at))
-}
-
-// sleep returns false if the call ends during the pause, and does so at once if its deadline is too near.
-func (c *call) sleep(d time.Duration) bool {
-	if end, ok := c.ctx.Deadline(); ok && time.Until(end) <= d {
-		return false
-	}
-	return pause.For(c.ctx, d)
 }

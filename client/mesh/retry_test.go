@@ -132,52 +132,20 @@ func TestLastResponseIsReturnedInsteadOfLaterError(t *testing.T) {
 	}
 }
 
+// TestRetryAfterHeader: only the first request fails.
 func TestRetryAfterHeader(t *testing.T) {
-	for name, c := range map[string]struct {
-		first    http.HandlerFunc // of the first call; later calls succeed
-		others   int              // other instances
-		status   int
-		min, max time.Duration
-	}{
-		"503, another instance is called at once": {new(counter).respond(503, "Retry-After", "60"), 1, 200, 0, time.Second},
-		"503, the same instance is called later":  {new(counter).respond(503, "Retry-After", "1"), 0, 200, 900 * time.Millisecond, time.Minute},
-		"503, the time is too long":               {new(counter).respond(503, "Retry-After", "60"), 0, 503, 0, time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newServiceInMemory(t)
-				var called atomic.Bool
-				for range 1 + c.others {
-					s.serve(func(w http.ResponseWriter, r *http.Request) {
-						if called.CompareAndSwap(false, true) {
-							c.first(w, r)
-						} else {
-							new(counter).respond(200)(w, r)
-						}
-					})
-				}
-				start := time.Now()
-				get(t, s.client(), c.status, fmt.Sprintf("%d ", c.status))
-				if d := time.Since(start); d < c.min || d > c.max {
-					t.Errorf("it took %v, want %v to %v", d, c.min, c.max)
+	for instances, status := range map[int]int{1: 503, 2: 200} {
+		s := newTestService(t)
+		var called atomic.Bool
+		for range instances {
+			s.serve(func(w http.ResponseWriter, _ *http.Request) {
+				if !called.Swap(true) {
+					w.Header().Set("Retry-After", "1")
+					w.WriteHeader(503)
 				}
 			})
-		})
-	}
-}
-
-func TestRetryAfterFormats(t *testing.T) {
-	for value, want := range map[string][2]time.Duration{
-		"3": {3 * time.Second, 3 * time.Second},
-		time.Now().Add(time.Minute).UTC().Format(http.TimeFormat): {50 * time.Second, time.Minute},
-		"99999999999":             {maxRetryAfter + 1, 1 << 62},
-		"99999999999999999999999": {maxRetryAfter + 1, 1 << 62},
-		"":                        {}, "-1": {}, "-99999999999999999999999": {}, "soon": {}, "Thu, 01 Jan 1970 00:00:00 GMT": {},
-	} {
-		got := retryAfter(&http.Response{Header: http.Header{"Retry-After": {value}}})
-		if got < want[0] || got > want[1] {
-			t.Errorf("%q is parsed as %v, want %v to %v", value, got, want[0], want[1])
 		}
+		get(t, s.client(), status, "")
 	}
 }
 

@@ -32,7 +32,7 @@ type try struct {
 	attempt  *attempt
 	picked   lb.Call
 	pool     *pool
-	request  *http.Request // a copy: the caller may change its request while a try that has lost is still running
+	request  *http.Request
 	response *http.Response
 	body     *tryBody // nil if the body is empty or small
 	span     trace.Span
@@ -43,6 +43,8 @@ type try struct {
 	slow     bool         // only the attempt uses this
 	sending  sending
 	once     sync.Once
+
+	responseBody responseBody // here to save an allocation
 }
 
 // startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
@@ -67,7 +69,12 @@ func (c *call) startTry(a *attempt, pick func() (lb.Call, error)) (_ *try, err e
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
 	t.sending.trace = httptrace.ClientTrace{GetConn: t.getConn, GotConn: t.gotConn, WroteRequest: t.wroteRequest}
 	t.sending.canMove = c.maxRetries > 0 && c.round+1 < maxRounds
-	t.request = c.transport.telemetry.withTraceHeaders(httptrace.WithClientTrace(ctx, &t.sending.trace), c.req)
+	t.request = c.req.WithContext(httptrace.WithClientTrace(ctx, &t.sending.trace))
+	if c.tries > 0 || c.hedging != nil { // The caller may change its request while a try that has lost is still running.
+		t.request = t.request.Clone(t.request.Context())
+		t.request.Trailer = c.req.Trailer // The caller can set its values while the body is read.
+	}
+	c.transport.telemetry.addTraceHeaders(t.request)
 	t.setBody(c.body.next())
 	c.tried.Add(cmp.Or(t.picked.Instance().ID, t.pool.address))
 	c.tries++
@@ -103,7 +110,8 @@ func (t *try) send() result {
 	} else if response.Body == http.NoBody {
 		t.end(nil, lb.Neutral)
 	} else {
-		response.Body = &responseBody{response.Body, t}
+		t.responseBody = responseBody{response.Body, t}
+		response.Body = &t.responseBody
 	}
 	return result{try: t, response: response, sent: true}
 }

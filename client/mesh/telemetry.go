@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -44,6 +45,7 @@ var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5,
 // connection.
 type telemetry struct {
 	tracer       trace.Tracer
+	clientSpan   []trace.SpanStartOption
 	propagator   propagation.TextMapPropagator
 	visibleQuery []string
 	onChange     func(lb.Event)
@@ -64,6 +66,7 @@ func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 	}
 	t := &telemetry{
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator, visibleQuery: o.visibleQuery, onChange: o.onChange,
+		clientSpan:          []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
 		picks:               counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
 		rejected:            counter("breaker.rejected", "{pick}", "Attempts that found only open circuit breakers."),
 		exhausted:           counter("retry.budget.exhausted", "{try}", "Retries and hedges that the budget did not allow."),
@@ -167,32 +170,41 @@ func (p defaultPropagator) Extract(ctx context.Context, c propagation.TextMapCar
 	return p.current().Extract(ctx, c)
 }
 
-// withTraceHeaders returns a copy of a request with a context and its trace headers.
-func (t *telemetry) withTraceHeaders(ctx context.Context, req *http.Request) *http.Request {
-	r := req.Clone(ctx)
-	r.Trailer = req.Trailer // The caller can set its values while the body is read.
-	if r.Header == nil {
-		r.Header = http.Header{}
-	}
-	t.propagator.Inject(ctx, propagation.HeaderCarrier(r.Header))
-	return r
+// addTraceHeaders adds the trace context to a shallow copy of a request.
+func (t *telemetry) addTraceHeaders(r *http.Request) {
+	t.propagator.Inject(r.Context(), (*headerCopier)(r))
 }
 
-// startSpan sets the attributes at the start, so that samplers can use them.
-func (t *telemetry) startSpan(ctx context.Context, r *http.Request, server string, start time.Time) (context.Context, trace.Span) {
+// headerCopier copies the headers of a request when a propagator sets one. Without tracing, none does.
+type headerCopier http.Request
+
+func (c *headerCopier) Get(key string) string { return c.Header.Get(key) }
+func (c *headerCopier) Keys() []string        { return propagation.HeaderCarrier(c.Header).Keys() }
+
+func (c *headerCopier) Set(key, value string) {
+	if c.Header = maps.Clone(c.Header); c.Header != nil {
+		c.Header.Set(key, value)
+	}
+}
+
+// startSpan starts a client span. It computes the attributes only if the span is recorded.
+func (t *telemetry) startSpan(ctx context.Context, r *http.Request, server string) (context.Context, trace.Span) {
 	method := methodAttribute(r.Method)
-	name, attrs := method.Value.AsString(), []attribute.KeyValue{
-		method, semconv.ServerAddress(server), semconv.ServerPort(portOf(r.URL)), semconv.URLFull(redactURL(r.URL, t.visibleQuery)),
+	ctx, span := t.tracer.Start(ctx, method.Value.AsString(), t.clientSpan...)
+	if span.IsRecording() {
+		span.SetAttributes(method, semconv.ServerAddress(server), semconv.ServerPort(portOf(r.URL)),
+			semconv.URLFull(redactURL(r.URL, t.visibleQuery)))
+		if method == semconv.HTTPRequestMethodOther {
+			span.SetName("HTTP")
+			span.SetAttributes(semconv.HTTPRequestMethodOriginal(r.Method))
+		}
 	}
-	if method == semconv.HTTPRequestMethodOther {
-		name, attrs = "HTTP", append(attrs, semconv.HTTPRequestMethodOriginal(r.Method))
-	}
-	return t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient), trace.WithTimestamp(start), trace.WithAttributes(attrs...))
+	return ctx, span
 }
 
 // startTry starts the span of a try. earlier is the number of tries before it.
 func (t *telemetry) startTry(ctx context.Context, try *try, earlier int) context.Context {
-	ctx, try.span = t.startSpan(ctx, try.call.req, try.call.service.name, try.start)
+	ctx, try.span = t.startSpan(ctx, try.call.req, try.call.service.name)
 	if i := try.picked.Instance(); try.span.IsRecording() {
 		try.span.SetAttributes(semconv.NetworkPeerAddress(i.Address), semconv.NetworkPeerPort(i.Port))
 		if earlier > 0 {

@@ -142,7 +142,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	start := time.Now()
 	response, err := c.run()
 	if c.tries == 0 { // Otherwise the tries have spans.
-		_, span := t.telemetry.startSpan(req.Context(), req, name, start)
+		_, span := t.telemetry.startSpan(req.Context(), req, name)
 		endSpan(span, nil, err)
 	}
 	if t.recorder != nil && (err == nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
@@ -161,8 +161,10 @@ func (t *Transport) callHost(req *http.Request) (*http.Response, error) {
 	if !isHTTP(req.URL) {
 		return t.options.base.RoundTrip(req) // A copy does not have the schemes of RegisterProtocol.
 	}
-	ctx, span := t.telemetry.startSpan(req.Context(), req, req.URL.Hostname(), time.Now())
-	response, err := t.direct.RoundTrip(t.telemetry.withTraceHeaders(ctx, req))
+	ctx, span := t.telemetry.startSpan(req.Context(), req, req.URL.Hostname())
+	traced := req.WithContext(ctx)
+	t.telemetry.addTraceHeaders(traced)
+	response, err := t.direct.RoundTrip(traced)
 	endSpan(span, response, err)
 	if err == nil {
 		response.Request = req
