@@ -62,5 +62,5 @@ func (t *throttle) count(o lb.Outcome) {
 
 // err returns an [ErrThrottled] that names the last rejection. There is one if admit has returned false.
 func (t *throttle) err() error {
-	return fmt.Errorf("%w; the last one: %v", ErrThrottled, *t.last.Load())
+	return fmt.Errorf("%w; the last one: %w", ErrThrottled, *t.last.Load())
 }

@@ -34,9 +34,13 @@ func main() {
 func run(ctx context.Context, out io.Writer) error {
 	reg := registry.New()
 	servers := map[string]*server{}
+	defer func() {
+		for _, s := range servers {
+			s.Close()
+		}
+	}()
 	for _, id := range []string{"p1", "p2", "p3"} {
 		s := startServer()
-		defer s.Close()
 		servers[id] = s
 		at := s.Listener.Addr().(*net.TCPAddr)
 		if _, err := reg.Register(registry.Instance{Service: "payments", ID: id, Address: at.IP.String(), Port: at.Port}); err != nil {
