@@ -8,6 +8,9 @@ import (
 	"github.com/musterhq/muster/breaker"
 )
 
+// maxServerErrors is after how many errors in a row an endpoint with a closed circuit breaker is no better than the others.
+const maxServerErrors = 10
+
 // acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never
 // be probed.
 func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *view, q *Query, now time.Duration) (Call, error) {
@@ -23,6 +26,11 @@ func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *
 		e := view.pick(q.Key, q.Tried, now, q.Stream)
 		if e == nil {
 			break
+		}
+		if e.consecutiveFailures.Load() >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
+			if other := s.lastResort(ctx, view, q); other != nil {
+				return s.newCall(other, q, now, s.newPermit(breaker.Permit{}, q)), nil
+			}
 		}
 		call, err := s.tryBreaker(e, q, now)
 		if err == nil {

@@ -77,6 +77,7 @@ type endpoint struct {
 	id                  string
 	breaker             *breaker.Breaker // can be nil
 	consecutiveFailures atomic.Int32
+	brokenResponses     atomic.Int32                 // in a row
 	lastFailure         atomic.Pointer[error]        // can be nil
 	failedRoutes        atomic.Pointer[failedRoutes] // nil if the last call did not fail
 

@@ -125,7 +125,7 @@ func (c *Call) ResponseStarted(o Outcome) {
 }
 
 // Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome is that of the rest of
-// the response: failures count as [ServerError], and everything else has no effect.
+// the response: failures count as [ServerError]. After two of them, so does each response, until one ends with [Success].
 func (c *Call) Done(o Outcome) {
 	if c.progress != ended {
 		c.done(&o)
@@ -146,7 +146,11 @@ func (c *Call) done(o *Outcome) {
 	case p != responded:
 		c.count(o, p)
 	default:
-		if r := o.result(s.balancer.options.classify); r != Success && r != Neutral && r != Rejected {
+		switch o.result(s.balancer.options.classify) {
+		case Success:
+			e.brokenResponses.Store(0)
+		case Neutral, Rejected:
+		default:
 			e.countBrokenResponse(s)
 		}
 	}
@@ -157,6 +161,9 @@ func (c *Call) count(o *Outcome, p progress) {
 	s, e := c.service, c.endpoint
 	now := s.balancer.now()
 	r := o.result(s.balancer.options.classify)
+	if r == Success && c.progress == responded && e.brokenResponses.Load() > 1 {
+		r = ServerError // This response will probably break off, too.
+	}
 	switch r {
 	case Success, ServerError, Rejected:
 		e.waitingSince.Store(int64(now))
@@ -185,7 +192,9 @@ func (c *Call) count(o *Outcome, p progress) {
 			e.recordFailure(c.permit.route, o.Result == Expired, p.latency(now))
 			c.permit.Fail(o.Err)
 		case Success, ServerError:
-			e.forgetFailures()
+			if e.failedRoutes.Load() != nil { // A needless write would slow down other CPUs.
+				e.failedRoutes.Store(nil)
+			}
 			c.permit.Report(breaker.Success)
 		default:
 			c.permit.Report(breaker.Neutral)
@@ -213,4 +222,5 @@ func (e *endpoint) countBrokenResponse(s *Service) {
 		e.measure(s.balancer.now(), unmeasured, ServerError, &s.strategy)
 	}
 	e.failures.Add(1)
+	e.brokenResponses.Add(1)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,63 @@ func TestInstanceThatWorksRejectsNothing(t *testing.T) {
 		}
 		if state := endpoints(s)["i0000"].State; state != lb.Open {
 			t.Errorf("the instance is %s, want open", state)
+		}
+	})
+}
+
+// TestRouteIsNotBlockedForLong: a broken route gets all probes.
+func TestRouteIsNotBlockedForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "round-robin", instances(1), lb.WithBreaker(breaker.DefaultConfig()))
+		for range 20 {
+			_ = callRoute(t, s, "/charge", time.Minute, lb.Failure)
+		}
+		for range 31 {
+			time.Sleep(time.Second)
+			_ = callRoute(t, s, "/rates", time.Minute, lb.Failure)
+		}
+		if err := callRoute(t, s, "/charge", time.Minute, lb.Success); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestShortDeadlinesOnAllRoutesBlockNoLongOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "round-robin", instances(1), lb.WithBreaker(breaker.DefaultConfig()))
+		var calls sync.WaitGroup
+		for n := range 40 {
+			calls.Go(func() { _ = callRoute(t, s, strconv.Itoa(n), time.Second, lb.Expired) })
+		}
+		calls.Wait()
+		short, long := callRoute(t, s, "/new", time.Second, lb.Expired), callRoute(t, s, "/new", time.Minute, lb.Success)
+		if !errors.Is(short, breaker.ErrOpen) || long != nil {
+			t.Errorf("got %v and %v, want an open breaker only for the short deadline", short, long)
+		}
+	})
+}
+
+// TestBadInstanceDoesNotGetAllCalls: a broken route opens the breakers of the good instances, and that of the bad one stays closed.
+func TestBadInstanceDoesNotGetAllCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "round-robin", instances(3), lb.WithBreaker(breaker.DefaultConfig()))
+		failed := 0
+		for n := range 200 {
+			route, result := "/rates", lb.Failure
+			if n >= 100 {
+				route, result = "/charge", lb.Success
+			}
+			call, err := s.Acquire(t.Context(), lb.Query{Route: route})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if call.Instance().ID == "i0000" {
+				result, failed = lb.ServerError, failed+n/100
+			}
+			call.Done(lb.Outcome{Result: result})
+		}
+		if failed > 0 {
+			t.Errorf("%d of 100 calls went to the bad instance, want none", failed)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func (b *retryBudget) spend() (ok bool) {
 	return ok
 }
 
-// refund returns a hedge that was not sent.
+// refund returns a retry or hedge that was not sent.
 func (b *retryBudget) refund() { b.window.add(windowCounts{retries: -1}) }
 
 const windowSlots = 10

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -116,5 +117,15 @@ func TestBudgetLimitsRetries(t *testing.T) {
 	}
 	if n.Load() != 60 {
 		t.Errorf("50 calls made %d tries, want 60", n.Load())
+	}
+}
+
+func TestRetryWithoutAnInstanceNeedsNoBudget(t *testing.T) {
+	s := newTestService(t)
+	s.serve(new(counter).respond(503, "Retry-After", "1"))
+	tr := s.transport(WithBudget(Budget{Share: -1, Floor: 0.1}))
+	get(t, &http.Client{Transport: tr}, 503, "503 ")
+	if !tr.service("payments").budget.spend() {
+		t.Error("the budget was not refunded")
 	}
 }

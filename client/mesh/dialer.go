@@ -65,10 +65,10 @@ type dialResult struct {
 }
 
 func (d *Dialer) dialService(ctx context.Context, network, service string) (net.Conn, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	results, running := make(chan dialResult), 0
 	defer func() {
-		cancel()
+		cancel(errLost)
 		for range running {
 			if r := <-results; r.conn != nil {
 				_ = r.conn.Close()
@@ -117,7 +117,11 @@ func (d *Dialer) dialInstance(ctx context.Context, network string, call lb.Call)
 	}
 	result := lb.Failure
 	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-	if isLocal(err) || interrupted && time.Since(start) < lb.FairTime {
+	fairTime := lb.FairTime
+	if errors.Is(context.Cause(ctx), errLost) { // Another instance has connected in the time that the caller had.
+		fairTime = slowAfter(ctx, start, slowConnection)
+	}
+	if isLocal(err) || interrupted && time.Since(start) < fairTime {
 		result = lb.Neutral
 	}
 	call.Done(lb.Outcome{Result: result, Err: err})

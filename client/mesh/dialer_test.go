@@ -116,7 +116,7 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 	}
 }
 
-// TestDialerLeavesTimeForAnotherInstance: one of two instances does not answer. Its breaker opens if it had a second.
+// TestDialerLeavesTimeForAnotherInstance: one of two instances does not answer. Its breaker opens.
 func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 	first, second := listen(t), listen(t)
 	defer first.Close()
@@ -126,7 +126,8 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 		state          lb.State
 	}{
 		{time.Minute, slowConnection, lb.Open},
-		{time.Second, time.Second / 2, lb.Ready},
+		{time.Second, time.Second / 2, lb.Open},
+		{80 * time.Millisecond, 40 * time.Millisecond, lb.Open},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestService(t)

@@ -11,11 +11,11 @@
 // # Guarantees
 //
 //   - With the default options, a call that net/http alone would complete against a working instance gets the same answer. The
-//     only exception is the open circuit breaker of an instance that really fails.
+//     exception is the open circuit breaker of an instance that fails every call.
 //   - A request that an instance may have received is sent again only if its method is idempotent or the caller allows it. A
 //     request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
-//   - The retries and hedges of a service stay within its budget.
+//   - The retries and hedges of a service stay within its budget, except for what net/http itself sends again.
 //   - If a retry is not possible or has no response, the caller gets the last response. It gets an error only if
 //     there was no response at all.
 //   - A call is a load for its instance until the response headers arrive. They also decide whether it was successful.

@@ -35,8 +35,15 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 		h.ServeHTTP(httpsnoop.Wrap(w, report.hooks()), r)
 		report.finish()
 	})
-	return otelhttp.NewHandler(reporting, "",
+	traced := otelhttp.NewHandler(reporting, "",
 		otelhttp.WithTracerProvider(o.tracers), otelhttp.WithMeterProvider(o.meters), otelhttp.WithPropagators(o.propagator))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that it never asked for with
+		// 100 Continue. It must find the form, too, to remove its files.
+		c := r.WithContext(r.Context())
+		defer func() { r.MultipartForm = c.MultipartForm }()
+		traced.ServeHTTP(w, c)
+	})
 }
 
 // describe adds what otelhttp leaves out of a span. The route is known only after the request.

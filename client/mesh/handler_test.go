@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -133,4 +134,15 @@ func TestServerSeesMultipartForm(t *testing.T) {
 	if r.MultipartForm == nil {
 		t.Error("the request of the server has no form")
 	}
+}
+
+// TestRejectionBeforeContinue: the server must not wait for the body, which the client sends only after 100 Continue.
+func TestRejectionBeforeContinue(t *testing.T) {
+	server := serveHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusUnauthorized)
+		w.(http.Flusher).Flush()
+	}))
+	c := &http.Client{Transport: &http.Transport{ExpectContinueTimeout: time.Hour}, Timeout: 30 * time.Second}
+	r, err := c.Do(newRequest(t, "PUT", server.URL, strings.NewReader("ten"), "Expect", "100-continue"))
+	checkResponse(t, r, err, 401, "")
 }

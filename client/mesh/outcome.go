@@ -28,7 +28,7 @@ func isUnavailable(status int) bool {
 // resultOf returns what an error instead of a response says about the instance.
 func (t *try) resultOf(err error) lb.Result {
 	switch ended := t.call.ended(); {
-	case errors.Is(err, errRefused):
+	case errors.Is(err, errStreamRefused):
 		return lb.Rejected
 	case errors.Is(err, errTryTimeout) && t.call.options.tryTimeout != nil:
 		return lb.Expired // Like a deadline, the short timeout of one call must not open the breaker for all calls.
@@ -36,8 +36,8 @@ func (t *try) resultOf(err error) lb.Result {
 		return lb.TimedOut
 	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
-	case ended == nil && t.sending.http2 && t.sending.wrote.Load() && !isNetworkError(err):
-		return lb.ServerError // The instance works, but has reset the stream of this request.
+	case ended == nil && t.sending.http2 && t.sending.connected && !isNetworkError(err):
+		return lb.ServerError // The connection works, but the stream of this request was reset.
 	case ended == nil:
 		return lb.ByError
 	case t.body.blocked():
@@ -58,7 +58,7 @@ func (t *try) isInvalid(err error) bool {
 
 func isNetworkError(err error) bool {
 	_, ok := errors.AsType[*net.OpError](err)
-	return ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
 // isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file descriptors.
@@ -93,8 +93,9 @@ func outcomeOf(r *http.Response) lb.Outcome {
 // resultOfBody returns what the end of a response body says about the instance. All streams of a server break when it
 // restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
-	if t.request.Context().Err() != nil || time.Since(t.start) >= lb.FairTime {
-		return lb.Neutral
+	stalled := t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
+	if stalled || t.request.Context().Err() == nil && time.Since(t.start) < lb.FairTime {
+		return lb.ServerError
 	}
-	return lb.ServerError
+	return lb.Neutral
 }

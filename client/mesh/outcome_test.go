@@ -255,8 +255,9 @@ func TestMistakesOfTheCallerDoNotCount(t *testing.T) {
 			"short body": func(r *http.Request) { r.ContentLength = 10 },
 			"query":      func(r *http.Request) { r.URL.RawQuery = "\n" },
 		}
-		if p.major == 2 { // Only the server notices the others.
+		if p.major == 2 { // A wrong length looks like a reset of the stream, which opens no breaker.
 			delete(mistakes, "short body")
+			delete(mistakes, "long body")
 			mistakes["query"] = func(r *http.Request) { r.Header.Set("Connection", "other") }
 		}
 		for name, change := range mistakes {
@@ -292,4 +293,44 @@ func TestInstanceThatFailsEveryCallOpensItsBreaker(t *testing.T) {
 	if !errors.Is(err, breaker.ErrOpen) || n.Load() != 10 {
 		t.Errorf("%d of 50 calls were sent, and the last got %v; want 10 and an open breaker", n.Load(), err)
 	}
+}
+
+// TestInstanceThatBreaksOffIsAvoided: its headers are the fastest, and report success.
+func TestInstanceThatBreaksOffIsAvoided(t *testing.T) {
+	for name, end := range map[string]func(*http.Request){
+		"closes": func(*http.Request) { time.Sleep(time.Millisecond); panic(http.ErrAbortHandler) },
+		"stalls": func(r *http.Request) { <-r.Context().Done() },
+	} {
+		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {
+			var bad counter
+			good := delayed(5*time.Millisecond, new(counter).respond(200))
+			base := s.serveInMemory(p, good, good, delayed(200*time.Microsecond, func(w http.ResponseWriter, r *http.Request) {
+				bad.Add(1)
+				w.Header().Set("Content-Length", "10")
+				w.(http.Flusher).Flush()
+				end(r)
+			}))
+			c := s.client(WithBase(base), WithStrategy("adaptive"))
+			for range 200 {
+				step{Method: "POST", Path: "/", Timeout: 500 * time.Millisecond}.call(t.Context(), c, "")
+				time.Sleep(50 * time.Millisecond)
+			}
+			if bad.Load() > 30 {
+				t.Errorf("the bad instance got %d of 200 calls, want at most 30", bad.Load())
+			}
+		})
+	}
+}
+
+func TestResetDuringUploadIsRetried(t *testing.T) {
+	p := protocols()["unencrypted HTTP2"]
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestService(t)
+		reset := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+		c := s.client(WithBase(s.serveInMemory(p, reset, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+		for range 2 {
+			r, err := c.Do(newRequest(t, "PUT", p.url(), strings.NewReader(strings.Repeat("a", 2<<20))))
+			checkResponse(t, r, err, 200, "")
+		}
+	})
 }

@@ -13,10 +13,10 @@ import (
 const (
 	slowConnection = time.Second
 	slowResponse   = 15 * time.Second
-
-	// minSlow is the shortest time after which a try is slow. A shorter delay is no sign that an instance hangs.
-	minSlow = 50 * time.Millisecond
 )
+
+// minSlowResponse is the shortest time after which a response is slow. A shorter delay is no sign that an instance hangs.
+const minSlowResponse = 50 * time.Millisecond
 
 // never is a delay that does not end.
 const never = time.Duration(1<<63 - 1)
@@ -24,10 +24,7 @@ const never = time.Duration(1<<63 - 1)
 // slowAfter returns the time after which a try that began at start is slow.
 func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, end.Sub(start)/2)
-	}
-	if limit < minSlow {
-		return never
+		return min(limit, max(end.Sub(start)/2, time.Millisecond))
 	}
 	return limit
 }
@@ -42,8 +39,8 @@ type attempt struct {
 	first              result
 	firstDone, decided sync.WaitGroup
 
-	mu           sync.Mutex
-	added, taken int64 // turns
+	mu          sync.Mutex
+	free, taken int64 // turns
 
 	// Only overlap changes these.
 	best    result
@@ -56,7 +53,7 @@ type attempt struct {
 
 // attempt makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
 func (c *call) attempt() result {
-	a := &attempt{call: c}
+	a := &attempt{call: c, free: 1}
 	first, err := c.startTry(a, c.pick)
 	if err != nil {
 		return result{err: err}
@@ -82,10 +79,10 @@ func (c *call) attempt() result {
 func (a *attempt) takeTurn(t *try) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.taken > a.added {
+	if a.free <= 0 {
 		return false
 	}
-	a.taken++
+	a.free, a.taken = a.free-1, a.taken+1
 	t.turn.Store(a.taken)
 	return true
 }
@@ -93,17 +90,20 @@ func (a *attempt) takeTurn(t *try) bool {
 func (a *attempt) addTurns(n int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.added += n
+	a.free += n
 }
 
 func (a *attempt) hasFreeTurn() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.taken <= a.added
+	return a.free > 0
 }
 
-// The three delays count from the start of the latest try. They return never if the call allows no such try. The caller sets
-// the values of a trailer while the body is read, so only one try at a time can read them.
+// canOverlap reports whether a request may be sent to several instances at once. The caller sets the values of a trailer while
+// the body is read, so only one try at a time can read them.
+func (c *call) canOverlap() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
+
+// The three delays count from the start of the latest try. They return never if the call allows no such try.
 
 func (a *attempt) connectDelay() time.Duration {
 	if c := a.call; c.maxRetries > 0 && c.req.Trailer == nil {
@@ -115,14 +115,15 @@ func (a *attempt) connectDelay() time.Duration {
 func (a *attempt) responseDelay() time.Duration {
 	c := a.call
 	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
-	if safe && c.retriesLeft() > 0 && !c.options.stream && c.body.repeatable() && c.req.Trailer == nil {
-		return slowAfter(c.ctx, a.latest.start, slowResponse)
+	delay := slowAfter(c.ctx, a.latest.start, slowResponse)
+	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canOverlap() && !c.isStream() {
+		return delay
 	}
 	return never
 }
 
 func (a *attempt) hedgeDelay() time.Duration {
-	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.idempotent && c.body.repeatable() && c.req.Trailer == nil {
+	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.canOverlap() {
 		return c.hedging.delay(c.service.latencies)
 	}
 	return never

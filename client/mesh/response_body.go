@@ -18,7 +18,7 @@ type responseBody struct {
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
-		b.try.end(nil, lb.Neutral)
+		b.try.end(nil, lb.Success)
 	} else if err != nil {
 		b.try.end(err, b.try.resultOfBody())
 	}

@@ -16,13 +16,8 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-const (
-	// maxRounds is how often a call can try all instances. In the second round, an instance may have recovered.
-	maxRounds = 2
-
-	// roundPause is the average pause before the second round.
-	roundPause = 20 * time.Millisecond
-)
+// roundPause is the average pause before a call tries all instances a second time. One of them may have recovered.
+const roundPause = 20 * time.Millisecond
 
 // call is one RoundTrip with all its tries.
 type call struct {
@@ -38,7 +33,7 @@ type call struct {
 	hedging    *Hedging // can be nil
 
 	tried         lb.Tried     // instances that were tried in this round
-	round         int          // from 0
+	lastRound     bool         // whether the instances are not tried once more
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
@@ -112,6 +107,9 @@ func (c *call) run() (*http.Response, error) {
 		if last = c.attempt(); errors.Is(last.err, breaker.ErrOpen) {
 			c.notRetried = last.err
 		}
+		if last.try == nil && best.sent {
+			c.service.budget.refund()
+		}
 		best = better(last, best)
 	}
 	if best.response == nil {
@@ -157,7 +155,7 @@ func (c *call) prepareRetry(r result) bool {
 	if r.response != nil {
 		c.statusRetries++
 		if len(r.response.Header["Retry-After"]) > 0 {
-			c.round = maxRounds - 1 // Only other instances may be called at once.
+			c.lastRound = true // Only other instances may be called at once.
 		}
 		prefetch(r.response)
 	}
@@ -192,21 +190,21 @@ func (c *call) spendBudget() bool {
 // pick chooses an instance that the call has not tried. If all were tried, a second round begins after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
-	if c.round+1 == maxRounds || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
+	if c.lastRound || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
 	if !pause.For(c.ctx, roundPause/2+rand.N(roundPause)) {
 		return picked, err
 	}
 	c.tried.Reset()
-	c.round++
+	c.lastRound = true
 	return c.pickUntried()
 }
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
 		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tried: &c.tried, Stream: c.isStream(),
-		Route: c.req.Method + " " + c.req.URL.Scheme + " " + c.req.URL.Path,
+		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err

@@ -19,10 +19,10 @@ import (
 
 // The reasons why this package ends a try.
 var (
-	errTryTimeout  error = timeoutError{}
-	errRefused           = errors.New("the instance accepts no more requests on this connection")
-	errClosedAgain       = errors.New("the instance closed the connection without a response")
-	errLost              = errors.New("another try was faster")
+	errTryTimeout    error = timeoutError{}
+	errStreamRefused       = errors.New("the instance accepts no more requests on this connection")
+	errClosedAgain         = errors.New("the instance closed the connection without a response")
+	errLost                = errors.New("another try was faster")
 )
 
 // try is one request to one instance. Its result counts when the response headers arrive, because the body can be a
@@ -68,7 +68,7 @@ func (c *call) startTry(a *attempt, pick func() (lb.Call, error)) (_ *try, err e
 	t.cancel = cancel
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
 	t.sending.trace = httptrace.ClientTrace{GetConn: t.getConn, GotConn: t.gotConn, WroteRequest: t.wroteRequest}
-	t.sending.canMove = c.maxRetries > 0 && c.round+1 < maxRounds
+	t.sending.canMove = c.maxRetries > 0 && c.tries == 0
 	t.request = c.req.WithContext(httptrace.WithClientTrace(ctx, &t.sending.trace))
 	if c.tries > 0 || c.hedging != nil { // The caller may change its request while a try that has lost is still running.
 		t.request = t.request.Clone(t.request.Context())
@@ -89,7 +89,8 @@ func (t *try) send() result {
 	if err != nil {
 		r := result{try: t, err: err, sent: t.sending.connected || t.sending.resent, invalid: t.isInvalid(err)}
 		judged := t.resultOf(err)
-		if t.sending.http2 && (judged == lb.TimedOut || judged == lb.Expired) && t.pool.responses.Load() == responses {
+		timedOut := judged == lb.TimedOut || judged == lb.Expired && time.Since(t.start) >= lb.FairTime
+		if timedOut && t.sending.http2 && t.pool.responses.Load() == responses {
 			// The connection may be dead. Over HTTP/1, a canceled request closes it. Over HTTP/2, it would be used until TCP gives up.
 			t.call.transport.pools.replace(t.pool)
 		}
@@ -108,7 +109,7 @@ func (t *try) send() result {
 	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // An upgraded connection can be written after the last Read.
 		response.Body = &upgradedBody{conn, t}
 	} else if response.Body == http.NoBody {
-		t.end(nil, lb.Neutral)
+		t.end(nil, lb.Success)
 	} else {
 		t.responseBody = responseBody{response.Body, t}
 		response.Body = &t.responseBody

@@ -19,7 +19,7 @@ import (
 // It calls getConn and gotConn in the goroutine of RoundTrip, so their fields need no lock.
 type sending struct {
 	trace   httptrace.ClientTrace
-	canMove bool // whether the call can turn to another instance
+	canMove bool // whether a refused request goes to another instance
 
 	asked     bool // whether net/http has asked for a connection
 	connected bool // whether the request has a connection now
@@ -41,7 +41,7 @@ func (t *try) getConn(string) {
 
 func (t *try) gotConn(info httptrace.GotConnInfo) {
 	s, c := &t.sending, t.call
-	refused := s.http2
+	refused := s.http2 // A request leaves a connection of HTTP/2 only if the instance has refused it.
 	s.asked, s.connected, s.http2, s.reused = true, true, t.pool.isHTTP2(info.Conn), info.Reused
 	s.writeError.Store(false)
 	switch {
@@ -50,7 +50,7 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 			t.abort(info.Conn, errLost)
 		}
 	case refused && s.canMove:
-		t.abort(info.Conn, errRefused)
+		t.abort(info.Conn, errStreamRefused)
 	case s.resent && c.retries.Add(1) > int64(max(1, c.maxRetries)):
 		t.abort(info.Conn, errClosedAgain)
 	case s.resent:
@@ -76,10 +76,13 @@ func (t *try) wroteRequest(info httptrace.WroteRequestInfo) {
 	t.sending.writeError.Store(info.Err != nil)
 }
 
-// writeFailed reports whether net/http could not write the request. Over HTTP/2, it does not report that if it rejects the
-// headers, nor if a new connection does not work.
+// writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a write can also be a reset by the
+// instance. So only headers count there that net/http has rejected on a connection that worked before.
 func (s *sending) writeFailed() bool {
-	return s.connected && (s.writeError.Load() || s.http2 && s.reused && !s.wrote.Load())
+	if s.http2 {
+		return s.connected && s.reused && !s.wrote.Load()
+	}
+	return s.connected && s.writeError.Load()
 }
 
 // isHTTP2 reports whether net/http uses HTTP/2 on a connection of the pool.

@@ -9,7 +9,7 @@ import (
 // timeoutError matches [context.DeadlineExceeded].
 type timeoutError struct{}
 
-func (timeoutError) Error() string        { return "no response within the timeout of a try" }
+func (timeoutError) Error() string        { return "no response in time" }
 func (timeoutError) Timeout() bool        { return true }
 func (timeoutError) Is(target error) bool { return target == context.DeadlineExceeded }
 

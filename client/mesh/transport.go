@@ -28,7 +28,7 @@ var (
 	ErrInvalid = errors.New("invalid mesh option")
 )
 
-// TryError is the error of a call that failed at an instance. It describes the last try.
+// TryError is the error of a call that failed at an instance. It describes the last try that was sent, if any was.
 type TryError struct {
 	Service  string
 	Instance string // ID
@@ -127,7 +127,9 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 // then, as documented for [http.Request]. Over HTTP/1, this works only if Close unblocks a pending Read of the body.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if t.closed.Load() {
-		closeBody(req)
+		if req.Body != nil {
+			_ = req.Body.Close()
+		}
 		return nil, ErrClosed
 	}
 	if req.URL == nil {
@@ -170,12 +172,6 @@ func (t *Transport) callHost(req *http.Request) (*http.Response, error) {
 		response.Request = req
 	}
 	return response, err
-}
-
-func closeBody(req *http.Request) {
-	if req.Body != nil {
-		_ = req.Body.Close()
-	}
 }
 
 // CloseIdleConnections closes the connections that no call uses.
