@@ -40,7 +40,9 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	data, v, err := c.fetch(ctx, service)
 	switch {
 	case err != nil && old != nil:
-		c.logCacheState(err)
+		if !errors.Is(err, context.Canceled) {
+			c.logCacheState(err)
+		}
 		return old.discover()
 	case err != nil:
 		return nil, err

@@ -25,7 +25,7 @@ const (
 // heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and registers them if
 // necessary.
 //
-// While no node answers, the loop does not send more calls than usual. So clients cause no additional load when the
+// While no node answers, the loop starts no more calls than usual. So clients cause no burst of calls when the
 // registry comes back, and it has received all heartbeats after about a third of the TTL.
 type heartbeatLoop struct {
 	group   *registrations
@@ -33,6 +33,8 @@ type heartbeatLoop struct {
 	members map[*Registration]struct{} // guarded by group.mu
 	wake    chan struct{}              // a registration is due
 	stopped chan struct{}              // closed when the last member has left
+
+	failedAt time.Time // the end of the last round that failed; only run uses it
 }
 
 func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
@@ -44,7 +46,7 @@ func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
 
 func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerTTL }
 
-// timeout returns how long the heartbeats or the registrations of a round may take: the rest of the lease. If all clients gave up
+// timeout returns how long the heartbeats or the registrations of a round may take: about the rest of a lease. If all clients gave up
 // early on overloaded nodes and tried again, no request would ever succeed.
 func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
@@ -80,6 +82,9 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 		if err == nil {
 			err = l.registerOutdated(ctx)
 		}
+		if err != nil {
+			l.failedAt = time.Now()
+		}
 		switch {
 		case err != nil && (heartbeatsDue || failures == 0):
 			timer.Reset(backoff(failures, l.interval()))
@@ -91,14 +96,14 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 	}
 }
 
-// sendHeartbeats sends a heartbeat for each member that does not wait for its registration.
+// sendHeartbeats sends a heartbeat for each member that is neither superseded nor waits for its registration.
 func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout())
 	defer cancel()
 	var due []api.Heartbeat
 	l.group.mu.Lock()
 	for r := range l.members {
-		if r.outdated == nil {
+		if r.outdated == nil && r.status.State != Superseded {
 			due = append(due, api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
 		}
 	}

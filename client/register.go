@@ -58,8 +58,8 @@ func InBackground() RegisterOption {
 // the previous document stays.
 //
 // If another client registers the same service and id later, it takes the instance over, and the state becomes
-// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client deregisters it or lets
-// its lease expire, this one registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
+// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client has deregistered it or let
+// its lease expire for a whole TTL, this one registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
 func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (*Registration, error) {
 	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
 	if instance.Lease != nil {

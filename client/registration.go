@@ -52,6 +52,10 @@ type Registration struct {
 	// deregistration in the wrong order.
 	writing chan struct{}
 
+	// Guarded by writing.
+	successorTTL  time.Duration // of the process that has superseded this one; 0 if unknown
+	successorGone time.Time     // since when; zero while it is registered
+
 	// The fields below are guarded by group.mu.
 
 	document registry.Instance // the wanted registration
@@ -206,10 +210,10 @@ func (r *Registration) failed(err error) {
 	}
 }
 
-// superseded records that a newer process has the instance. Heartbeats continue: they renew nothing, but tell when that process
-// is gone. The caller must hold group.mu.
+// superseded records that a newer process has the instance. From then on, r neither sends heartbeats nor deregisters: after a
+// restore, the registry can't tell the two processes apart. The caller must hold group.mu.
 func (r *Registration) superseded() {
-	r.outdated = nil
+	r.outdated, r.mayExist = nil, len(r.uncertain) > 0
 	if r.status.State != Superseded {
 		r.setState(Superseded, registry.ErrSuperseded)
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -38,14 +39,11 @@ func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []api.Heartbeat, answer ap
 	for _, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
 		switch r, reason := l.group.byName[name], outdated[name]; {
-		case r == nil || r.closing || r.digest != h.Digest: // The answer is about an earlier document.
+		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The answer is about an earlier document.
 		case err != nil:
 			r.failed(err)
 		case errors.Is(reason, registry.ErrSuperseded):
 			r.superseded()
-		case reason != nil && r.status.State == Superseded:
-			// If the registry has only lost the instance, the newer process must be the first to register it again.
-			r.outdated, r.retryAt = reason, time.Now().Add(l.ttl/2)
 		case reason != nil:
 			r.outdated, r.retryAt = reason, time.Time{}
 		default:
@@ -170,7 +168,7 @@ func (l *heartbeatLoop) repairMembers(ctx context.Context) error {
 		if !r.tryLock() {
 			continue
 		}
-		err := r.repair(ctx)
+		err := r.repair(ctx, l.failedAt)
 		r.unlock()
 		if err != nil && !isRefused(err) {
 			return err
@@ -179,25 +177,15 @@ func (l *heartbeatLoop) repairMembers(ctx context.Context) error {
 	return nil
 }
 
-// repair repeats a report that the registry does not have, or deregisters a newer process whose lease has expired, so that the
-// next round can register r. The caller must have locked r.
-func (r *Registration) repair(ctx context.Context) error {
+// repair repeats a report that the registry does not have, or looks for a successor that is gone. The caller must have locked r.
+func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 	r.group.mu.Lock()
 	idle, superseded, reportPending := r.closing || r.outdated != nil, r.status.State == Superseded, r.reportPending
 	r.group.mu.Unlock()
 	switch {
 	case idle:
 	case superseded:
-		newer, err := api.Do(ctx, r.group.calls, api.GetInstance(r.name.Service, r.name.ID))
-		if err != nil || !newer.Body.Expired {
-			return err
-		}
-		if _, err := api.Do(ctx, r.group.calls, api.DeregisterUnchanged(newer.Body)); err != nil {
-			return err
-		}
-		r.group.mu.Lock()
-		defer r.group.mu.Unlock()
-		r.outdated, r.retryAt = ErrForgotten, time.Time{}
+		return r.outlastSuccessor(ctx, failedAt)
 	case reportPending:
 		err := r.sendReport(ctx, nil)
 		if isRefused(err) && !isNotFound(err) {
@@ -205,5 +193,38 @@ func (r *Registration) repair(ctx context.Context) error {
 		}
 		return err
 	}
+	return nil
+}
+
+// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. In this time, it
+// would have come back if it were only the registry that had lost it. The time starts again after a failed call, at failedAt.
+func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
+	answer, err := api.Do(ctx, r.group.calls, api.GetInstance(r.name.Service, r.name.ID))
+	if err != nil && !isNotFound(err) {
+		return err
+	}
+	newer, exists := answer.Body, err == nil
+	if newer.Lease != nil {
+		r.successorTTL = time.Duration(newer.Lease.TTL)
+	}
+	if exists && !newer.Expired {
+		r.successorGone = time.Time{}
+		return nil
+	}
+	if !r.successorGone.After(failedAt) {
+		r.successorGone = time.Now()
+	}
+	if time.Since(r.successorGone) < cmp.Or(r.successorTTL, DefaultTTL) {
+		return nil
+	}
+	r.successorGone = time.Time{}
+	if exists {
+		if _, err := api.Do(ctx, r.group.calls, api.DeregisterUnchanged(newer)); err != nil {
+			return err
+		}
+	}
+	r.group.mu.Lock()
+	defer r.group.mu.Unlock()
+	r.outdated, r.retryAt = ErrForgotten, time.Time{}
 	return nil
 }

@@ -196,7 +196,7 @@ func TestFirstProcessReturnsWhenItsSuccessorIsGone(t *testing.T) {
 			} else if err := second.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(DefaultTTL * 12 / 10)
+			time.Sleep(DefaultTTL * 5 / 2)
 			i, err := f.state().Instance("payments", "p1")
 			if s := first.Status(); err != nil || i.Port != 8080 || i.Expired || i.Reported.Output != "busy" || s.State != Registered {
 				t.Errorf("%s: got %+v, %v, %+v, want the first process with its report", end, i, err, s)
@@ -234,7 +234,7 @@ func TestRevivedSuccessorIsNotDeregistered(t *testing.T) {
 			}
 		})
 		f.expire()
-		time.Sleep(2 * beat)
+		time.Sleep(2 * DefaultTTL)
 		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 || f.count("DELETE", time.Time{}) != 1 {
 			t.Errorf("got %+v, %v, want the port 2 after one refused deregistration", i, err)
 		}
@@ -252,6 +252,39 @@ func TestClosedRegistrationDoesNotReturn(t *testing.T) {
 		time.Sleep(10 * DefaultTTL)
 		if s := first.Status(); f.has("p1") || s.State != Superseded {
 			t.Errorf("got %+v, want Superseded and no instance", s)
+		}
+	})
+}
+
+// TestSuccessorKeepsItsInstanceAfterAnOutage: its lease has expired in the meantime.
+func TestSuccessorKeepsItsInstanceAfterAnOutage(t *testing.T) {
+	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, _ *Client) {
+		for n := range 20 {
+			f.expire()
+			f.down(true)
+			time.Sleep(time.Minute + time.Duration(n)*time.Second)
+			f.down(false)
+			time.Sleep(3 * DefaultTTL)
+		}
+		if a, b := first.Status(), second.Status(); a.Reregistered != 0 || b.State != Registered {
+			t.Errorf("got %+v and %+v, want Superseded and Registered", a, b)
+		}
+	})
+}
+
+// TestFirstProcessLeavesARestoredSuccessorAlone: a restore removes the registration ids.
+func TestFirstProcessLeavesARestoredSuccessorAlone(t *testing.T) {
+	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, _ *Registration, _ *Client) {
+		restored := *f.state().Service("payments").Get("p1").Clone()
+		restored.RegistrationID = ""
+		f.forgetAll()
+		f.write(operation.Register{Instance: restored.Normalize()})
+		time.Sleep(4 * DefaultTTL)
+		if err := first.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 {
+			t.Errorf("got %+v, %v, want the port 2", i, err)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -231,4 +232,47 @@ func TestOldCacheIsLoggedOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWatchShowsOwnWritesWhileItsStreamIsSlow: the cache has the service from an earlier stream.
+func TestWatchShowsOwnWritesWhileItsStreamIsSlow(t *testing.T) {
+	withThreeNodes(t, func(t *testing.T, cluster *testCluster, _ *Client, _ *Registration) {
+		c := newClient(t, func(c *Config) { c.Linger = time.Second }, cluster.nodes...)
+		_, _ = c.Discover(t.Context(), "payments")
+		time.Sleep(time.Minute)
+		for _, n := range cluster.nodes {
+			n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+				return r.URL.Path == "/v1/watch" && delayed(1500*time.Millisecond)(w, r)
+			})
+		}
+		mustRegister(t, c, payments("p2"))
+		for s, err := range c.Watch(limited(t), "payments") {
+			if err != nil || len(s.Instances) != 2 {
+				t.Errorf("got %v, %v, want p1 and p2", idsOf(s.Instances), err)
+			}
+			break
+		}
+	})
+}
+
+func TestSlowClusterGetsNoAdditionalTries(t *testing.T) {
+	withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, _ *Registration) {
+		var reads atomic.Int64
+		for _, n := range cluster.nodes {
+			n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+				if r.URL.Path == "/v1/services/payments" {
+					reads.Add(1)
+				}
+				return delayed(400*time.Millisecond)(w, r)
+			})
+		}
+		for range 50 {
+			if _, err := c.DiscoverWith(t.Context(), "payments"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := reads.Load(); n < 50 || n > 55 {
+			t.Errorf("50 reads made %d requests, want 50 to 55", n)
+		}
+	})
 }

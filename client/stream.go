@@ -40,7 +40,7 @@ func (c *Client) stream(ctx context.Context) {
 		}
 		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", err)
 		if errors.Is(err, fault.ErrTimeout) {
-			c.logCacheState(err) // It takes long to notice a silent stream.
+			c.logCacheState(err) // The stream has been silent for so long that the cache is old already.
 		}
 		if w.AllFailed() || w.IsPermanent(err) {
 			c.logCacheState(err)

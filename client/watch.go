@@ -54,7 +54,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			select {
 			case <-w.wake:
 			case <-overdue:
-				if c.cache.stopWaiting(w.service) {
+				if _, written := c.calls.LastWrite(); c.cache.stopWaiting(w.service, written) {
 					c.logCacheState(fmt.Errorf("no node has answered for %q within %s", service, refreshTimeout))
 				}
 			case <-ctx.Done():
@@ -100,10 +100,11 @@ func (c *cache) removeWatcher(w *watcher) {
 }
 
 // stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether that is so.
-func (c *cache) stopWaiting(s *cachedService) bool {
+// The data must include the writes of the client up to the index written, and what it has read.
+func (c *cache) stopWaiting(s *cachedService, written uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.overdue = !s.streamed && s.data != nil
+	s.overdue = !s.streamed && s.data != nil && s.version.index >= max(written, s.minIndex)
 	return s.overdue
 }
 

@@ -61,7 +61,7 @@ func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
 // Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
 //
 // The first Acquire waits until the instances are known. It returns an error when ctx ends or, if ctx has no deadline,
-// when the source fails. Later calls do not wait.
+// when the source fails. Later calls do not wait for the source.
 //
 // The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source has reported that,
 // [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all circuit breakers reject the call,

@@ -15,25 +15,31 @@ const (
 	minLatency = 1e-9
 )
 
-// peakEWMA chooses the endpoint with the lower product of latency and calls in flight from a sample of two. It is the
-// strategy of Finagle: the latency is a moving average that a slow call raises at once. The strategy ignores errors.
-type peakEWMA struct {
+// lowestCost chooses the endpoint with the lowest cost from a sample. It is the picker of peak-ewma and adaptive.
+type lowestCost struct {
 	endpoints []*endpoint
 	sampler   sampler
 	decayTime time.Duration
+	peak      bool
 }
 
-func newPeakEWMA(s *Service, _ *session, _ poolKey, endpoints []*endpoint) picker {
-	return &peakEWMA{endpoints, newSampler(s.strategy.choices, len(endpoints)), s.strategy.decayTime}
+func newLowestCost(s *Service, _ *session, _ poolKey, endpoints []*endpoint) picker {
+	return &lowestCost{endpoints, newSampler(s.strategy.choices, len(endpoints)), s.strategy.decayTime, s.strategy.peak}
 }
 
-func (p *peakEWMA) pick(_ string, tried *Tried, now time.Duration, stream bool) (best *endpoint) {
+func (p *lowestCost) pick(_ string, tried *Tried, now time.Duration, stream bool) (best *endpoint) {
 	random := rand.Uint64()
 	first := below(p.sampler.length, random)
-	index, lowest := first, 0.0
+	index, lowest := first, math.Inf(1)
 	for n := 1; ; n++ {
-		if e := p.endpoints[index]; !tried.Has(e.id) {
-			if cost := p.cost(e, now, stream); best == nil || cost < lowest {
+		switch e := p.endpoints[index]; {
+		case tried.Has(e.id):
+		case p.peak:
+			if cost := p.peakCost(e, now, stream); cost < lowest {
+				best, lowest = e, cost
+			}
+		default:
+			if cost := p.adaptiveCost(e, now, stream); cost < lowest*similarCost {
 				best, lowest = e, cost
 			}
 		}
@@ -44,7 +50,9 @@ func (p *peakEWMA) pick(_ string, tried *Tried, now time.Duration, stream bool) 
 	}
 }
 
-func (p *peakEWMA) cost(e *endpoint, now time.Duration, stream bool) float64 {
+// peakCost is the product of latency and calls in flight. It is the strategy of Finagle: the latency is a moving average that
+// a slow call raises at once. It ignores errors.
+func (p *lowestCost) peakCost(e *endpoint, now time.Duration, stream bool) float64 {
 	calls, waits := e.inFlight.load(stream)
 	latency := float64(e.average().latency)
 	if latency == 0 && waits {
@@ -55,18 +63,6 @@ func (p *peakEWMA) cost(e *endpoint, now time.Duration, stream bool) float64 {
 		cost *= e.stalledFactor(now, latency)
 	}
 	return cost * float64(calls+1) / e.weight()
-}
-
-// adaptive chooses the endpoint with the lowest cost from a sample of five. The cost estimates the time until a
-// successful response: the latency, times the calls in flight, divided by the square of the success rate. Without the
-// success rate, an endpoint that fails at once would be the best.
-//
-// If the server reports its load, the reported latency replaces the measured one, and a part of the reported requests
-// in flight is added to the calls of this client.
-type adaptive struct {
-	endpoints []*endpoint
-	sampler   sampler
-	decayTime time.Duration
 }
 
 // The coefficients of adaptive. They were chosen with the simulation in simulation_test.go and with real processes; see
@@ -94,28 +90,12 @@ const (
 	latencyLifetime = 10
 )
 
-func newAdaptive(s *Service, _ *session, _ poolKey, endpoints []*endpoint) picker {
-	return &adaptive{endpoints, newSampler(s.strategy.choices, len(endpoints)), s.strategy.decayTime}
-}
-
-func (a *adaptive) pick(_ string, tried *Tried, now time.Duration, stream bool) (best *endpoint) {
-	random := rand.Uint64()
-	first := below(a.sampler.length, random)
-	index, lowest := first, math.Inf(1)
-	for n := 1; ; n++ {
-		if e := a.endpoints[index]; !tried.Has(e.id) {
-			if cost := a.cost(e, now, stream); cost < lowest*similarCost {
-				best, lowest = e, cost
-			}
-		}
-		if n >= a.sampler.count {
-			return best
-		}
-		index, random = a.sampler.next(first, n, random)
-	}
-}
-
-func (a *adaptive) cost(e *endpoint, now time.Duration, stream bool) float64 {
+// adaptiveCost estimates the time until a successful response: the latency, times the calls in flight, divided by the square of
+// the success rate. Without the success rate, an endpoint that fails at once would be the best.
+//
+// If the server reports its load, the reported latency replaces the measured one, and a part of the reported requests
+// in flight is added to the calls of this client.
+func (p *lowestCost) adaptiveCost(e *endpoint, now time.Duration, stream bool) float64 {
 	average := e.average()
 	latency, success := float64(average.latency), float64(average.success)
 	calls, waits := e.inFlight.load(stream)
@@ -125,28 +105,28 @@ func (a *adaptive) cost(e *endpoint, now time.Duration, stream bool) float64 {
 	}
 	cost := max(latency, minLatency)
 	idle := now - time.Duration(e.measuredAt.Load())
-	maxAge := a.decayTime * reportLifetime
+	maxAge := p.decayTime * reportLifetime
 	if success < goodSuccessRate {
-		maxAge = a.decayTime // The endpoint has changed, so its earlier reports are soon out of date.
+		maxAge = p.decayTime // The endpoint has changed, so its earlier reports are soon out of date.
 	}
 	if r, ok := e.report(now, maxAge); ok {
 		load += remoteWeight * float64(r.remote)
 		if r.latency > 0 {
 			cost = float64(r.latency)
 		}
-	} else if idle > a.decayTime {
+	} else if idle > p.decayTime {
 		lifetime := float64(latencyLifetime)
 		if e.consecutiveFailures.Load() > 0 {
 			lifetime *= 1.5 // Trying a failing endpoint again is less urgent.
 		}
-		cost *= math.Exp((1 - a.decayTimes(idle)) / lifetime)
+		cost *= math.Exp((1 - p.decayTimes(idle)) / lifetime)
 	}
 	if waits {
 		cost *= e.stalledFactor(now, latency)
 	}
 	if success < 1 {
 		if success < goodSuccessRate {
-			success = 1 - (1-success)*math.Exp(-a.decayTimes(idle)/failureLifetime(e.consecutiveFailures.Load()))
+			success = 1 - (1-success)*math.Exp(-p.decayTimes(idle)/failureLifetime(e.consecutiveFailures.Load()))
 			load++ // A failing endpoint is often idle. That must not make it attractive.
 		}
 		cost /= max(success*success, minSuccessFactor)
@@ -154,7 +134,7 @@ func (a *adaptive) cost(e *endpoint, now time.Duration, stream bool) float64 {
 	return cost * load / e.weight()
 }
 
-func (a *adaptive) decayTimes(d time.Duration) float64 { return float64(d) / float64(a.decayTime) }
+func (p *lowestCost) decayTimes(d time.Duration) float64 { return float64(d) / float64(p.decayTime) }
 
 // failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight,
 // in decay times. Each attempt at a failing endpoint costs a call, so the time grows with consecutive failures. With

@@ -29,7 +29,7 @@ func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *
 		}
 		if e.consecutiveFailures.Load() >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
 			if other := s.lastResort(ctx, view, q); other != nil {
-				return s.newCall(other, q, now, s.newPermit(breaker.Permit{}, q)), nil
+				return s.permittedCall(other, q, now, breaker.Permit{}), nil
 			}
 		}
 		call, err := s.tryBreaker(e, q, now)
@@ -49,7 +49,7 @@ func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *
 		rejection = err
 	}
 	if e := s.lastResort(ctx, view, q); e != nil {
-		return s.newCall(e, q, now, s.newPermit(breaker.Permit{}, q)), nil
+		return s.permittedCall(e, q, now, breaker.Permit{}), nil
 	}
 	return Call{}, s.noCandidate(c, view, rejection)
 }
@@ -63,7 +63,7 @@ func (s *Service) tryBreaker(e *endpoint, q *Query, now time.Duration) (Call, er
 	if q.Stream && !q.Dial {
 		p.SucceedAfter(FairTime)
 	}
-	return s.newCall(e, q, now, s.newPermit(p, q)), nil
+	return s.permittedCall(e, q, now, p), nil
 }
 
 // permit is the permit of a circuit breaker with the route of its call. The permit is zero if the breaker was bypassed.
@@ -72,10 +72,10 @@ type permit struct {
 	route string
 }
 
-func (s *Service) newPermit(p breaker.Permit, q *Query) *permit {
+func (s *Service) permittedCall(e *endpoint, q *Query, now time.Duration, p breaker.Permit) Call {
 	reused := s.permits.Get().(*permit)
 	*reused = permit{p, q.Route}
-	return reused
+	return s.newCall(e, q, now, reused)
 }
 
 // rejection returns the error of an open circuit breaker.

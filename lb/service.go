@@ -176,7 +176,7 @@ func (s *Service) apply(se *session, instances []registry.Instance, err error) {
 // has fetched. The caller must hold s.mu.
 func (s *Service) updateMembers(se *session, instances []registry.Instance, emptyErr error) {
 	if source, ok := s.balancer.source.(Snapshotter); ok {
-		if snapshot, next := source.Snapshot(s.name); next != nil {
+		if snapshot, next := source.CurrentSnapshot(s.name); next != nil {
 			instances, se.next = snapshot.Instances, next
 		}
 	}

@@ -33,10 +33,10 @@ type Watcher interface {
 // Snapshotter is an optional interface of a [Watcher] whose instances are in memory. With it, a call sees every change
 // that was made before it, without waiting for the watch.
 //
-// Snapshot is like [registry.Registry.Snapshot], and must neither block nor call the balancer. Its instances are used
+// CurrentSnapshot is like [registry.Registry.Snapshot], and must neither block nor call the balancer. Its instances are used
 // without asking Discover. A nil change means that the source does not support it.
 type Snapshotter interface {
-	Snapshot(service string) (snapshot registry.Snapshot, next *registry.Change)
+	CurrentSnapshot(service string) (snapshot registry.Snapshot, next *registry.Change)
 }
 
 // pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
@@ -129,4 +129,9 @@ type local struct{ *registry.Registry }
 
 func (l local) Discover(_ context.Context, service string) ([]registry.Instance, error) {
 	return l.Registry.Discover(service)
+}
+
+// CurrentSnapshot has a name of its own, so that a source that embeds a registry and overrides Discover is no [Snapshotter].
+func (l local) CurrentSnapshot(service string) (registry.Snapshot, *registry.Change) {
+	return l.Snapshot(service)
 }

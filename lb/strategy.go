@@ -36,14 +36,14 @@ func (e *endpoint) unlessIn(tried *Tried) *endpoint {
 
 func strategies() []strategy {
 	return []strategy{
-		{name: "adaptive", countsInFlight: true, measures: true, decayTime: time.Second, choices: 5, newPicker: newAdaptive},
+		{name: "adaptive", countsInFlight: true, measures: true, decayTime: time.Second, choices: 5, newPicker: newLowestCost},
 		{name: "round-robin", newPicker: newRoundRobin},
 		{name: "random", newPicker: newRandom},
 		{name: "weighted", newPicker: newWeighted},
 		{name: "least-connections", countsInFlight: true, choices: 16, newPicker: newLeastLoaded},
 		{name: "p2c", countsInFlight: true, choices: 2, newPicker: newLeastLoaded},
 		{name: "peak-ewma", countsInFlight: true, measures: true, peak: true, decayTime: 10 * time.Second, choices: 2,
-			newPicker: newPeakEWMA},
+			newPicker: newLowestCost},
 		{name: "rendezvous", countsInFlight: true, countsTotal: true, newPicker: newRendezvous},
 	}
 }

@@ -80,6 +80,9 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 			next.Maintenance = r.retained.take(i.Service, i.ID, at.Time)
 		}
 		index = next.ModifyIndex
+		if old != nil && len(old.Checks) == 0 && len(next.Checks) > 0 && next.Reported.Status != "" && !r.manual[instanceKey{i.Service, i.ID}] {
+			return at.ReportHealth(next, "", Report{Status: Healthy}, false) // The default check no longer runs, so its result ends.
+		}
 		return next, nil
 	})
 	return index, err

@@ -249,3 +249,16 @@ func TestDefaultCheckDoesNotEndAManualReport(t *testing.T) {
 	expect(healthy, "check", manual(unhealthy), register(81), check(unhealthy), check(healthy))
 	expect(healthy, "check", manual(unhealthy), reg.Deregister("web", "w1"), register(81), check(healthy))
 }
+
+func TestOwnCheckEndsTheResultOfTheDefaultCheck(t *testing.T) {
+	reg, i := registry.New(), registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: 80}
+	_, _ = reg.Register(i)
+	_ = reg.ReportDefaultCheck("payments", "p1", registry.Report{Status: registry.Unhealthy})
+	i.Checks = []registry.Check{{Type: registry.CheckTCP}}
+	if _, err := reg.Register(i); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := reg.Instance("payments", "p1"); got.Reported.Status != registry.Healthy {
+		t.Errorf("the report is %+v, want healthy", got.Reported)
+	}
+}

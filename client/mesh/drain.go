@@ -22,10 +22,10 @@ func (s poolSource) Discover(context.Context, string) ([]registry.Instance, erro
 	return nil, errors.ErrUnsupported
 }
 
-// Snapshot implements [lb.Snapshotter] if the source does. The pools must accept the instances before the watch has them.
-func (s poolSource) Snapshot(service string) (snapshot registry.Snapshot, next *registry.Change) {
+// CurrentSnapshot implements [lb.Snapshotter] if the source does. The pools must accept the instances before the watch has them.
+func (s poolSource) CurrentSnapshot(service string) (snapshot registry.Snapshot, next *registry.Change) {
 	if source, ok := s.Source.(lb.Snapshotter); ok {
-		if snapshot, next = source.Snapshot(service); next != nil {
+		if snapshot, next = source.CurrentSnapshot(service); next != nil {
 			s.pools.update(service, snapshot.Instances, true)
 		}
 	}

@@ -46,7 +46,9 @@ func newOptions(opts []Option) options {
 	o.base = cmp.Or(o.base, defaultBase())
 	o.tracers = cmp.Or(o.tracers, otel.GetTracerProvider())
 	o.meters = cmp.Or(o.meters, otel.GetMeterProvider())
-	o.propagator = cmp.Or[propagation.TextMapPropagator](o.propagator, newDefaultPropagator())
+	if o.propagator == nil {
+		o.propagator = defaultPropagator{propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})}
+	}
 	if o.serviceOf == nil {
 		o.serviceOf = serviceOfURL
 	}

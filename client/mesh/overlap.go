@@ -36,8 +36,8 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 // several tries that wait for a connection, only one is sent. A try that overlaps a slow response adds a turn.
 type attempt struct {
 	call               *call
-	first              result
-	firstDone, decided sync.WaitGroup
+	first              result         // valid after firstDone
+	firstDone, decided sync.WaitGroup // unlike channels, these need no allocation
 
 	mu          sync.Mutex
 	free, taken int64 // turns
@@ -137,7 +137,6 @@ func (a *attempt) overlap() {
 		a.firstDone.Wait()
 		a.results <- a.first
 	}()
-	var best result
 	for {
 		var due <-chan time.Time
 		if wait := a.startIfDue(); wait != never {
@@ -147,14 +146,13 @@ func (a *attempt) overlap() {
 		case <-due:
 		case r := <-a.results:
 			a.running = slices.DeleteFunc(a.running, func(t *try) bool { return t == r.try })
-			if isGood(r) || best.try == nil || r.try.turn.Load() < best.try.turn.Load() {
-				best = better(r, best)
+			if isGood(r) || a.best.try == nil || r.try.turn.Load() < a.best.try.turn.Load() { // Of equal results, the earlier one counts.
+				a.best = better(r, a.best)
 			} else {
-				best = better(best, r)
+				a.best = better(a.best, r)
 			}
-			if a.decides(best) {
-				a.cancelOthers(best)
-				a.best = best
+			if a.decides(a.best) {
+				a.cancelOthers(a.best)
 				return
 			}
 			if r.response != nil {

@@ -16,7 +16,8 @@ var errBodyReturned = errors.New("mesh: another try uses the request body")
 // requestBody gives each try of a call its own request body. With GetBody, the first try gets the original, and later tries a
 // new one. Without it, all tries borrow the original, and the first that reads it keeps it.
 type requestBody struct {
-	req *http.Request
+	original io.ReadCloser                 // can be nil
+	getBody  func() (io.ReadCloser, error) // can be nil
 
 	mu        sync.Mutex
 	taken     bool            // whether the original is closed, or belongs to one try
@@ -24,20 +25,20 @@ type requestBody struct {
 	done      bool            // whether the call starts no more tries
 }
 
-func (b *requestBody) empty() bool { return b.req.Body == nil || b.req.Body == http.NoBody }
+func (b *requestBody) empty() bool { return b.original == nil || b.original == http.NoBody }
 
 // repeatable reports whether any number of tries can have a body, even at the same time.
-func (b *requestBody) repeatable() bool { return b.empty() || b.req.GetBody != nil }
+func (b *requestBody) repeatable() bool { return b.empty() || b.getBody != nil }
 
 // next returns the body for the next try.
 func (b *requestBody) next() (io.ReadCloser, error) {
 	if b.empty() {
-		return b.req.Body, nil
+		return b.original, nil
 	}
 	b.mu.Lock()
-	if b.req.GetBody == nil {
+	if b.getBody == nil {
 		defer b.mu.Unlock()
-		borrowed := &borrowedBody{owner: b, original: b.req.Body}
+		borrowed := &borrowedBody{owner: b}
 		b.borrowers = append(b.borrowers, borrowed)
 		return borrowed, nil
 	}
@@ -45,9 +46,9 @@ func (b *requestBody) next() (io.ReadCloser, error) {
 	b.taken = true
 	b.mu.Unlock()
 	if taken {
-		return b.req.GetBody()
+		return b.getBody()
 	}
-	return b.req.Body, nil
+	return b.original, nil
 }
 
 // takeBack reports whether another try can have a body. If so, earlier tries can no longer begin to read the original.
@@ -64,8 +65,8 @@ func (b *requestBody) close() {
 	b.done = true
 	unused := b.takeIfUnused()
 	b.mu.Unlock()
-	if unused && b.req.Body != nil {
-		_ = b.req.Body.Close()
+	if unused && b.original != nil {
+		_ = b.original.Close()
 	}
 }
 
@@ -78,9 +79,8 @@ func (b *requestBody) takeIfUnused() bool {
 
 // borrowedBody is the original body as one try sees it.
 type borrowedBody struct {
-	owner    *requestBody
-	original io.ReadCloser
-	keeps    bool // whether it has begun to read; guarded by owner.mu
+	owner *requestBody
+	keeps bool // whether it has begun to read; guarded by owner.mu
 }
 
 func (l *borrowedBody) Read(p []byte) (int, error) {
@@ -94,7 +94,7 @@ func (l *borrowedBody) Read(p []byte) (int, error) {
 	if !keeps {
 		return 0, errBodyReturned
 	}
-	return l.original.Read(p)
+	return b.original.Read(p)
 }
 
 func (l *borrowedBody) Close() error {
@@ -105,7 +105,7 @@ func (l *borrowedBody) Close() error {
 	l.keeps = false
 	b.mu.Unlock()
 	if last {
-		return l.original.Close()
+		return b.original.Close()
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func newTestBody(r io.ReadCloser, getBody func() (io.ReadCloser, error)) *requestBody {
-	return &requestBody{req: &http.Request{Body: r, GetBody: getBody}}
+	return &requestBody{original: r, getBody: getBody}
 }
 
 func TestUnreadBodyIsBorrowedAgain(t *testing.T) {

@@ -75,7 +75,7 @@ func better(a, b result) result {
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
-	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{req: req}}
+	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{original: req.Body, getBody: req.GetBody}}
 	c.options = callOptionsOf(c.ctx)
 	c.idempotent = c.options.idempotent || isIdempotent(req)
 	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)

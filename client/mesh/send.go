@@ -17,12 +17,11 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// The reasons why this package ends a try.
+// Further reasons why this package ends a try.
 var (
-	errTryTimeout    error = timeoutError{}
-	errStreamRefused       = errors.New("the instance accepts no more requests on this connection")
-	errClosedAgain         = errors.New("the instance closed the connection without a response")
-	errLost                = errors.New("another try was faster")
+	errStreamRefused = errors.New("the instance accepts no more requests on this connection")
+	errClosedAgain   = errors.New("the instance closed the connection without a response")
+	errLost          = errors.New("another try was faster")
 )
 
 // try is one request to one instance. Its result counts when the response headers arrive, because the body can be a

@@ -149,10 +149,6 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 // defaultPropagator is the global propagator, or W3C trace context and baggage as long as the program has set none.
 type defaultPropagator struct{ w3c propagation.TextMapPropagator }
 
-func newDefaultPropagator() defaultPropagator {
-	return defaultPropagator{propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})}
-}
-
 func (p defaultPropagator) current() propagation.TextMapPropagator {
 	if global := otel.GetTextMapPropagator(); len(global.Fields()) > 0 {
 		return global

@@ -2,16 +2,13 @@ package mesh
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 )
 
-// timeoutError matches [context.DeadlineExceeded].
-type timeoutError struct{}
-
-func (timeoutError) Error() string        { return "no response in time" }
-func (timeoutError) Timeout() bool        { return true }
-func (timeoutError) Is(target error) bool { return target == context.DeadlineExceeded }
+// errTryTimeout ends a try that has waited too long.
+var errTryTimeout = fmt.Errorf("no response in time: %w", context.DeadlineExceeded)
 
 // tryTimer ends a try that has waited too long for its instance without progress. It is safe for concurrent use. The zero
 // value has no limit.

@@ -40,6 +40,8 @@ type Client struct {
 	overlap   bool
 	http      *http.Client
 	closed    atomic.Bool
+
+	localLatency, leaderLatency atomic.Int64 // see [Client.latencyOf]
 }
 
 // Options configure a [Client]. Only Addresses is required.

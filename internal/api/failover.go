@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -79,6 +80,7 @@ func tryNodes[T any](
 	again := nodes[0]
 	var attempts []Attempt
 	var last *nodeTry[T]
+	// The loop ends when a try has decided the call. If ctx ends instead, it waits for one try, whose error tells why.
 	for tryNext(); open > 0 && (last == nil || undecided.Err() == nil); {
 		select {
 		case <-silent:
@@ -104,7 +106,7 @@ func tryNodes[T any](
 			tryNext()
 		}
 	}
-	for range open {
+	for range open { // These tries are canceled. One of them may have succeeded just before.
 		t := <-ended
 		overtaken := ctx.Err() == nil && t.node != last.node && t.start.Before(last.start)
 		if t.err == nil {
@@ -115,6 +117,7 @@ func tryNodes[T any](
 		attempts = slices.Insert(attempts, 0, Attempt{Node: t.node.url.String(), Err: t.err})
 	}
 	if last.err == nil {
+		c.latencyOf(call).Store(int64(time.Since(last.start)))
 		return last.result, nil
 	}
 	err := mostSpecific(attempts)
@@ -135,7 +138,16 @@ func (c *Client) overlapTimes(ctx context.Context, call request, nodes int) (pat
 	if deadline, ok := ctx.Deadline(); ok {
 		half = min(half, time.Until(deadline)/2)
 	}
-	return max(min(call.patience, half/time.Duration(nodes)), minPatience), time.After(max(half, minPatience))
+	patience = max(call.patience, 2*time.Duration(c.latencyOf(call).Load())) // More tries would not help a cluster that is slow.
+	return max(min(patience, half/time.Duration(nodes)), minPatience), time.After(max(half, minPatience))
+}
+
+// latencyOf returns how long the last successful try of such a call took.
+func (c *Client) latencyOf(call request) *atomic.Int64 {
+	if call.patience == localPatience {
+		return &c.localLatency
+	}
+	return &c.leaderLatency
 }
 
 // wasSlow reports whether the deadline of ctx has ended a try that had enough time.

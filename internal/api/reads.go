@@ -111,9 +111,9 @@ func Discover(service string, q Query) Call[DiscoverResponse] {
 	})
 }
 
-// GetInstance returns an instance of any status.
+// GetInstance returns an instance of any status, with a linearizable read.
 func GetInstance(service, id string) Call[registry.Instance] {
-	return validated(Query{}.read(PathInstance(service, id)), isInstance(service, id))
+	return validated(Query{Linearizable: true}.read(PathInstance(service, id)), isInstance(service, id))
 }
 
 // History answers GET .../history of an instance.
