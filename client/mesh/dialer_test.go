@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -138,11 +139,10 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer d.Close()
-			hangs := ""
+			var hangs string
+			var once sync.Once
 			d.dialer.ControlContext = func(ctx context.Context, _, address string, _ syscall.RawConn) error {
-				if hangs == "" {
-					hangs = address
-				}
+				once.Do(func() { hangs = address })
 				if address != hangs {
 					return nil
 				}

@@ -36,6 +36,8 @@ func (t *try) resultOf(err error) lb.Result {
 		return lb.TimedOut
 	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
+	case errors.Is(err, net.ErrClosed):
+		return lb.Neutral // net/http has closed the connection after an error of a write, which can be that of an invalid request.
 	case ended == nil && t.sending.http2 && t.sending.connected && !isNetworkError(err):
 		return lb.ServerError // The connection works, but the stream of this request was reset.
 	case ended == nil:
