@@ -259,8 +259,9 @@ func TestClosedRegistrationDoesNotReturn(t *testing.T) {
 // TestSuccessorKeepsItsInstanceAfterAnOutage: its lease has expired in the meantime.
 func TestSuccessorKeepsItsInstanceAfterAnOutage(t *testing.T) {
 	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, _ *Client) {
-		for n := range 20 {
+		for n := range 50 {
 			f.expire()
+			time.Sleep(beat / 2) // In this time, the first process may see the expiry before its successor does.
 			f.down(true)
 			time.Sleep(time.Minute + time.Duration(n)*time.Second)
 			f.down(false)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -105,7 +106,8 @@ func TestOnlyOneOfSeveralConnectionsIsUsed(t *testing.T) {
 				base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 					dials.Add(1)
 					time.Sleep(time.Until(ready))
-					return dial(ctx, network, address)
+					conn, err := dial(ctx, network, address)
+					return slowToClose{conn}, err
 				}
 				req := newRequest(t, method, p.url(), strings.NewReader(text))
 				req.GetBody = nil
@@ -118,4 +120,14 @@ func TestOnlyOneOfSeveralConnectionsIsUsed(t *testing.T) {
 			})
 		}
 	}
+}
+
+// slowToClose gives net/http the time to write a request that was canceled.
+type slowToClose struct{ net.Conn }
+
+func (c slowToClose) Close() error {
+	for range 100 {
+		runtime.Gosched()
+	}
+	return c.Conn.Close()
 }
