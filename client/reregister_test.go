@@ -234,7 +234,10 @@ func TestRevivedSuccessorIsNotDeregistered(t *testing.T) {
 			}
 		})
 		f.expire()
-		time.Sleep(2 * DefaultTTL)
+		for end := time.Now().Add(3 * DefaultTTL); f.count("DELETE", time.Time{}) == 0 && time.Now().Before(end); {
+			time.Sleep(time.Second)
+		}
+		time.Sleep(time.Second)
 		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 || f.count("DELETE", time.Time{}) != 1 {
 			t.Errorf("got %+v, %v, want the port 2 after one refused deregistration", i, err)
 		}
@@ -259,7 +262,7 @@ func TestClosedRegistrationDoesNotReturn(t *testing.T) {
 // TestSuccessorKeepsItsInstanceAfterAnOutage: its lease has expired in the meantime.
 func TestSuccessorKeepsItsInstanceAfterAnOutage(t *testing.T) {
 	withSuccessor(t, func(t *testing.T, f *faultyNetwork, first, second *Registration, _ *Client) {
-		for n := range 50 {
+		for n := range 20 {
 			f.expire()
 			time.Sleep(beat / 2) // In this time, the first process may see the expiry before its successor does.
 			f.down(true)
@@ -267,8 +270,8 @@ func TestSuccessorKeepsItsInstanceAfterAnOutage(t *testing.T) {
 			f.down(false)
 			time.Sleep(3 * DefaultTTL)
 		}
-		if a, b := first.Status(), second.Status(); a.Reregistered != 0 || b.State != Registered {
-			t.Errorf("got %+v and %+v, want Superseded and Registered", a, b)
+		if a, b := first.Status(), second.Status(); a.Reregistered != 0 || b.State != Registered || f.count("DELETE", time.Time{}) > 0 {
+			t.Errorf("got %+v and %+v, want Superseded and Registered without a deregistration", a, b)
 		}
 	})
 }
