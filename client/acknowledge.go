@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 )
@@ -46,7 +47,7 @@ func (c *Client) acknowledge(ctx context.Context) {
 				return
 			}
 			failures++
-			notify(c.cache.ackReady)
+			concurrent.Notify(c.cache.ackReady)
 		}
 	}
 }

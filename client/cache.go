@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -117,13 +118,6 @@ func newCache(linger time.Duration) *cache {
 	}
 }
 
-func notify(signal chan struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}
-
 // use returns a service and adds it to the cache. If the cache is full, the result is not part of it, and cached is
 // false.
 func (c *cache) use(service string) (s *cachedService, cached bool) {
@@ -143,7 +137,7 @@ func (c *cache) useLocked(service string) (s *cachedService, cached bool) {
 	}
 	s.lastUsed = time.Now()
 	if !s.subscribed {
-		notify(c.subscriptionsChanged)
+		concurrent.Notify(c.subscriptionsChanged)
 	}
 	return s, true
 }
@@ -212,7 +206,7 @@ func (c *cache) store(s *cachedService, d *serviceData, v version) {
 	if s.data == nil || v.index >= s.version.index {
 		s.setData(d)
 		s.version = v
-		notify(c.unsaved)
+		concurrent.Notify(c.unsaved)
 	}
 }
 
@@ -290,8 +284,8 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 	}
 	c.unavailable = nil
 	sub.received = index
-	notify(c.ackReady)
-	notify(c.unsaved)
+	concurrent.Notify(c.ackReady)
+	concurrent.Notify(c.unsaved)
 	return reset, nil
 }
 
@@ -302,7 +296,7 @@ func (c *cache) setUnavailable(err error) {
 	c.unavailable = err
 	for _, s := range c.services {
 		for w := range s.watchers {
-			notify(w.wake)
+			concurrent.Notify(w.wake)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -32,7 +33,7 @@ var _ traffic.Recorder = (*Client)(nil)
 // client is closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
 	if c.callCounter.Add(service, latency, failed) {
-		notify(c.newCallee)
+		concurrent.Notify(c.newCallee)
 	}
 }
 

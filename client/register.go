@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -217,7 +218,7 @@ func (g *registrations) setDocument(name api.InstanceName, document registry.Ins
 	r.document, r.version, r.retryAt = document, g.nextVersion(), time.Time{}
 	r.outdated = cmp.Or(r.outdated, errNewDocument)
 	g.startHeartbeats(r)
-	notify(r.loop.wake)
+	concurrent.Notify(r.loop.wake)
 	return r, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
@@ -75,7 +76,7 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 			return err
 		}
 		if !pause.For(ctx, jitter(batchDelay)) || time.Now().After(end) {
-			notify(l.wake)
+			concurrent.Notify(l.wake)
 			return nil
 		}
 	}

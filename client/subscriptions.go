@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 )
 
@@ -62,7 +63,7 @@ func (c *Client) manageSubscriptions(ctx context.Context) {
 			if !pause.For(ctx, fetchRetryDelay/2+rand.N(fetchRetryDelay)) {
 				return
 			}
-			notify(c.cache.subscriptionsChanged)
+			concurrent.Notify(c.cache.subscriptionsChanged)
 		}
 	}
 }
@@ -161,7 +162,7 @@ func (c *cache) resubscribe(ctx context.Context) {
 		c.unavailable = nil // Without a stream, nothing would detect that nodes answer again.
 	}
 	c.subscription = sub
-	notify(c.resubscribed)
+	concurrent.Notify(c.resubscribed)
 }
 
 func (c *cache) currentSubscription() *subscription {

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -93,10 +94,10 @@ func (c *cache) removeWatcher(w *watcher) {
 	defer c.mu.Unlock()
 	delete(w.service.watchers, w)
 	if len(w.service.watchers) == 0 {
-		notify(c.subscriptionsChanged)
+		concurrent.Notify(c.subscriptionsChanged)
 	}
 	w.service.lastUsed = time.Now()
-	notify(c.ackReady)
+	concurrent.Notify(c.ackReady)
 }
 
 // stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether that is so.
@@ -114,14 +115,14 @@ func (w *watcher) dataChanged(from uint64) {
 	if w.waiting == 0 {
 		w.waiting = from
 	}
-	notify(w.wake)
+	concurrent.Notify(w.wake)
 }
 
 // available records that the stream delivers the service again.
 func (w *watcher) available() {
 	w.lossReported = false
 	if w.changed || w.newHistory {
-		notify(w.wake)
+		concurrent.Notify(w.wake)
 	}
 }
 
@@ -132,7 +133,7 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	defer c.mu.Unlock()
 	if w.handling != 0 {
 		w.handling = 0
-		notify(c.ackReady)
+		concurrent.Notify(c.ackReady)
 	}
 	s := w.service
 	switch {

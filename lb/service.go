@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
@@ -299,9 +300,4 @@ func (s *Service) update(se *session) (events []Event, next time.Duration) {
 	return events, next
 }
 
-func (s *Service) wakeMaintenance() {
-	select {
-	case s.wake <- struct{}{}:
-	default: // The loop is about to run.
-	}
-}
+func (s *Service) wakeMaintenance() { concurrent.Notify(s.wake) }

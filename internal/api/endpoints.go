@@ -181,13 +181,6 @@ type refresher struct {
 	failed chan struct{} // has an element if a node failed
 }
 
-func notify(signal chan struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}
-
 // RefreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
 // removes former members, but never a configured address.
 func RefreshEndpoints(ctx context.Context, c *Client) error {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // pointing returns a handler whose answers name a leader.
@@ -164,8 +166,8 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 			KeepEndpointsFresh(ctx, c)
 		}()
 		for range 6_000 {
-			notify(c.refresher.used)
-			notify(c.refresher.failed)
+			concurrent.Notify(c.refresher.used)
+			concurrent.Notify(c.refresher.failed)
 			time.Sleep(100 * time.Millisecond)
 		}
 		cancel()

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
@@ -40,7 +41,7 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 
 // nodesFor returns all nodes in the order in which a call asks them.
 func (c *Client) nodesFor(call request) []*endpoint {
-	notify(c.refresher.used)
+	concurrent.Notify(c.refresher.used)
 	return c.endpoints.order(!call.isRead(), call.timeout)
 }
 
@@ -158,7 +159,7 @@ func wasSlow(ctx context.Context, start time.Time) bool {
 // nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
 // returns a node of it.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
-	notify(c.refresher.failed)
+	concurrent.Notify(c.refresher.failed)
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
 

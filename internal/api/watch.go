@@ -116,11 +116,11 @@ func (w *Watcher) Cluster() string { return w.cluster }
 // Run reads events from one node until the connection fails, handle returns an error, or ctx ends. It returns the
 // reason.
 func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
-	notify(w.client.refresher.used)
+	concurrent.Notify(w.client.refresher.used)
 	w.node, w.next = w.nextNode(), nil
 	var started time.Time
 	err := w.readPastSilentNode(ctx, func(e Event) error {
-		notify(w.client.refresher.used)
+		concurrent.Notify(w.client.refresher.used)
 		if started.IsZero() {
 			started = time.Now()
 		}

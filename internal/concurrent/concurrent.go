@@ -37,3 +37,11 @@ func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T 
 	calls.Wait()
 	return answers
 }
+
+// Notify wakes the receiver of a channel with a buffer of one. It never blocks: if a signal is waiting already, it adds none.
+func Notify(signal chan<- struct{}) {
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}
