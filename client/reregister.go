@@ -40,7 +40,7 @@ func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []api.Heartbeat, answer ap
 	for _, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
 		switch r, reason := l.group.byName[name], outdated[name]; {
-		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The answer is about an earlier document.
+		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The answer is out of date.
 		case err != nil:
 			r.failed(err)
 		case errors.Is(reason, registry.ErrSuperseded):
@@ -197,8 +197,8 @@ func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 	return nil
 }
 
-// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. In this time, it
-// would have come back if it were only the registry that had lost it. The time starts again after a failed call, at failedAt.
+// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A process that still
+// runs registers again within this time. The time starts again after a failed call, at failedAt.
 func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
 	answer, err := api.Do(ctx, r.group.calls, api.GetInstance(r.name.Service, r.name.ID))
 	if err != nil && !isNotFound(err) {

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/breaker"
 )
 
-// maxServerErrors is after how many errors in a row an endpoint with a closed circuit breaker is no better than the others.
+// maxServerErrors limits the errors in a row of an endpoint with a closed circuit breaker. Then calls prefer one with an open breaker.
 const maxServerErrors = 10
 
 // acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never

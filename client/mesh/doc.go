@@ -18,7 +18,8 @@
 //   - The retries and hedges of a service stay within its budget, except for what net/http itself sends again.
 //   - If a retry is not possible or has no response, the caller gets the last response. It gets an error only if
 //     there was no response at all.
-//   - A call is a load for its instance until the response headers arrive. They also decide whether it was successful.
+//   - A call is a load for its instance until the response headers arrive. The instance also counts as failing if the
+//     body breaks off.
 //   - The load report of a server is for one hop: it is not in the headers that the caller gets.
 //
 // The package does not follow redirects or keep cookies; that is the task of [net/http.Client].

@@ -10,8 +10,8 @@ import (
 // serviceDomain follows the name of a service in a host.
 const serviceDomain = ".service.muster"
 
-// serviceOfHost returns the service that a host without a port names. Only the host decides. If the registry had a say, calls
-// to other hosts would depend on it, and whoever registers a service could take them over.
+// serviceOfHost returns the service that a host without a port names. Only the host decides. If the registry were asked, calls
+// to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
 func serviceOfHost(host string) (service string, ok bool) {
 	name := strings.TrimSuffix(host, ".")
 	if n := len(name) - len(serviceDomain); n > 0 && strings.EqualFold(name[n:], serviceDomain) {

@@ -26,7 +26,7 @@ type options struct {
 	serviceOf     func(*url.URL) (string, bool)
 	tryTimeout    time.Duration
 	retries       int
-	statusRetries int // of the retries
+	statusRetries int // how many of the retries may follow an error status
 	throttling    bool
 	budget        Budget
 	hedging       *Hedging

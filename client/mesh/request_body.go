@@ -117,9 +117,10 @@ const maxSmallBody = 4 << 10
 // setBody sets the body of the request of a try. If GetBody has failed, reading the body returns that error.
 func (t *try) setBody(body io.ReadCloser, err error) {
 	r, getBody := t.request, t.request.GetBody
+	small := getBody != nil && r.ContentLength > 0 && r.ContentLength <= maxSmallBody
 	if err != nil {
 		body = io.NopCloser(errorReader{err})
-	} else if body == nil || body == http.NoBody || getBody != nil && r.ContentLength > 0 && r.ContentLength <= maxSmallBody {
+	} else if body == nil || body == http.NoBody || small {
 		r.Body = body
 		return
 	}

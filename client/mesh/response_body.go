@@ -52,7 +52,7 @@ const maxPrefetch = 64 << 10
 // prefetch reads the body of a response in the background, while its call waits for a better one. So the connection can be
 // reused, and the caller can still read the body if the deadline passes in the meantime.
 func prefetch(r *http.Response) {
-	if _, done := r.Body.(*prefetchedBody); done || r.Body == http.NoBody {
+	if _, started := r.Body.(*prefetchedBody); started || r.Body == http.NoBody {
 		return
 	}
 	b := &prefetchedBody{ReadCloser: r.Body, done: make(chan struct{})}

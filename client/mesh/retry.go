@@ -33,7 +33,7 @@ type call struct {
 	hedging    *Hedging // can be nil
 
 	tried         lb.Tried     // instances that were tried in this round
-	lastRound     bool         // whether the instances are not tried once more
+	lastRound     bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
@@ -165,7 +165,7 @@ func (c *call) prepareRetry(r result) bool {
 
 func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
 
-// ended returns an error if the caller waits no longer. The timeout of an [http.Client] can close Request.Cancel just before the
+// ended returns an error if the call was canceled or has expired. The timeout of an [http.Client] can close Request.Cancel just before the
 // context ends.
 func (c *call) ended() error {
 	if end, ok := c.ctx.Deadline(); ok && c.ctx.Err() == nil && time.Until(end) <= 0 {
