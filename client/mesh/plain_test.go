@@ -91,14 +91,18 @@ func TestMeshIsNoWorseThanPlain(t *testing.T) {
 // application is the handler of all instances. They share a database.
 type application struct {
 	mu       sync.Mutex
-	received map[string]int // by call
+	received map[string]int       // by call
+	first    map[string]time.Time // by call
 }
 
 func (a *application) serve(w http.ResponseWriter, r *http.Request) {
 	id := r.Header.Get("Call")
 	a.mu.Lock()
 	a.received[id]++
-	repeated := a.received[id] > 1
+	if a.received[id] == 1 {
+		a.first[id] = time.Now()
+	}
+	repeated := time.Now().After(a.first[id]) // Requests that arrive at the same time have no order.
 	a.mu.Unlock()
 	body, err := io.ReadAll(r.Body)
 	if err != nil || r.URL.Path == "/panic" {
@@ -127,7 +131,7 @@ type answer struct {
 
 // run returns the answers by call.
 func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (answers map[string]answer, app *application) {
-	answers, app = map[string]answer{}, &application{received: map[string]int{}}
+	answers, app = map[string]answer{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestService(t)
 		var handlers []http.HandlerFunc
@@ -193,6 +197,10 @@ func (st step) repeat(call func(int)) {
 }
 
 func (st step) call(ctx context.Context, client *http.Client, id string) answer {
+	if st.Timeout == 0 && (st.Mistake == "length" || st.Path == "/panic") {
+		// Such a call always fails. net/http repeats it as long as it gets connections from earlier dials, which may never end.
+		st.Timeout = time.Minute
+	}
 	if st.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, st.Timeout)
