@@ -27,7 +27,6 @@ type batchLog struct {
 	*testMachine // the codec
 	delay        time.Duration
 	err          error // of every entry
-	version      int   // that all nodes support
 
 	mu      sync.Mutex
 	entries [][]string // the commands of each entry
@@ -51,7 +50,7 @@ func (l *batchLog) append(_ context.Context, entry []byte) (any, error) {
 
 func (l *batchLog) newBatcher() *batcher {
 	l.testMachine = newTestMachine()
-	return newBatcher(l, "leader", l.append, func() int { return l.version })
+	return newEntryBatcher(l, "leader", l.append)
 }
 
 // batching runs a batcher in fake time while f proposes commands.
@@ -185,17 +184,14 @@ func TestBatcherRefusesCommands(t *testing.T) {
 	full.queue = make([]*proposal, maxQueued)
 	stopped := new(batchLog).newBatcher()
 	stopped.close()
-	upgrading := (&batchLog{version: 2}).newBatcher()
 	for name, c := range map[string]struct {
-		b       *batcher
-		version int
-		want    error
+		b    *batcher
+		want error
 	}{
-		"the queue is full":                     {full, 1, fault.ErrOverloaded},
-		"the batcher has stopped":               {stopped, 1, fault.ErrNotLeader},
-		"a node does not support the version 3": {upgrading, 3, fault.ErrNodeTooOld},
+		"the queue is full":       {full, fault.ErrOverloaded},
+		"the batcher has stopped": {stopped, fault.ErrNotLeader},
 	} {
-		_, err := c.b.propose(t.Context(), Command{Data: []byte("x"), Keys: []string{"x"}, Version: c.version})
+		_, err := c.b.propose(t.Context(), commandOf("x"))
 		if !errors.Is(err, c.want) || fault.IsUnknown(err) {
 			t.Errorf("%s: error %v, want %v with a known outcome", name, err, c.want)
 		}
@@ -220,13 +216,13 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 		machine := fsm.NewMachine(store.NewState(), func() string { return "cluster" })
 		var mu sync.Mutex
 		index := uint64(0)
-		b := newBatcher(machine, "leader", func(_ context.Context, entry []byte) (any, error) {
+		b := newEntryBatcher(machine, "leader", func(_ context.Context, entry []byte) (any, error) {
 			time.Sleep(time.Millisecond)
 			mu.Lock()
 			defer mu.Unlock()
 			index++
 			return machine.Apply(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: entry}), nil
-		}, func() int { return fsm.CommandVersion })
+		})
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { b.run(ctx) })

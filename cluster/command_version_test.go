@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -44,5 +46,16 @@ func TestCommandVersionRisesWhenAllNodesSupportIt(t *testing.T) {
 		c.nodes[2].config.CommandVersion = 5
 		c.nodes[2].start()
 		c.waitForCommands(5)
+	})
+}
+
+func TestLeaderRefusesItsOwnCommandThatIsTooNew(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		leader := w.startCluster(1, supporting(2)).leader()
+		_, err := leader.Propose(testContext(t), Command{Data: []byte("x"), Version: 3})
+		if !errors.Is(err, fault.ErrNodeTooOld) || fault.IsUnknown(err) {
+			t.Errorf("error %v, want ErrNodeTooOld with a known outcome", err)
+		}
 	})
 }

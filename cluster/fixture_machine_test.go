@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -74,7 +75,11 @@ func (j *testMachine) ApplyBatch(entries []*raft.Log) []any {
 		if commands, ok := bytes.CutPrefix(entry.Data, []byte(commandPrefix)); ok {
 			var results []any
 			for c := range strings.SplitSeq(string(commands), "\n") {
-				results = append(results, "applied "+c)
+				if strings.HasPrefix(c, refusedPrefix) {
+					results = append(results, fault.AtIndex(registry.ErrPreconditionFailed, entry.Index))
+				} else {
+					results = append(results, "applied "+c)
+				}
 			}
 			responses[i] = results
 		}
@@ -87,9 +92,17 @@ func (j *testMachine) ApplyBatch(entries []*raft.Log) []any {
 // commandPrefix starts an entry that a batcher made. Other entries have their index as the response.
 const commandPrefix = "commands:"
 
+const (
+	refusedPrefix = "refused" // starts a command that the state machine refuses
+	newerPrefix   = "newer"   // starts a command of version 2
+)
+
 func (j *testMachine) CheckCommand(data []byte) (keys []string, version int, err error) {
 	if len(data) == 0 {
 		return nil, 0, registry.ErrInvalid
+	}
+	if bytes.HasPrefix(data, []byte(newerPrefix)) {
+		return []string{string(data)}, 2, nil
 	}
 	return []string{string(data)}, 1, nil
 }

@@ -54,43 +54,49 @@ func (r *router) CallLeaderIdempotent(ctx context.Context, name string, request 
 }
 
 func (r *router) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (answer []byte, err error) {
-	call := r.newLeaderCall(name, request, &answer)
+	call := r.newCall(func(ctx context.Context, to route) (err error) {
+		answer, err = r.send(ctx, to, name, request)
+		return err
+	})
 	call.idempotent = idempotent
 	err = call.run(ctx)
 	return answer, err
 }
 
 func (r *router) newCall(try func(context.Context, route) error) leaderCall {
-	return leaderCall{self: r.raft.id, route: r.leadership.route, writeError: r.diagnosis.WriteError, try: try}
-}
-
-// newLeaderCall returns a call of the leader's handler with a name. It stores the answer.
-func (r *router) newLeaderCall(name string, request []byte, answer *[]byte) leaderCall {
-	return r.newCall(func(ctx context.Context, to route) (err error) {
-		*answer, err = r.send(ctx, to, name, request)
-		return err
-	})
+	return leaderCall{route: r.leadership.route, writeError: r.diagnosis.WriteError, try: try}
 }
 
 // send is one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
-func (r *router) send(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
+func (r *router) send(ctx context.Context, to route, name string, request []byte) (answer []byte, err error) {
+	switch to.leader {
+	case "":
+		return nil, fault.ErrNotLeader
+	case r.raft.id:
+		return r.directory.Call(ctx, to.leader, name, request)
+	}
 	if to.via != "" {
 		name, request = callForward, forwardRequest(name, request)
 	}
-	answer, err := r.directory.Call(ctx, to.next(), name, request)
-	if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
-		return nil, fault.ErrNotLeader
-	}
-	if errors.Is(err, peer.ErrNoAnswer) {
-		return nil, fault.Unknown(fmt.Errorf("%w has answered: %w", fault.ErrNoLeader, err))
-	}
+	err = untilSuccessor(ctx, r.leadership.route, to.leader, func(ctx context.Context) (err error) {
+		answer, err = r.directory.Call(ctx, to.next(), name, request)
+		if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
+			return fault.ErrNotLeader
+		}
+		if errors.Is(err, peer.ErrNoAnswer) {
+			return fault.Unknown(fmt.Errorf("%w has answered: %w", fault.ErrNoLeader, err))
+		}
+		return err
+	})
 	return answer, err
 }
 
+// routeSource is [leadership.route].
+type routeSource = func() (r route, changed <-chan struct{})
+
 // leaderCall is a call to the leader, with as many tries as it needs.
 type leaderCall struct {
-	self       string // Raft id
-	route      func() (r route, changed <-chan struct{})
+	route      routeSource
 	writeError func() error
 	idempotent bool
 
@@ -105,7 +111,10 @@ func (c leaderCall) run(ctx context.Context) error {
 	uncertain := false // an earlier try may have taken effect
 	for {
 		to, changed := c.route()
-		err := c.tryOnce(ctx, to)
+		err := fault.ErrNotLeader
+		if to.leader != "" {
+			err = c.try(ctx, to)
+		}
 		retry := errors.Is(err, fault.ErrNotLeader) || c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil
 		if !retry {
 			if ctx.Err() != nil && errors.Is(err, fault.ErrTimeout) {
@@ -143,22 +152,16 @@ func afterTries(err error, uncertain bool) error {
 	return err
 }
 
-// tryOnce calls one leader. It cancels the call some time after another node has become the leader.
-func (c leaderCall) tryOnce(ctx context.Context, to route) error {
-	switch to.leader {
-	case "":
-		return fault.ErrNotLeader
-	case c.self:
-		return c.try(ctx, to)
-	}
+// untilSuccessor runs a call to a leader. It cancels the call some time after another node has become the leader.
+func untilSuccessor(ctx context.Context, routes routeSource, leader string, call func(context.Context) error) error {
 	tryCtx, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		if c.awaitSuccessor(tryCtx, to.leader) {
+		if awaitSuccessor(tryCtx, routes, leader) {
 			cancel()
 		}
 	})
-	err := c.try(tryCtx, to)
+	err := call(tryCtx)
 	cancel()
 	watch.Wait()
 	if ctx.Err() != nil && fault.IsUnknown(err) {
@@ -168,9 +171,9 @@ func (c leaderCall) tryOnce(ctx context.Context, to route) error {
 }
 
 // awaitSuccessor waits until another node has been the leader for a moment. It returns false if ctx ends before.
-func (c leaderCall) awaitSuccessor(ctx context.Context, leader string) bool {
+func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool {
 	for {
-		current, changed := c.route()
+		current, changed := routes()
 		if current.leader != leader && current.leader != "" {
 			break
 		}
@@ -193,10 +196,8 @@ func forwardRequest(name string, request []byte) []byte {
 
 // handleForward tries the leader once, and only directly, so a request never passes more than one other node. The caller
 // repeats it if necessary.
-func (r *router) handleForward(ctx context.Context, b []byte) (answer []byte, err error) {
+func (r *router) handleForward(ctx context.Context, b []byte) ([]byte, error) {
 	name, request, _ := bytes.Cut(b, []byte("\n"))
 	leader, _ := r.leadership.Leader()
-	call := r.newLeaderCall(string(name), request, &answer)
-	err = call.tryOnce(ctx, route{leader: leader})
-	return answer, err
+	return r.send(ctx, route{leader: leader}, string(name), request)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// fakeLeaderSource is a cluster whose leader the test sets. This node is "self".
+// fakeLeaderSource is a cluster whose leader the test sets.
 type fakeLeaderSource struct {
 	mu      sync.Mutex
 	leader  string
@@ -75,17 +75,19 @@ func TestLeaderCall(t *testing.T) {
 					cluster.elect("new")
 				})
 				tries := 0
-				call := leaderCall{self: "self", route: cluster.route, writeError: noError, idempotent: c.idempotent}
+				call := leaderCall{route: cluster.route, writeError: noError, idempotent: c.idempotent}
 				call.try = func(ctx context.Context, to route) error {
 					tries++
 					if to.leader == "new" {
 						return c.new
 					}
-					if errors.Is(c.old, noAnswer) {
+					if !errors.Is(c.old, noAnswer) {
+						return c.old
+					}
+					return untilSuccessor(ctx, cluster.route, to.leader, func(ctx context.Context) error {
 						<-ctx.Done()
 						return errLost
-					}
-					return c.old
+					})
 				}
 				start := time.Now()
 				err := call.run(t.Context())
@@ -104,7 +106,7 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("")
-		call := leaderCall{self: "self", route: cluster.route, writeError: noError, try: func(context.Context, route) error { return nil }}
+		call := leaderCall{route: cluster.route, writeError: noError, try: func(context.Context, route) error { return nil }}
 		start := time.Now()
 		err := call.run(t.Context())
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) || time.Since(start) != leaderWait {
@@ -129,14 +131,14 @@ func TestLeaderCallWaitsForItsAnswerUntilAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("leader")
-		call := leaderCall{self: "self", route: cluster.route, writeError: noError, try: func(ctx context.Context, to route) error {
+		err := untilSuccessor(t.Context(), cluster.route, "leader", func(ctx context.Context) error {
 			cluster.elect("")
 			time.Sleep(10 * lateAnswerWait)
-			cluster.elect(to.leader)
+			cluster.elect("leader")
 			time.Sleep(10 * lateAnswerWait)
 			return ctx.Err()
-		}}
-		if err := call.run(t.Context()); err != nil {
+		})
+		if err != nil {
 			t.Error(err)
 		}
 	})

@@ -36,6 +36,8 @@ type Member struct {
 	port         *peer.Port
 	resigner     *resigner
 	batcher      *batcher
+	forwarder    *forwarder
+	receiver     *forwardReceiver
 	raft         *raftNode
 	heard        *heardClusters
 	admission    *admission
@@ -138,7 +140,7 @@ func (m *Member) assemble() {
 		*transferrer
 	}{m.identity, m.leadership, m.directory, m.transferrer}}
 	m.appender = &appender{raft: m.raft, gate: gate, resigner: m.resigner, name: c.Name}
-	m.batcher = newBatcher(c.Machine, self.RaftID, m.appender.appendEntry, m.contacts.supportedCommands)
+	m.batcher = newEntryBatcher(c.Machine, self.RaftID, m.appender.appendEntry)
 
 	// Requests to the leader.
 	m.diagnosis = &diagnosis{
@@ -150,7 +152,11 @@ func (m *Member) assemble() {
 	}
 	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
 	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
-	m.proposer = &proposer{raft: m.raft, router: m.router, batcher: m.batcher, machine: c.Machine}
+	m.forwarder = newForwarder(m.router, c.Machine)
+	m.receiver = &forwardReceiver{raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contacts.supportedCommands}
+	m.proposer = &proposer{
+		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contacts.supportedCommands,
+	}
 	m.confirmer = &confirmer{raft: m.raft, leadership: m.leadership, directory: m.directory, machine: c.Machine}
 	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
 	m.reader = &reader{
@@ -183,7 +189,7 @@ func (m *Member) setHandlers() {
 	m.Handle(callJoin, peer.JSONHandler(m.membership.handleJoin))
 	m.Handle(callRole, m.membership.handleRole)
 	m.Handle(callProcess, m.admission.handleProcess)
-	m.Handle(callPropose, m.proposer.handlePropose)
+	m.Handle(callPropose, m.receiver.handlePropose)
 	m.Handle(callFit, m.resigner.handleFit)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)
 	m.Handle(callRemove, peer.JSONHandler(m.membership.handleRemove))
@@ -223,7 +229,7 @@ func (m *Member) Start() error {
 		}
 	})
 	for _, run := range []func(context.Context){
-		m.watchLeadership, m.batcher.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
+		m.watchLeadership, m.batcher.run, m.forwarder.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
 		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
 		m.finder.run, m.removalWatcher.run, m.voteWatcher.run,
 	} {

@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
 )
-
-// callPropose asks the leader to apply a command.
-const callPropose = "propose"
 
 // Command is a command for the state machine.
 type Command struct {
@@ -45,10 +43,11 @@ type CommandCodec interface {
 
 // proposer takes commands from any node to the batcher of the leader.
 type proposer struct {
-	raft    *raftNode
-	router  *router
-	batcher *batcher
-	machine StateMachine
+	raft      *raftNode
+	router    *router
+	batcher   *batcher
+	forwarder *forwarder
+	versions  func() int // [contacts.supportedCommands]
 }
 
 // Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
@@ -58,17 +57,11 @@ type proposer struct {
 func (p *proposer) Propose(ctx context.Context, c Command) (result any, err error) {
 	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
 		if to.leader == p.raft.id {
-			result, err = p.batcher.propose(ctx, c)
-			return err
+			result, err = p.ProposeAsLeader(ctx, c)
+		} else {
+			result, err = p.forwarder.batcher.propose(ctx, c)
 		}
-		answer, err := p.router.send(ctx, to, callPropose, c.Data)
-		if err != nil {
-			return err
-		}
-		if result, err = p.machine.DecodeResult(answer); err != nil {
-			return fault.Unknown(fmt.Errorf("can't read the leader's answer: %w", err))
-		}
-		return nil
+		return err
 	})
 	call.idempotent = c.Idempotent
 	if err = call.run(ctx); err != nil {
@@ -80,23 +73,36 @@ func (p *proposer) Propose(ctx context.Context, c Command) (result any, err erro
 // ProposeAsLeader is like [Member.Propose], for a decision that only this node as the leader can make. It returns
 // [fault.ErrNotLeader] if this node is not the leader.
 func (p *proposer) ProposeAsLeader(ctx context.Context, c Command) (result any, err error) {
+	if err := c.checkVersion(p.versions); err != nil {
+		return nil, err
+	}
 	return p.batcher.propose(ctx, c)
 }
 
-// handlePropose is the leader's side of [Member.Propose].
-func (p *proposer) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
-	if !p.raft.isLeader() {
-		return nil, fault.ErrNotLeader
+// newEntryBatcher returns the batcher of a leader with a Raft id. It appends each batch to the log as one entry.
+func newEntryBatcher(codec CommandCodec, leader string, appendEntry func(context.Context, []byte) (any, error)) *batcher {
+	commit := func(ctx context.Context, batch []*proposal) {
+		commands := make([][]byte, len(batch))
+		version := 1
+		for i, p := range batch {
+			commands[i] = p.Data
+			version = max(version, p.Version)
+		}
+		response, err := appendEntry(ctx, codec.EncodeEntry(version, leader, commands))
+		results, ok := response.([]any)
+		if err == nil && (!ok || len(results) != len(batch)) {
+			err = fault.Unknown(errors.New("the state machine of the leader has failed"))
+		}
+		for i, p := range batch {
+			if err != nil {
+				p.finish(nil, err)
+				continue
+			}
+			refusal, _ := results[i].(error)
+			p.finish(results[i], refusal)
+		}
 	}
-	keys, version, err := p.machine.CheckCommand(data)
-	if err != nil {
-		return nil, err
-	}
-	result, err := p.batcher.propose(ctx, Command{Data: data, Keys: keys, Version: version})
-	if err != nil {
-		return nil, err
-	}
-	return p.machine.EncodeResult(result), nil
+	return newBatcher(commit, math.MaxInt, "on the leader")
 }
 
 const (

@@ -124,12 +124,12 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		w.disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
-		request := forwardRequest(callPropose, []byte("x"))
+		request := forwardRequest(callReadIndex, nil)
 		if _, err := between.Call(testContext(t), cutOff.RaftID(), callForward, request); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
-		if answer, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil || string(answer) != "applied x" {
-			t.Errorf("a node with a connection to the leader returned %s, %v, want applied x", answer, err)
+		if _, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil {
+			t.Errorf("a node with a connection to the leader returned %v, want the leader's answer", err)
 		}
 	})
 }

@@ -1,0 +1,178 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// callPropose asks the leader to apply commands. The request is a [commandBatch], and the answer an [outcomeBatch].
+const callPropose = "propose-batch"
+
+// forwarder sends the commands of a follower to the leader, in batches. Each command has an outcome of its own.
+type forwarder struct {
+	router  *router
+	codec   CommandCodec
+	batcher *batcher
+	calls   sync.WaitGroup
+}
+
+func newForwarder(r *router, c CommandCodec) *forwarder {
+	f := &forwarder{router: r, codec: c}
+	// The answer has each instance that was changed. With this limit, it is no larger than the answer to a single write can be.
+	f.batcher = newBatcher(f.send, api.MaxOperations, "for the leader")
+	return f
+}
+
+func (f *forwarder) run(ctx context.Context) {
+	f.batcher.run(ctx)
+	f.calls.Wait()
+}
+
+// send returns when the leader has answered, or when the route has changed. So a leader that is paused does not delay the commands
+// for its successor.
+func (f *forwarder) send(ctx context.Context, batch []*proposal) {
+	to, changed := f.router.leadership.route()
+	done := make(chan struct{})
+	f.calls.Go(func() {
+		defer close(done)
+		outcomes, err := f.call(ctx, to, batch)
+		for i, p := range batch {
+			if err != nil {
+				p.finish(nil, err)
+			} else {
+				p.finish(outcomes[i].decode(f.codec))
+			}
+		}
+	})
+	select {
+	case <-done:
+	case <-changed:
+	}
+}
+
+// call returns an outcome for each command, or one error for all.
+func (f *forwarder) call(ctx context.Context, to route, batch []*proposal) (outcomeBatch, error) {
+	commands := make(commandBatch, len(batch))
+	for i, p := range batch {
+		commands[i] = p.Data
+	}
+	answer, err := f.router.send(ctx, to, callPropose, codec.Append(nil, commands.fields))
+	if err != nil {
+		return nil, err
+	}
+	var outcomes outcomeBatch
+	if err := codec.Decode(answer, outcomes.fields); err != nil {
+		return nil, unreadableAnswer(err)
+	}
+	if len(outcomes) != len(batch) {
+		return nil, unreadableAnswer(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), len(batch)))
+	}
+	return outcomes, nil
+}
+
+func unreadableAnswer(err error) error {
+	return fault.Unknown(fmt.Errorf("can't read the leader's answer: %w", err))
+}
+
+// forwardReceiver is the leader's side of a [forwarder].
+type forwardReceiver struct {
+	raft     *raftNode
+	batcher  *batcher
+	codec    CommandCodec
+	versions func() int // [contacts.supportedCommands]
+}
+
+func (r *forwardReceiver) handlePropose(ctx context.Context, request []byte) ([]byte, error) {
+	if !r.raft.isLeader() {
+		return nil, fault.ErrNotLeader
+	}
+	var commands commandBatch
+	if err := codec.Decode(request, commands.fields); err != nil {
+		return nil, err
+	}
+	outcomes := make(outcomeBatch, len(commands))
+	var valid []Command
+	var positions []int // of the valid commands in the request
+	for i, data := range commands {
+		if c, err := r.check(data); err != nil {
+			outcomes[i] = encodeOutcome(r.codec, nil, err)
+		} else {
+			valid, positions = append(valid, c), append(positions, i)
+		}
+	}
+	for i, p := range r.batcher.enqueue(valid...) {
+		result, err := r.batcher.await(ctx, p)
+		outcomes[positions[i]] = encodeOutcome(r.codec, result, err)
+	}
+	return codec.Append(nil, outcomes.fields), nil
+}
+
+func (r *forwardReceiver) check(data []byte) (c Command, err error) {
+	c.Data = data
+	if c.Keys, c.Version, err = r.codec.CheckCommand(data); err != nil {
+		return c, err
+	}
+	return c, c.checkVersion(r.versions)
+}
+
+// commandBatch has the [Command.Data] of several commands.
+type commandBatch [][]byte
+
+func (b *commandBatch) fields(c *codec.Coder) {
+	codec.List(c, 1, "commands", (*[][]byte)(b), func(data *[]byte) { codec.Bytes(c, 1, "data", data) })
+}
+
+// outcome is what became of a command on the leader.
+type outcome struct {
+	result    []byte // see [CommandCodec.EncodeResult]
+	err       []byte // a [peer.EncodedError]
+	notLeader bool   // nothing was done
+}
+
+// outcomeBatch has the outcomes of a [commandBatch], in its order.
+type outcomeBatch []outcome
+
+func (b *outcomeBatch) fields(c *codec.Coder) {
+	codec.List(c, 1, "outcomes", (*[]outcome)(b), func(o *outcome) {
+		codec.Bytes(c, 1, "result", &o.result)
+		codec.Bytes(c, 2, "error", &o.err)
+		codec.Bool(c, 3, "not_leader", &o.notLeader)
+	})
+}
+
+func encodeOutcome(c CommandCodec, result any, err error) outcome {
+	switch {
+	case err == nil:
+		return outcome{result: c.EncodeResult(result)}
+	case errors.Is(err, fault.ErrNotLeader):
+		return outcome{notLeader: true}
+	default:
+		encoded, _ := json.Marshal(peer.EncodeError(err)) // Strings and numbers can't fail.
+		return outcome{err: encoded}
+	}
+}
+
+func (o outcome) decode(c CommandCodec) (result any, err error) {
+	switch {
+	case o.notLeader:
+		return nil, fault.ErrNotLeader
+	case len(o.err) > 0:
+		var encoded peer.EncodedError
+		if err := json.Unmarshal(o.err, &encoded); err != nil {
+			return nil, unreadableAnswer(err)
+		}
+		return nil, encoded.Decode()
+	}
+	if result, err = c.DecodeResult(o.result); err != nil {
+		return nil, unreadableAnswer(err)
+	}
+	return result, nil
+}
