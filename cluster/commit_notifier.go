@@ -64,11 +64,7 @@ func (n *commitNotifier) notify(entry raft.Log) {
 
 func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(n.raft.id),
-			Addr:            n.raft.transport.EncodePeer(raft.ServerID(n.raft.id), raft.ServerAddress(n.directory.self.PeerAddr)),
-		},
+		RPCHeader:         n.directory.rpcHeader(),
 		Term:              entry.Term, // also the current term; see committed
 		PrevLogEntry:      entry.Index,
 		PrevLogTerm:       entry.Term,

@@ -129,3 +129,12 @@ func (d *directory) callJSON(ctx context.Context, raftID, name string, request, 
 	}
 	return json.Unmarshal(b, answer)
 }
+
+// rpcHeader returns the header of a Raft message from this node.
+func (d *directory) rpcHeader() raft.RPCHeader {
+	return raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(d.raft.id),
+		Addr:            d.raft.transport.EncodePeer(raft.ServerID(d.raft.id), raft.ServerAddress(d.self.PeerAddr)),
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,7 @@ type testNetwork struct {
 	mu           sync.Mutex
 	owners       map[string]string // the node that listens at an address
 	disconnected map[[2]string]bool
+	rejecting    bool          // dials between disconnected nodes are refused instead
 	healed       chan struct{} // closed when all nodes are connected again
 	conns        map[net.Conn][2]string
 }
@@ -113,6 +115,9 @@ func (e nodeNetwork) Dial(ctx context.Context, address string) (net.Conn, error)
 			return conn, nil
 		}
 		_ = conn.Close()
+		if e.network.rejecting {
+			return nil, syscall.ECONNREFUSED
+		}
 		select {
 		case <-healed:
 		case <-ctx.Done():

@@ -38,6 +38,7 @@ type Member struct {
 	batcher      *batcher
 	forwarder    *forwarder
 	receiver     *forwardReceiver
+	elector      *fastElector
 	raft         *raftNode
 	heard        *heardClusters
 	admission    *admission
@@ -110,6 +111,7 @@ func (m *Member) assemble() {
 	m.leadership = newLeadership(m.raft)
 	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
 	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
+	m.elector = &fastElector{raft: m.raft, directory: m.directory, port: m.port, log: c.Log}
 
 	// Finding a cluster, and leaving it.
 	m.advertiser = &advertiser{gossip: m.gossip, config: c, fail: m.fail, log: c.Log}
@@ -190,6 +192,7 @@ func (m *Member) setHandlers() {
 	m.Handle(callRole, m.membership.handleRole)
 	m.Handle(callProcess, m.admission.handleProcess)
 	m.Handle(callPropose, m.receiver.handlePropose)
+	m.Handle(callLeaderGone, peer.JSONHandler(m.elector.handleLeaderGone))
 	m.Handle(callFit, m.resigner.handleFit)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)
 	m.Handle(callRemove, peer.JSONHandler(m.membership.handleRemove))
@@ -229,7 +232,7 @@ func (m *Member) Start() error {
 		}
 	})
 	for _, run := range []func(context.Context){
-		m.watchLeadership, m.batcher.run, m.forwarder.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
+		m.watchLeadership, m.elector.run, m.batcher.run, m.forwarder.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
 		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
 		m.finder.run, m.removalWatcher.run, m.voteWatcher.run,
 	} {

@@ -62,6 +62,7 @@ type Port struct {
 	listener    net.Listener
 	raft, calls *connQueue // accepted connections
 	accepting   sync.WaitGroup
+	senders     raftSenders
 
 	client   *http.Client // has one connection to each node
 	server   *http.Server
@@ -85,6 +86,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		config: c, connections: newConnections(c.Network), listener: listener,
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
 		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
+		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
 		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
 	}
 	protocols := new(http.Protocols)

@@ -6,9 +6,12 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -50,7 +53,52 @@ func (p *Port) handshake(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
-	p.raft.put(&stallConn{Conn: conn})
+	p.raft.put(&stallConn{Conn: p.senders.add(parseProcess(from).RaftID, conn)})
+}
+
+// HasRaftConnection reports whether a node has an open Raft connection to this one. If it has none, Raft has handled all of its
+// messages: it closes a connection only between two messages.
+func (p *Port) HasRaftConnection(raftID string) bool {
+	p.senders.mu.Lock()
+	defer p.senders.mu.Unlock()
+	return p.senders.open[raftID] > 0
+}
+
+// RaftDisconnected returns a channel that gets a value when the last Raft connection from some node has been closed. It is for
+// one receiver.
+func (p *Port) RaftDisconnected() <-chan struct{} { return p.senders.disconnected }
+
+// raftSenders counts the Raft connections that other nodes have opened.
+type raftSenders struct {
+	disconnected chan struct{}
+
+	mu   sync.Mutex
+	open map[string]int // by Raft id
+}
+
+// add counts a connection until the returned one is closed.
+func (s *raftSenders) add(raftID string, conn net.Conn) net.Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open[raftID]++
+	return countedConn{conn, sync.OnceFunc(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.open[raftID]--; s.open[raftID] == 0 {
+			delete(s.open, raftID)
+			concurrent.Notify(s.disconnected)
+		}
+	})}
+}
+
+type countedConn struct {
+	net.Conn
+	uncount func()
+}
+
+func (c countedConn) Close() error {
+	c.uncount()
+	return c.Conn.Close()
 }
 
 // preamble returns the start of a Raft connection: the cluster, the Raft id of the receiver, and the sender.
@@ -101,8 +149,16 @@ type raftStreamLayer struct {
 	parse func(raft.ServerAddress) Address
 }
 
-// Dial connects to the Raft of another node.
+// OwnRaft is the address at which a node reaches its own Raft, without the network. It may not reach the address that it advertises.
+const OwnRaft raft.ServerAddress = "self"
+
+// Dial connects to the Raft of a node.
 func (s raftStreamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if server == OwnRaft {
+		sender, receiver := net.Pipe()
+		s.put(receiver)
+		return s.port.connections.track(sender)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	to := s.parse(server)

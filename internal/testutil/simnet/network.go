@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -18,7 +19,7 @@ const connectionTimeout = 11 * time.Second
 var (
 	errTimeout = errors.New("connection timed out")
 	errReset   = errors.New("connection reset by peer")
-	errRefused = errors.New("connection refused")
+	errRefused = syscall.ECONNREFUSED
 )
 
 // Network connects hosts, which are named by their IP addresses. Its mutex guards all links, streams and listeners.
