@@ -235,7 +235,16 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 	if err := errors.Join(raftErr, logErr); err != nil {
 		return fmt.Errorf("export the metrics of Raft: %w", err)
 	}
-	_, raftErr = metrics.NewGlobal(&metrics.Config{ServiceName: "muster", TimerGranularity: time.Millisecond, FilterDefault: true}, raftSink)
-	_, logErr = armon.NewGlobal(&armon.Config{ServiceName: "muster", TimerGranularity: time.Millisecond, FilterDefault: true}, logSink)
+	// Raft times some twenty steps of each entry, and a summary is expensive. The times of a commit, of a write to the disk and of
+	// the replication to each follower remain.
+	_, raftErr = metrics.NewGlobal(&metrics.Config{
+		ServiceName: "muster", TimerGranularity: time.Millisecond, FilterDefault: true, BlockedPrefixes: []string{
+			"muster.raft.net", "muster.raft.rpc.appendEntries", "muster.raft.rpc.processHeartbeat", "muster.raft.leader.dispatch",
+			"muster.raft.commitNumLogs", "muster.raft.fsm.enqueue", "muster.raft.fsm.apply",
+		},
+	}, raftSink)
+	_, logErr = armon.NewGlobal(&armon.Config{
+		ServiceName: "muster", TimerGranularity: time.Millisecond, AllowedPrefixes: []string{"muster.raft.boltdb.storeLogs"},
+	}, logSink)
 	return errors.Join(raftErr, logErr)
 }
