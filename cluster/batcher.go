@@ -18,9 +18,10 @@ const (
 	// maxBatchSize limits the bytes of a batch with several commands.
 	maxBatchSize = 512 << 10
 
-	// maxInFlight limits how many batches are in progress. With one, the leader would idle while the disks write. With many,
-	// the batches would be small, and each costs a disk sync.
-	maxInFlight = 2
+	// A batch waits for the previous one, because each costs disk syncs on all nodes. After overlapAfter it starts anyway, so
+	// that a slow disk or network does not delay a write twice. At most maxInFlight batches are in progress.
+	overlapAfter = 20 * time.Millisecond
+	maxInFlight  = 2
 )
 
 // batcher combines commands in batches. Commands that arrive while batches are in progress share the next one. If none are in
@@ -122,13 +123,19 @@ func (b *batcher) run(ctx context.Context) {
 				<-slots
 				break
 			}
+			done := make(chan struct{})
 			batches.Go(func() {
+				defer close(done)
 				b.send(ctx, batch)
 				b.mu.Lock()
 				defer b.mu.Unlock()
 				delete(b.inFlight, batch[0])
 				<-slots
 			})
+			select {
+			case <-done:
+			case <-time.After(overlapAfter):
+			}
 		}
 	}
 }

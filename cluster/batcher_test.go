@@ -89,8 +89,22 @@ func TestBatcherSharesEntriesWithoutDelayingSingleCommands(t *testing.T) {
 		}
 		proposals.Wait()
 	})
-	if n := len(log.entries); n > 4 {
-		t.Errorf("500 concurrent commands took %d entries, want at most 4", n)
+	if n := len(log.entries); n > 3 {
+		t.Errorf("one command and then 500 concurrent ones took %d entries, want at most 3", n)
+	}
+}
+
+func TestBatchWaitsForThePreviousOneUnlessThatIsSlow(t *testing.T) {
+	t.Parallel()
+	for delay, wait := range map[time.Duration]time.Duration{overlapAfter / 2: overlapAfter / 2, 10 * overlapAfter: overlapAfter} {
+		batching(t, &batchLog{delay: delay}, func(t *testing.T, b *batcher) {
+			b.enqueue(commandOf("first"))
+			synctest.Wait()
+			start := time.Now()
+			if _, err := b.propose(t.Context(), commandOf("second")); err != nil || time.Since(start) != wait+delay {
+				t.Errorf("entries take %s: error %v after %s, want success after %s", delay, err, time.Since(start), wait+delay)
+			}
+		})
 	}
 }
 
@@ -146,7 +160,7 @@ func TestBatcherWithdrawsAQueuedCommandWhoseCallerGivesUp(t *testing.T) {
 		var proposals sync.WaitGroup
 		for i := range maxInFlight {
 			proposals.Go(func() { _, _ = b.propose(t.Context(), commandOf(fmt.Sprint(i))) })
-			synctest.Wait()
+			time.Sleep(overlapAfter + time.Millisecond)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,7 +31,7 @@ func (n *testNode) fillCalls() (wait func() []error) {
 	var calls sync.WaitGroup
 	for i := range errs {
 		calls.Go(func() { _, errs[i] = n.Propose(testContext(n.t), commandOf(fmt.Sprint("sent", i))) })
-		synctest.Wait()
+		time.Sleep(overlapAfter + time.Millisecond)
 	}
 	return func() []error {
 		calls.Wait()
