@@ -8,6 +8,7 @@ package health
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,7 +62,7 @@ func (c *Checker) Start(ctx context.Context) error {
 	defer updating.Wait()
 	updating.Go(func() {
 		for instances := range c.registry.WatchAll(ctx) {
-			scheduler.SetInstances(instances)
+			scheduler.SetInstances(slices.Values(instances))
 			pause.For(ctx, updateInterval)
 		}
 	})

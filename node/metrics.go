@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/metric"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // Metrics returns the metrics of the state, the heartbeats and the leases.
@@ -33,20 +34,16 @@ func (n *Node) Metrics() []prometheus.Collector {
 			func() uint64 { return n.leases.Stats().Revived }),
 		metric.Counter("muster_leases_deleted_total", "Instances deregistered after their lease expired while this node led.", nil,
 			func() uint64 { return n.leases.Stats().Deregistered }),
-		n.leaseGauge("running", false),
-		n.leaseGauge("expired", true),
+		n.leaseGauge("running", func(s *catalog.Service) int { return s.Leases() - s.Expired() }),
+		n.leaseGauge("expired", (*catalog.Service).Expired),
 	}
 }
 
 // leaseGauge counts the running or the expired leases when the metrics are read.
-func (n *Node) leaseGauge(state string, expired bool) prometheus.Collector {
+func (n *Node) leaseGauge(state string, of func(*catalog.Service) int) prometheus.Collector {
 	return metric.Gauge("muster_leases", "Leases in the state of this node.", prometheus.Labels{"state": state}, func() (count float64) {
 		for service := range n.state().Services() {
-			for i := range service.Instances() {
-				if i.Lease != nil && i.Expired == expired {
-					count++
-				}
-			}
+			count += float64(of(service))
 		}
 		return count
 	})

@@ -20,22 +20,32 @@ type View struct {
 	machine *fsm.Machine
 }
 
-// Summaries counts the instances of each service that match a query, in any status. It omits services without a match.
+// Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not
+// change the tags and zones in the result.
 func (v View) Summaries(query registry.Query) []api.ServiceSummary {
+	query.Status = ""
+	all := query.IsZero()
 	query.Status = registry.StatusAny
 	summaries := []api.ServiceSummary{}
 	for s := range v.Services() {
-		if instances := s.Select(query); len(instances) > 0 {
-			summaries = append(summaries, summarize(s, instances))
+		var summary api.ServiceSummary
+		if all {
+			summary = catalog.Summary(s, func(s *catalog.Service) api.ServiceSummary { return summarize(s, query) })
+		} else {
+			summary = summarize(s, query)
+		}
+		if summary.Instances > 0 {
+			summaries = append(summaries, summary)
 		}
 	}
 	return summaries
 }
 
-// summarize counts some instances of a service.
-func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
+// summarize counts the instances of a service that match a query.
+func summarize(s *catalog.Service, query registry.Query) api.ServiceSummary {
+	instances := s.Select(query)
 	summary := api.ServiceSummary{
-		Name: s.Name(), Instances: len(instances), Tags: tagsOf(s, instances), Zones: map[string]api.ZoneSummary{},
+		Name: s.Name(), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
 	}
 	for _, i := range instances {
@@ -45,7 +55,7 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 			zone.Healthy++
 			summary.Healthy++
 		}
-		summary.Zones[i.Zone] = zone
+		summary.Zones[strings.Clone(i.Zone)] = zone
 		switch {
 		case i.Maintenance.Enabled:
 			summary.Maintenance++
@@ -62,17 +72,18 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 	return summary
 }
 
-// tagsOf returns the sorted tags of some instances of a service, without duplicates.
-func tagsOf(s *catalog.Service, instances []*registry.Instance) []string {
-	if len(instances) == s.Len() {
-		return s.Tags() // The service keeps them.
-	}
+// tagsOf returns copies of the tags of instances, sorted and without duplicates.
+func tagsOf(instances []*registry.Instance) []string {
 	tags := []string{}
 	for _, i := range instances {
 		tags = append(tags, i.Tags...)
 	}
 	slices.Sort(tags)
-	return slices.Compact(tags)
+	copies := []string{}
+	for _, tag := range slices.Compact(tags) {
+		copies = append(copies, strings.Clone(tag))
+	}
+	return copies
 }
 
 // Maintenances returns all instances in maintenance, including deregistered ones, sorted by service and ID.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
+	"github.com/tidwall/btree"
 )
 
 // Registry is a service registry for one process. All methods are safe for concurrent use. Those that only read take no
@@ -21,7 +21,7 @@ type Registry struct {
 
 // version is an immutable version of all services, or of the instances of one service.
 type version[T any] struct {
-	*iradix.Tree[T]
+	*btree.Map[string, T]
 	index uint64
 	next  *Change // the next change that watchers see
 }
@@ -35,19 +35,33 @@ type registryVersion struct {
 	added *Change // the next addition of a service
 }
 
+// treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
+const treeDegree = 8
+
 func newVersion[T any]() *version[T] {
-	return &version[T]{Tree: iradix.New[T](), next: newChange()}
+	return &version[T]{Map: btree.NewMap[string, T](treeDegree), next: newChange()}
+}
+
+// put gives a copy of a version its own tree, in which a key has a value or is removed.
+func (v *version[T]) put(key string, value T, keep bool) {
+	header := *v.Map // Copy writes to its receiver, which readers use.
+	v.Map = header.Copy()
+	if keep {
+		v.Set(key, value)
+	} else {
+		v.Delete(key)
+	}
 }
 
 // get returns the value of a key, or nil.
 func (v *version[T]) get(key string) T {
-	value, _ := v.Get([]byte(key))
+	value, _ := v.Get(key)
 	return value
 }
 
 // all yields the values, sorted by their keys.
 func (v *version[T]) all(yield func(T) bool) {
-	v.Root().Walk(func(_ []byte, value T) bool { return !yield(value) })
+	v.Scan(func(_ string, value T) bool { return yield(value) })
 }
 
 // New returns an empty Registry.
@@ -189,16 +203,8 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 		defer services.added.announce()
 		services.added = newChange()
 	}
-	if next != nil {
-		service.Tree, _, _ = service.Insert([]byte(id), next)
-	} else {
-		service.Tree, _, _ = service.Delete([]byte(id))
-	}
-	if service.Len() > 0 {
-		services.Tree, _, _ = services.Insert([]byte(name), &service)
-	} else {
-		services.Tree, _, _ = services.Delete([]byte(name))
-	}
+	service.put(id, next, next != nil)
+	services.put(name, &service, service.Len() > 0)
 	r.services.Store(&services)
 	return nil
 }
@@ -212,7 +218,7 @@ func (r *Registry) Discover(service string) ([]Instance, error) {
 	}
 	instances := Query{}.selectFrom(s)
 	if len(instances) == 0 {
-		_, example, _ := s.Root().Maximum()
+		_, example, _ := s.Max()
 		return nil, NoHealthyInstances(service, s.Len(), example)
 	}
 	return instances, nil
@@ -238,9 +244,8 @@ func (r *Registry) Instance(service, id string) (Instance, error) {
 // Services returns the sorted names of all services. A service exists while it has an instance with any status.
 func (r *Registry) Services() []string {
 	var names []string
-	for s := range r.services.Load().all {
-		_, first, _ := s.Root().Minimum()
-		names = append(names, first.Service)
+	for name := range r.services.Load().Scan {
+		names = append(names, name)
 	}
 	return names
 }

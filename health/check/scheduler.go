@@ -58,9 +58,21 @@ type SchedulerConfig struct {
 	Default *registry.Check
 }
 
+// Instance is what checks need of a [registry.Instance]. The whole instance would take several times the memory that it has in
+// the state.
+type Instance struct {
+	Service, ID string
+	Address     string
+	Port        int
+	Incarnation uint64
+	Expired     bool
+	Reported    registry.Report
+	Checks      []registry.Check
+}
+
 // Run is the result of one run of a check.
 type Run struct {
-	Instance *registry.Instance
+	Instance Instance
 	Check    registry.Check // with the status and output that the registry shows
 	Result   probe.Result
 
@@ -94,7 +106,7 @@ type Scheduler struct {
 type instanceKey struct{ service, id string }
 
 type scheduledInstance struct {
-	instance *registry.Instance
+	instance Instance
 	tasks    []*task // empty if the instance is assigned to another node
 }
 
@@ -159,19 +171,26 @@ func (s *Scheduler) Applied(changes iter.Seq[operation.Change]) {
 
 // Replaced updates the checks after the registry has replaced its whole state.
 func (s *Scheduler) Replaced(state *catalog.State) {
-	var all []*registry.Instance
-	for service := range state.Services() {
-		all = slices.AppendSeq(all, service.Instances())
-	}
-	s.SetInstances(all)
+	s.SetInstances(func(yield func(*registry.Instance) bool) {
+		for service := range state.Services() {
+			if service.Checked() == 0 && s.config.Default == nil {
+				continue
+			}
+			for i := range service.Instances() {
+				if !yield(i) {
+					return
+				}
+			}
+		}
+	})
 }
 
 // SetInstances replaces all instances. Checks that have not changed continue.
-func (s *Scheduler) SetInstances(all []*registry.Instance) {
+func (s *Scheduler) SetInstances(all iter.Seq[*registry.Instance]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	removed := maps.Clone(s.instances)
-	for _, i := range all {
+	for i := range all {
 		delete(removed, instanceKey{i.Service, i.ID})
 		s.update(i)
 	}
@@ -214,15 +233,15 @@ func (s *Scheduler) update(i *registry.Instance) {
 		return
 	}
 	of := s.instances[k]
+	registered := of == nil || of.instance.Incarnation != i.Incarnation
 	if of == nil {
 		of = &scheduledInstance{}
 		s.instances[k] = of
 	}
-	registered := of.instance == nil || of.instance.Incarnation != i.Incarnation
-	if registered && of.instance != nil && of.instance.Expired {
+	if registered && of.instance.Expired {
 		of.stop() // The registry has dropped the results, because this is another process. So its checks begin anew.
 	}
-	of.instance = i
+	of.instance = Instance{i.Service, i.ID, i.Address, i.Port, i.Incarnation, i.Expired, i.Reported, i.Checks}
 	if registered {
 		s.updateTasks(of)
 	}
@@ -244,7 +263,7 @@ func (i *scheduledInstance) stop() {
 
 // updateTasks starts and stops tasks as the instance requires. Tasks whose check has not changed continue.
 func (s *Scheduler) updateTasks(of *scheduledInstance) {
-	i := of.instance
+	i := &of.instance
 	var checks []registry.Check
 	switch {
 	case s.config.Assigned != nil && !s.config.Assigned(i.Service, i.ID):
@@ -274,7 +293,7 @@ func (s *Scheduler) updateTasks(of *scheduledInstance) {
 }
 
 func newTask(of *scheduledInstance, c registry.Check) *task {
-	i := of.instance
+	i := &of.instance
 	hash := xxhash.Sum64String(i.Service + "\x00" + i.ID + "\x00" + c.Name)
 	steps := max(uint64(time.Duration(c.Interval)/timerGranularity), 1)
 	return &task{
@@ -411,7 +430,7 @@ func (t *task) next(from time.Time) time.Time {
 
 // shown returns the check as the registry shows it. The default check has the status that was reported for the instance.
 func (t *task) shown() registry.Check {
-	i, c := t.of.instance, t.target.Check
+	i, c := &t.of.instance, t.target.Check
 	if c.Name == "" {
 		c.Status, c.Output = i.Reported.Status, i.Reported.Output
 	} else if n := slices.IndexFunc(i.Checks, func(other registry.Check) bool { return other.Name == c.Name }); n >= 0 {

@@ -244,13 +244,14 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 		s.apply(register("web-1"))
 		s.setStatus("web-1", registry.Healthy)
 		s.answer("web-1", probe.Failed, 0)
-		s.after(20 * time.Second) // two of the three failures that it takes
+		_, before := s.after(20 * time.Second) // two of the three failures that it takes
 
 		s.apply(register("web-1", func(i *registry.Instance) { i.Tags = []string{"v2"} }))
 		probes, _ := s.after(0)
 		_, runs := s.after(10 * time.Second)
-		if len(probes) != 0 || len(runs) != 1 || runs[0].Status != registry.Unhealthy || runs[0].Instance.Tags == nil {
-			t.Errorf("after a new tag: %v, then %+v; want no run at once, then an unhealthy one with the tag", probes, runs)
+		if len(probes) != 0 || len(runs) != 1 || runs[0].Status != registry.Unhealthy ||
+			runs[0].Instance.Incarnation == before[0].Instance.Incarnation {
+			t.Errorf("after a new tag: %v, then %+v; want no run at once, then an unhealthy one of the new incarnation", probes, runs)
 		}
 
 		s.answer("web-1", probe.Passed, 0)

@@ -59,6 +59,7 @@ func TestEachClientGetsItsResults(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		c.register("with-lease", time.Minute, 0)
 		c.register("without-lease", 0, 0)
+		c.register("changed", time.Minute, 0)
 		var sending sync.WaitGroup
 		for node := range c.nodes {
 			sending.Go(func() {
@@ -66,11 +67,12 @@ func TestEachClientGetsItsResults(t *testing.T) {
 					{Service: "web", ID: "with-lease", Digest: codec.Digest(c.instance("with-lease"))},
 					{Service: "web", ID: "missing"},
 					{Service: "web", ID: "without-lease", Digest: "another"},
+					{Service: "web", ID: "changed", Digest: codec.Digest(c.instance("with-lease"))},
 				})
 				want := api.HeartbeatResponse{
-					Renewed: 2,
+					Renewed: 3,
 					Missing: []api.InstanceName{{Service: "web", ID: "missing"}},
-					Differs: []api.InstanceName{{Service: "web", ID: "without-lease"}},
+					Differs: []api.InstanceName{{Service: "web", ID: "without-lease"}, {Service: "web", ID: "changed"}},
 				}
 				if diff := cmp.Diff(want, r); diff != "" || err != nil {
 					t.Errorf("%s: %v %s; want no error and no difference", node, err, diff)

@@ -31,7 +31,7 @@ func (l *Lessor) NodeUnreachable(node string) {
 // false if that has not happened since the heartbeat. Each heartbeat earns one grace period at most, so a node with an
 // unstable connection does not keep a dead instance alive.
 func (l *Lessor) useGracePeriod(lease *record) bool {
-	if lease.term != l.term || lease.instance.Expired || lease.uncertain { // An uncertain expiry may be committed already.
+	if lease.term != l.term || lease.instance.expired || lease.uncertain { // An uncertain expiry may be committed already.
 		return false
 	}
 	since, unreachable := l.unreachable[lease.via]

@@ -59,13 +59,13 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	switch {
 	case lease.term == l.term:
 		return lease.start
-	case !lease.instance.Expired:
+	case !lease.instance.expired:
 		return l.termStart // Rule 2, without visiting every lease in Promote.
 	default:
 		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must be
 		// left: there may have been no leader to receive a heartbeat.
 		waited := l.promotedAt - lease.expiredAt
-		return l.termStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.Lease.TTL)))
+		return l.termStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.ttl)))
 	}
 }
 
@@ -91,7 +91,7 @@ func (l *Lessor) HandOver(term uint64) []Age {
 	l.handedOver = true
 	ages := make([]Age, 0, len(l.leases))
 	for _, lease := range l.leases {
-		if lease.instance.Expired {
+		if lease.instance.expired {
 			continue
 		}
 		age := Age{Lease: lease.name(), Age: l.clock.elapsed - l.periodStart(lease)}
@@ -117,7 +117,7 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 	now := l.now()
 	for _, age := range ages {
 		lease := l.leases[key{age.Lease.Service, age.Lease.ID}]
-		if lease == nil || lease.term == l.term || lease.instance.Expired || lease.name() != age.Lease {
+		if lease == nil || lease.term == l.term || lease.instance.expired || lease.name() != age.Lease {
 			continue
 		}
 		lease.restart(l.term, min(now-age.Age, l.termStart), age.Via)

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -37,8 +38,10 @@ const (
 type Heartbeat struct {
 	Service, ID    string
 	RegistrationID string // of the sending process; may be empty
+	Digest         string // of the document that the process has registered; may be empty
 
 	Outcome Outcome
+	Matches bool                // the lease was renewed, and Digest is empty or that of its instance
 	Lease   operation.LeaseName // set if the lease has expired
 }
 
@@ -66,15 +69,15 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 		switch {
 		case lease == nil:
 			h.Outcome = NotFound
-		case lease.instance.Supersedes(h.RegistrationID):
+		case (&registry.Instance{RegistrationID: lease.instance.registrationID}).Supersedes(h.RegistrationID):
 			h.Outcome = Superseded
 		case l.pending(lease): // rule 1
 			h.Outcome = Pending
-		case lease.instance.Expired:
+		case lease.instance.expired:
 			h.Outcome, h.Lease = Expired, lease.name()
 			l.setProposed(lease)
 		default:
-			h.Outcome = Renewed
+			h.Outcome, h.Matches = Renewed, h.Digest == "" || h.Digest == string(lease.instance.digest[:])
 			lease.restart(l.term, now, via)
 		}
 	}
@@ -108,7 +111,7 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	}
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))
 	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID}
+		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID, Digest: h.Digest}
 	}
 	term := m.lessor.Renew(r.Via, heartbeats)
 	if term == 0 {
@@ -123,7 +126,7 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	}
 	results := make([]byte, len(heartbeats))
 	for n, h := range heartbeats {
-		results[n] = byte(resultOf(state, r.Heartbeats[n], h.Outcome))
+		results[n] = byte(resultOf(state, h))
 	}
 	return results, nil
 }
@@ -145,11 +148,12 @@ func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
 	}
 }
 
-func resultOf(state *catalog.State, h api.Heartbeat, outcome Outcome) result {
+func resultOf(state *catalog.State, h Heartbeat) result {
+	outcome := h.Outcome
 	if outcome == Expired || outcome == Pending {
 		return undecided
 	}
-	if outcome == Renewed && h.Digest == "" {
+	if h.Matches {
 		return renewed
 	}
 	i, err := state.Instance(h.Service, h.ID)

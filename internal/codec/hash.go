@@ -10,15 +10,18 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Digest identifies the document that a client registered, with 32 hexadecimal digits. It does not depend on what the
+// DigestSize is the number of hexadecimal digits in a [Digest].
+const DigestSize = 32
+
+// Digest identifies the document that a client registered. It does not depend on what the
 // registry adds, such as the status, the indexes and the results of the checks, on the registration ID, or on the
 // order of tags and checks.
 func Digest(i *registry.Instance) string {
 	document := *i
 	document.Tags = sorted(i.Tags, strings.Compare)
 	document.Checks = sorted(i.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
-	sum := sha256.Sum256(Append(nil, func(c *Coder) { documentFields(c, &document, false) }))
-	return hex.EncodeToString(sum[:16])
+	sum := sha256.Sum256(Append(make([]byte, 0, 512), func(c *Coder) { documentFields(c, &document, false) }))
+	return hex.EncodeToString(sum[:DigestSize/2])
 }
 
 func sorted[T any](list []T, compare func(a, b T) int) []T {
@@ -33,11 +36,10 @@ func sorted[T any](list []T, compare func(a, b T) int) []T {
 // same hash can be made up.
 type Hash [sha256.Size]byte
 
-// Add adds an instance to the set. The set must not contain the instance.
-func (h *Hash) Add(i *registry.Instance) { h.AddAll(instanceHash(i)) }
-
-// Remove removes an instance from the set. The instance must be the same as when it was added.
-func (h *Hash) Remove(i *registry.Instance) { h.RemoveAll(instanceHash(i)) }
+// Add adds an instance to the set, with the SHA-256 of its encoding. The set must not contain the instance.
+func (h *Hash) Add(i *registry.Instance) {
+	h.AddAll(sha256.Sum256(AppendInstance(make([]byte, 0, 512), i)))
+}
 
 // AddBytes adds another record, given in parts. It must begin with '#', which no encoded instance does.
 func (h *Hash) AddBytes(parts ...[]byte) {
@@ -53,10 +55,6 @@ func (h *Hash) AddAll(other Hash) { h.combine(other, false) }
 
 // RemoveAll removes the records of another set. The set must contain all of them.
 func (h *Hash) RemoveAll(other Hash) { h.combine(other, true) }
-
-func instanceHash(i *registry.Instance) Hash {
-	return sha256.Sum256(AppendInstance(make([]byte, 0, 512), i))
-}
 
 // combine adds or subtracts the hashes as four numbers of 64 bits. Unlike an exclusive or, a sum tells a record that is
 // there twice from none.

@@ -39,7 +39,7 @@ func TestRemoveIsInverseOfAdd(t *testing.T) {
 			t.Fatalf("%d instances more have not changed the hash", len(gone))
 		}
 		for _, i := range rapid.Permutation(gone).Draw(t, "order of going") {
-			h.Remove(i.Clone())
+			h.RemoveAll(hashOf([]*registry.Instance{i.Clone()}))
 		}
 		if h != want {
 			t.Fatalf("after they went the hash is %s, without them it was %s", h, want)
@@ -82,7 +82,7 @@ func TestAddBytesDoesNotDependOnParts(t *testing.T) {
 
 func TestHashOfEmptySetIsZero(t *testing.T) {
 	h := hashOf([]*registry.Instance{full()})
-	h.Remove(full())
+	h.RemoveAll(hashOf([]*registry.Instance{full()}))
 	if h != (codec.Hash{}) {
 		t.Errorf("the empty set hashes to %s; want zero", h)
 	}

@@ -6,10 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
 	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -30,15 +27,15 @@ const (
 // stateLog holds the recent changes that the services themselves do not know.
 type stateLog struct {
 	floor      uint64
-	changed    changeLog[string]      // names of services
-	tombstones *iradix.Tree[*Service] // services without instances, by name
-	bytes      int                    // in the logs of all services and tombstones
+	changed    changeLog[string] // names of services
+	tombstones *tree[*Service]   // services without instances, by name
+	bytes      int               // in the logs of all services and tombstones
 }
 
 // instanceChange is a change in the change log of a [Service].
 type instanceChange struct {
 	id  string
-	old *registry.Instance // nil if the instance was created
+	old record // empty if the instance was created
 }
 
 // InstanceDiff describes what happened to an instance since an index.
@@ -54,7 +51,7 @@ func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 // Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no instances,
 // but an index and a change log.
 func (s *State) Tombstone(name string) *Service {
-	service, _ := s.log.tombstones.Get([]byte(name))
+	service, _ := s.log.tombstones.Get(name)
 	return service
 }
 
@@ -102,8 +99,8 @@ func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 			positions[change.id] = n
 			diffs = append(diffs, InstanceDiff{ID: change.id, New: s.Get(change.id)})
 		}
-		if change.old != nil {
-			diffs[n].Previous = append(diffs[n].Previous, change.old)
+		if change.old != "" {
+			diffs[n].Previous = append(diffs[n].Previous, change.old.decode())
 		}
 	}
 	slices.SortFunc(diffs, func(a, b InstanceDiff) int { return strings.Compare(a.ID, b.ID) })
@@ -124,45 +121,23 @@ func (s *Service) IndexAt(index uint64) (uint64, bool) {
 	return s.changes.floor, true
 }
 
-func (t *Txn) setChangeLog(s *serviceTxn, log changeLog[instanceChange]) {
+func (t *Txn) setChangeLog(s *Service, log changeLog[instanceChange]) {
 	t.next.log.bytes += log.bytes() - s.changes.bytes()
 	s.changes = log
 }
 
 // resetChangeLog begins the change log of a restored service anew.
-func (t *Txn) resetChangeLog(s *serviceTxn, index uint64) {
+func (t *Txn) resetChangeLog(s *Service, index uint64) {
 	s.index = max(s.index, index)
 	t.setChangeLog(s, changeLog[instanceChange]{floor: s.index})
 }
 
 // logChange adds a visible change to the change log of its service.
-func (t *Txn) logChange(s *serviceTxn, c operation.Change) {
-	change := instanceChange{id: strings.Clone(c.Instance().ID), old: c.Old} // The ID is a part of a whole registration.
-	t.setChangeLog(s, s.changes.add(s.index, change, sizeOf(c.Old), limit{count: max(s.len/2, 1), bytes: generationBytes}))
-}
-
-// sizeOf estimates the memory that an old version of an instance takes.
-func sizeOf(i *registry.Instance) int {
-	if i == nil {
-		return minChangeBytes
-	}
-	const instanceBytes, textBytes, pairBytes = 512, 16, 64 // without the content of the texts
-	size := instanceBytes + len(i.Service) + 2*len(i.ID) + len(i.Address) + len(i.Zone) + len(i.Reported.Output) +
-		len(i.Maintenance.Reason)
-	for _, tag := range i.Tags {
-		size += textBytes + len(tag)
-	}
-	for key, value := range i.Metadata {
-		size += pairBytes + len(key) + len(value)
-	}
-	for n := range i.Checks {
-		c := &i.Checks[n]
-		size += minChangeBytes/4 + len(c.Name) + len(c.Output) + len(c.Path) + len(c.ExpectBody) + len(c.GRPCService)
-		for name, value := range c.Headers {
-			size += pairBytes + len(name) + len(value)
-		}
-	}
-	return max(size, minChangeBytes)
+func (t *Txn) logChange(s *Service, id string, old record) {
+	const entryBytes = 64                                     // without the content of the texts
+	change := instanceChange{id: strings.Clone(id), old: old} // The ID is a part of a whole registration.
+	size := max(entryBytes+len(id)+len(old), minChangeBytes)
+	t.setChangeLog(s, s.changes.add(s.index, change, size, limit{count: max(s.len/2, 1), bytes: generationBytes}))
 }
 
 // limitChangeLogs shortens the change logs if they exceed their budget, first those of the services that have not changed for
@@ -175,7 +150,7 @@ func (s *State) limitChangeLogs() {
 	oldest := slices.AppendSeq(slices.Collect(s.Services()), values(s.log.tombstones))
 	oldest = slices.DeleteFunc(oldest, func(service *Service) bool { return service.changes.bytes() == 0 })
 	slices.SortFunc(oldest, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
-	services, tombstones := s.services.Txn(), s.log.tombstones.Txn()
+	s.services, s.log.tombstones = clone(s.services), clone(s.log.tombstones)
 	for _, old := range oldest {
 		short := &Service{serviceInfo: old.serviceInfo, instances: old.instances}
 		for s.log.bytes > limit-limit/4 && short.changes.bytes() > 0 {
@@ -186,12 +161,11 @@ func (s *State) limitChangeLogs() {
 		switch {
 		case short.changes == old.changes:
 		case short.len > 0:
-			services.Insert([]byte(short.name), short)
+			s.services.Set(short.name, short)
 		default:
-			tombstones.Insert([]byte(short.name), short)
+			s.log.tombstones.Set(short.name, short)
 		}
 	}
-	s.services, s.log.tombstones = services.CommitOnly(), tombstones.CommitOnly()
 }
 
 func (h *stateLog) serviceChanged(s *Service, services int) {
@@ -207,14 +181,13 @@ func (h *stateLog) limitTombstones() {
 	}
 	oldest := slices.SortedFunc(values(h.tombstones), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 	h.floor = max(h.floor, oldest[len(oldest)/2].index)
-	txn := h.tombstones.Txn()
+	h.tombstones = clone(h.tombstones)
 	for _, service := range oldest {
 		if service.index <= h.floor {
-			txn.Delete([]byte(service.name))
+			h.tombstones.Delete(service.name)
 			h.bytes -= service.changes.bytes()
 		}
 	}
-	h.tombstones = txn.CommitOnly()
 }
 
 // changeLog is an immutable list of recent changes, which the versions of a state share. It has two generations: when

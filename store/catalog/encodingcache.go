@@ -13,6 +13,17 @@ func (s *Service) Encoded(encode func(*Service) []byte) []byte {
 	return b
 }
 
+// Summary is like [Service.Encoded] for a small value, such as counts. The value should keep no texts of instances: each is a
+// part of a whole registration.
+func Summary[T any](s *Service, summarize func(*Service) T) T {
+	summary, ok := s.summary.Load().(T)
+	if !ok {
+		summary = summarize(s)
+		s.summary.Store(summary)
+	}
+	return summary
+}
+
 // The encodings that a version of a service keeps are limited in number and size. But one is always kept: for a service
 // with large instances, many watchers may wait for the same snapshot.
 const (

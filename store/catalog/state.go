@@ -3,10 +3,8 @@ package catalog
 import (
 	"fmt"
 	"iter"
-	"slices"
 	"sync/atomic"
-
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
+	"weak"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
@@ -17,7 +15,7 @@ import (
 type State struct {
 	index     uint64
 	instances int
-	services  *iradix.Tree[*Service] // by name; none is empty
+	services  *tree[*Service] // by name; none is empty
 	log       stateLog
 	retained  []*RetainedMaintenance
 	hashes    tableHashes
@@ -25,7 +23,7 @@ type State struct {
 
 // NewState returns an empty State at index 0.
 func NewState() *State {
-	return &State{services: iradix.New[*Service](), log: stateLog{tombstones: iradix.New[*Service]()}}
+	return &State{services: newTree[*Service](), log: stateLog{tombstones: newTree[*Service]()}}
 }
 
 // Index returns the index of the last log entry that was applied, even if the entry changed nothing.
@@ -36,7 +34,7 @@ func (s *State) Len() int { return s.instances }
 
 // Service returns a service, or nil if it has no instances.
 func (s *State) Service(name string) *Service {
-	service, _ := s.services.Get([]byte(name))
+	service, _ := s.services.Get(name)
 	return service
 }
 
@@ -56,19 +54,14 @@ func (s *State) Instance(service, id string) (*registry.Instance, error) {
 	return i, nil
 }
 
-func values[T any](tree *iradix.Tree[T]) iter.Seq[T] {
-	return func(yield func(T) bool) {
-		tree.Root().Walk(func(_ []byte, v T) bool { return !yield(v) })
-	}
-}
-
 // Service is an immutable version of one service, with its recent changes. Versions of the [State] share it until it
 // changes.
 type Service struct {
 	serviceInfo
-	instances *iradix.Tree[*registry.Instance] // by ID
+	instances *tree[record] // by ID
 
-	tags      atomic.Pointer[[]string]
+	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this version or an earlier one
+	summary   atomic.Value
 	encoded   atomic.Pointer[[]byte]
 	encodings encodings
 }
@@ -81,6 +74,9 @@ type serviceInfo struct {
 	len       int
 	healthy   int
 	preserved int
+	leases    int
+	expired   int
+	checked   int
 	changes   changeLog[instanceChange]
 }
 
@@ -102,29 +98,23 @@ func (s *Service) Healthy() int { return s.healthy }
 // Preserved returns the number of instances that self-preservation keeps in discovery; see [registry.Check.Preserved].
 func (s *Service) Preserved() int { return s.preserved }
 
+// Leases returns the number of instances with a lease, which may have expired.
+func (s *Service) Leases() int { return s.leases }
+
+// Expired returns the number of instances whose lease has expired.
+func (s *Service) Expired() int { return s.expired }
+
+// Checked returns the number of instances with health checks.
+func (s *Service) Checked() int { return s.checked }
+
 // Get returns an instance, or nil if it does not exist.
 func (s *Service) Get(id string) *registry.Instance {
-	i, _ := s.instances.Get([]byte(id))
-	return i
+	r, _ := s.instances.Get(id)
+	return r.decode()
 }
 
 // Instances yields the instances with any status, sorted by ID.
-func (s *Service) Instances() iter.Seq[*registry.Instance] { return values(s.instances) }
-
-// Tags returns the sorted tags of all instances, without duplicates. Do not change the slice.
-func (s *Service) Tags() []string {
-	if tags := s.tags.Load(); tags != nil {
-		return *tags
-	}
-	tags := []string{}
-	for i := range s.Instances() {
-		tags = append(tags, i.Tags...)
-	}
-	slices.Sort(tags)
-	tags = slices.Clip(slices.Compact(tags))
-	s.tags.Store(&tags)
-	return tags
-}
+func (s *Service) Instances() iter.Seq[*registry.Instance] { return s.decodeAll }
 
 // Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in JSON.
 func (s *Service) Select(q registry.Query) []*registry.Instance {
@@ -132,7 +122,7 @@ func (s *Service) Select(q registry.Query) []*registry.Instance {
 	if q.IsZero() {
 		selected = make([]*registry.Instance, 0, s.healthy)
 	}
-	for i := range s.Instances() {
+	for i := range s.decodeAll {
 		if q.Match(i) {
 			selected = append(selected, i)
 		}

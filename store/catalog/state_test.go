@@ -16,9 +16,6 @@ func TestService(t *testing.T) {
 		t.Errorf("got %q, %d instances, %d healthy, index %d; want payments, 7, 3 and 12",
 			s.Name(), s.Len(), s.Healthy(), s.Index())
 	}
-	if got := s.Tags(); !slices.Equal(got, []string{"canary", "v1", "v2"}) {
-		t.Errorf("got tags %q; want canary, v1 and v2", got)
-	}
 	if s.Get("h2").ID != "h2" || s.Get("h") != nil || s.Get("h22") != nil || s.Get("") != nil {
 		t.Error("Get returns the wrong instance")
 	}

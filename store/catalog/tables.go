@@ -51,8 +51,8 @@ func (t instanceTable) Segments() iter.Seq[table.Segment] {
 		var key, value []byte
 		for service := range t.Services() {
 			records := func(yield func(key, value []byte) bool) {
-				for i := range service.Instances() {
-					key, value = appendKey(key[:0], i.Service, i.ID), codec.AppendInstance(value[:0], i)
+				for id, r := range service.instances.Scan {
+					key, value = appendKey(key[:0], service.name, id), append(value[:0], r...)
 					if !yield(key, value) {
 						return
 					}
@@ -96,7 +96,7 @@ func serviceHash(name string, index uint64, changedAt registry.Time) codec.Hash 
 }
 
 // hashService updates the hash of the table after a service has changed.
-func (t *Txn) hashService(s *serviceTxn) {
+func (t *Txn) hashService(s *Service) {
 	t.next.hashes.services.RemoveAll(s.hash)
 	s.hash = codec.Hash{}
 	if s.len > 0 {

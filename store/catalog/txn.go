@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
-
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -21,7 +19,7 @@ import (
 type Txn struct {
 	base     *State
 	next     State // without the changed services
-	services map[string]*serviceTxn
+	services map[string]*Service
 	changes  []operation.Change
 	now      registry.Time
 
@@ -31,7 +29,7 @@ type Txn struct {
 
 // Txn returns a transaction on the state, which itself does not change.
 func (s *State) Txn() *Txn {
-	return &Txn{base: s, next: *s, services: map[string]*serviceTxn{}}
+	return &Txn{base: s, next: *s, services: map[string]*Service{}}
 }
 
 // Apply applies valid operations at one index: all of them, or none if one fails. If there are several operations, the
@@ -73,11 +71,12 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		}
 		results[n].Created, results[n].Changed = c.Old == nil, c.Visible()
 		t.updateRetained(c)
-		s := t.store(c)
+		t.changes = append(t.changes, c)
+		s, old := t.store(c)
 		if c.Visible() {
 			s.index, s.changedAt = max(s.index, index), t.now
 			t.hashService(s)
-			t.logChange(s, c)
+			t.logChange(s, c.Instance().ID, old)
 		}
 	}
 	return results, nil
@@ -111,8 +110,8 @@ func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
 func (t *Txn) Instance(service, id string) *registry.Instance {
 	if s := t.services[service]; s != nil {
-		i, _ := s.instances.Get([]byte(id))
-		return i
+		r, _ := s.instances.Get(id)
+		return r.decode()
 	}
 	if s := t.base.Service(service); s != nil {
 		return s.Get(id)
@@ -123,7 +122,7 @@ func (t *Txn) Instance(service, id string) *registry.Instance {
 // Len returns the current number of instances in the transaction.
 func (t *Txn) Len() int { return t.next.instances }
 
-// ChangesFrom yields all changes in order, without the first n.
+// ChangesFrom yields the changes of [Txn.Apply] in order, without the first n.
 func (t *Txn) ChangesFrom(n int) iter.Seq[operation.Change] { return slices.Values(t.changes[n:]) }
 
 // Changed returns the sorted names of the services with visible changes, for [Catalog.Publish].
@@ -140,11 +139,11 @@ func (t *Txn) Changed() []string {
 // Restore stores an instance as it is, for the restore of a backup. Its service has at least the index of the instance
 // afterwards. The change log needs a call of [Txn.FinishRestore] in the same transaction.
 func (t *Txn) Restore(i *registry.Instance) {
-	s := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
+	s, _ := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
 	t.restoreService(s, i.ModifyIndex)
 }
 
-func (t *Txn) restoreService(s *serviceTxn, index uint64) {
+func (t *Txn) restoreService(s *Service, index uint64) {
 	s.changedAt = t.now
 	t.resetChangeLog(s, index)
 	t.hashService(s)
@@ -172,70 +171,58 @@ func (t *Txn) Commit() *State {
 	if len(t.services) == 0 {
 		return &next
 	}
-	changed := make([]*Service, 0, len(t.services))
-	for _, s := range t.services {
-		changed = append(changed, &Service{serviceInfo: s.serviceInfo, instances: s.instances.CommitOnly()})
-	}
-	slices.SortFunc(changed, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
+	changed := slices.SortedFunc(maps.Values(t.services), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 
-	services, tombstones := next.services.Txn(), next.log.tombstones.Txn()
+	next.services, next.log.tombstones = clone(next.services), clone(next.log.tombstones)
 	for _, s := range changed {
-		name := []byte(s.name)
-		if s.len > 0 {
-			services.Insert(name, s)
-			tombstones.Delete(name)
-		} else {
-			services.Delete(name)
-			tombstones.Insert(name, s)
+		if s.len == 0 {
+			next.services.Delete(s.name)
+			next.log.tombstones.Set(s.name, s)
+		} else if _, existed := next.services.Set(s.name, s); !existed {
+			next.log.tombstones.Delete(s.name)
 		}
 		if old := t.base.serviceOrTombstone(s.name); old == nil || old.index < s.index {
 			next.log.serviceChanged(s, t.base.services.Len())
 		}
 	}
-	next.services, next.log.tombstones = services.CommitOnly(), tombstones.CommitOnly()
 	next.log.limitTombstones()
 	next.limitChangeLogs()
 	return &next
 }
 
-// serviceTxn is the next version of a [Service].
-type serviceTxn struct {
-	serviceInfo
-	instances *iradix.Txn[*registry.Instance]
-}
-
-func (t *Txn) service(name string) *serviceTxn {
+// service returns the next version of a service. The transaction may change it until the commit.
+func (t *Txn) service(name string) *Service {
 	s := t.services[name]
 	if s != nil {
 		return s
 	}
 	if old := t.base.serviceOrTombstone(name); old != nil {
-		s = &serviceTxn{serviceInfo: old.serviceInfo, instances: old.instances.Txn()}
+		s = &Service{serviceInfo: old.serviceInfo, instances: clone(old.instances)}
+		s.decoded.Store(old.decoded.Load())
 	} else {
-		s = &serviceTxn{instances: iradix.New[*registry.Instance]().Txn()}
+		s = &Service{instances: newTree[record]()}
 		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
 	}
 	t.services[name] = s
 	return s
 }
 
-func (t *Txn) store(c operation.Change) *serviceTxn {
-	s := t.service(c.Instance().Service)
+// store changes an instance. It returns its service and its previous record.
+func (t *Txn) store(c operation.Change) (s *Service, old record) {
+	s = t.service(c.Instance().Service)
 	t.next.instances -= s.len
 	s.count(c.Old, -1)
 	s.count(c.New, 1)
 	t.next.instances += s.len
-	if c.Old != nil {
-		t.next.hashes.instances.Remove(c.Old)
-	}
 	if c.New != nil {
-		t.next.hashes.instances.Add(c.New)
-		s.instances.Insert([]byte(c.New.ID), c.New)
+		id, r := encode(c.New)
+		t.next.hashes.instances.AddAll(r.hash())
+		old, _ = s.instances.Set(id, r)
 	} else {
-		s.instances.Delete([]byte(c.Old.ID))
+		old, _ = s.instances.Delete(c.Old.ID)
 	}
-	t.changes = append(t.changes, c)
-	return s
+	t.next.hashes.instances.RemoveAll(old.hash())
+	return s, old
 }
 
 func (s *serviceInfo) count(i *registry.Instance, by int) {
@@ -248,5 +235,14 @@ func (s *serviceInfo) count(i *registry.Instance, by int) {
 	}
 	if i.Preserved() {
 		s.preserved += by
+	}
+	if i.Lease != nil {
+		s.leases += by
+	}
+	if i.Expired {
+		s.expired += by
+	}
+	if len(i.Checks) > 0 {
+		s.checked += by
 	}
 }

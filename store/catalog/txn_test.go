@@ -112,7 +112,7 @@ func TestCommitSharesUnchangedData(t *testing.T) {
 		t.Errorf("the same registration: index %d, changed %q; want 5 and none", next.Index(), txn.Changed())
 	}
 	next, _ = apply(t, s, sample.Register(sample.Named("b", "2")))
-	if next.Service("a") != s.Service("a") || next.Service("b").Get("1") != s.Service("b").Get("1") {
+	if next.Service("a") != s.Service("a") {
 		t.Error("a registration copied unchanged data")
 	}
 }
@@ -177,7 +177,9 @@ type serviceView struct {
 	Len       int
 	Healthy   int
 	Preserved int
-	Tags      []string
+	Leases    int
+	Expired   int
+	Checked   int
 	Snapshot  registry.Snapshot
 }
 
@@ -186,7 +188,7 @@ func viewOf(s *catalog.State) view {
 	v := view{Index: s.Index(), Len: s.Len()}
 	for service := range s.Services() {
 		of := serviceView{service.Name(), service.Index(), service.Len(), service.Healthy(), service.Preserved(),
-			slices.Clone(service.Tags()), snapshotOf(service)}
+			service.Leases(), service.Expired(), service.Checked(), snapshotOf(service)}
 		for n := range of.Snapshot.Instances {
 			of.Snapshot.Instances[n] = *of.Snapshot.Instances[n].Clone()
 		}
@@ -564,7 +566,7 @@ func (m *model) view() view {
 	for _, name := range slices.Sorted(maps.Keys(byService)) {
 		instances := byService[name]
 		slices.SortFunc(instances, func(a, b registry.Instance) int { return strings.Compare(a.ID, b.ID) })
-		s := serviceView{Name: name, Index: m.services[name], Len: len(instances), Tags: []string{},
+		s := serviceView{Name: name, Index: m.services[name], Len: len(instances),
 			Snapshot: registry.Snapshot{Service: name, Index: m.services[name], Instances: instances}}
 		for _, i := range instances {
 			if i.Status == registry.Healthy && !i.Maintenance.Enabled {
@@ -573,13 +575,16 @@ func (m *model) view() view {
 					s.Preserved++
 				}
 			}
-			for _, tag := range i.Tags {
-				if !slices.Contains(s.Tags, tag) {
-					s.Tags = append(s.Tags, tag)
-				}
+			if i.Lease != nil {
+				s.Leases++
+			}
+			if i.Expired {
+				s.Expired++
+			}
+			if len(i.Checks) > 0 {
+				s.Checked++
 			}
 		}
-		slices.Sort(s.Tags)
 		v.Services = append(v.Services, s)
 	}
 	return v
