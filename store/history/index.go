@@ -2,7 +2,6 @@ package history
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,10 +16,10 @@ import (
 type Index struct {
 	counts [NumConditions][NumRules]atomic.Uint64
 
-	mu        sync.Mutex
-	instances map[instanceKey]*instanceHistory
-	full      map[instanceKey]*instanceHistory // with MaxTransitionsPerInstance, so that older ones may have been removed
-	totals    [numKinds]struct {
+	mu     sync.Mutex
+	lists  lists
+	full   map[instanceKey]struct{} // with MaxTransitionsPerInstance, so that older ones may have been removed
+	totals [numKinds]struct {
 		bytes  int
 		oldest uint64 // no transition of the kind has a lower number
 	}
@@ -28,53 +27,41 @@ type Index struct {
 
 type instanceKey struct{ service, id string }
 
-// instanceHistory has the numbers of an instance's transitions, the oldest first. There is at least one. The transitions
-// share the strings in the key.
-type instanceHistory struct {
-	key     instanceKey
-	numbers [numKinds][]uint64
-}
-
 // Reset makes a history the newest one.
 func (x *Index) Reset(history History) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.instances, x.full = map[instanceKey]*instanceHistory{}, map[instanceKey]*instanceHistory{}
+	x.lists, x.full = newLists(), map[instanceKey]struct{}{}
 	clear(x.totals[:])
 	for number, t := range history.Since(0) {
-		x.add(x.instance(t.Service, t.ID), kindOf(t), number)
+		x.add(t, number)
 		x.totals[kindOf(t)].bytes += sizeOf(t, t.Cause)
 	}
 }
 
-func (x *Index) instance(service, id string) *instanceHistory {
-	of := x.instances[instanceKey{service, id}]
-	if of == nil {
-		// The names may be parts of a whole registration.
-		of = &instanceHistory{key: instanceKey{strings.Clone(service), strings.Clone(id)}}
-		x.instances[of.key] = of
+// add adds a transition to its list, and returns the list.
+func (x *Index) add(t *Transition, number uint64) []uint64 {
+	k := kindOf(t)
+	key := listOf(t.Service, t.ID, k)
+	numbers := append(x.lists.get(key), number)
+	x.lists.set(key, numbers)
+	if k == kindCondition && len(numbers) == MaxTransitionsPerInstance {
+		x.full[instanceKey{t.Service, t.ID}] = struct{}{}
 	}
-	return of
-}
-
-func (x *Index) add(of *instanceHistory, k kind, number uint64) {
-	of.numbers[k] = append(of.numbers[k], number)
-	if k == kindCondition && len(of.numbers[k]) == MaxTransitionsPerInstance {
-		x.full[of.key] = of
-	}
+	return numbers
 }
 
 func (x *Index) remove(history History, number uint64) History {
 	t := history.At(number)
-	k, of := kindOf(t), x.instances[instanceKey{t.Service, t.ID}]
-	n, _ := slices.BinarySearch(of.numbers[k], number)
-	of.numbers[k] = slices.Delete(of.numbers[k], n, n+1)
+	k := kindOf(t)
+	key := listOf(t.Service, t.ID, k)
+	numbers := x.lists.get(key)
+	n, _ := slices.BinarySearch(numbers, number)
+	numbers = slices.Delete(numbers, n, n+1)
+	x.lists.set(key, numbers)
 	x.totals[k].bytes -= sizeOf(t, t.Cause)
-	if k == kindCondition && len(of.numbers[k]) < MaxTransitionsPerInstance {
-		delete(x.full, of.key)
-	}
-	if len(of.numbers[kindCondition])+len(of.numbers[kindUpdate]) == 0 {
-		delete(x.instances, of.key)
+	if k == kindCondition && len(numbers) < MaxTransitionsPerInstance {
+		delete(x.full, instanceKey{t.Service, t.ID})
 	}
 	return history.Remove(number)
 }
@@ -134,7 +121,7 @@ func (x *Index) Count(to Condition, rule Rule) uint64 {
 
 // OfInstance returns the transitions of an instance up to an index, the newest first. The instance may have been deregistered.
 func (x *Index) OfInstance(history History, service, id string, upTo uint64) (transitions []*Transition) {
-	numbers := x.newestFirst(instanceKey{service, id})
+	numbers := x.newestFirst(service, id)
 	for _, number := range numbers {
 		// The state may be older than the numbers, or another one altogether after a snapshot was installed.
 		t := history.At(number)
@@ -202,9 +189,9 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	if history.truncated() {
 		oldest = append(oldest, x.oldest(history, kindCondition))
 	}
-	for key, of := range x.full {
+	for key := range x.full {
 		if q.includes(key.service, key.id) {
-			oldest = append(oldest, of.numbers[kindCondition][0])
+			oldest = append(oldest, x.lists.get(listOf(key.service, key.id, kindCondition))[0])
 		}
 	}
 	for _, number := range oldest {
@@ -216,14 +203,10 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 }
 
 // newestFirst returns the numbers of an instance's transitions.
-func (x *Index) newestFirst(key instanceKey) []uint64 {
+func (x *Index) newestFirst(service, id string) []uint64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	of := x.instances[key]
-	if of == nil {
-		return nil
-	}
-	numbers := slices.Concat(of.numbers[:]...)
+	numbers := slices.Concat(x.lists.get(listOf(service, id, kindCondition)), x.lists.get(listOf(service, id, kindUpdate)))
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
 	return numbers

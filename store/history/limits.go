@@ -75,17 +75,17 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 			t.Truncated = t.Truncated || each == kindCondition
 		}
 	}
-	of := x.instance(t.Service, t.ID)
-	t.Service, t.ID = of.key.service, of.key.id
-	x.add(of, k, history.Next())
+	names := t.Service + t.ID // A copy, because the names may be parts of a whole registration.
+	t.Service, t.ID = names[:len(t.Service)], names[len(t.Service):]
+	numbers := x.add(&t, history.Next())
 	history = history.Add(&t, cause)
-	if len(of.numbers[k]) <= historyLimits[k].perInstance {
+	if len(numbers) <= historyLimits[k].perInstance {
 		return history
 	}
 	if k == kindUpdate {
-		return x.remove(history, mostRepeated(history, of.numbers[k]))
+		return x.remove(history, mostRepeated(history, numbers))
 	}
-	return x.remove(history, of.numbers[k][0])
+	return x.remove(history, numbers[0])
 }
 
 // mostRepeated returns the oldest update of those fields that changed most often. So a field that changes all the time does

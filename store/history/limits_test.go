@@ -68,9 +68,10 @@ func (r *recorder) wantConsistent(t *testing.T, transitions int) {
 	}
 	var fresh Index
 	fresh.Reset(loaded)
-	same := func(a, b *instanceHistory) bool { return slices.EqualFunc(a.numbers[:], b.numbers[:], slices.Equal) }
-	if !maps.EqualFunc(fresh.instances, r.index.instances, same) {
-		t.Errorf("the index has %d instances, want the same %d as a new one", len(r.index.instances), len(fresh.instances))
+	got, want := r.index.lists, fresh.lists
+	if !maps.Equal(got.single, want.single) || !maps.EqualFunc(got.several, want.several, slices.Equal) {
+		t.Errorf("the index has %d short and %d long lists, want the same %d and %d as a new one",
+			len(got.single), len(got.several), len(want.single), len(want.several))
 	}
 	for k := range numKinds {
 		if got, want := r.index.totals[k].bytes, fresh.totals[k].bytes; got != want {
