@@ -135,6 +135,7 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 		return store.State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
 	}
 	c.saved, c.header = describe(s), header
+	c.unmapPages()
 	return s, nil
 }
 
@@ -176,10 +177,20 @@ func (c *File) save(s store.State) error {
 		return err
 	}
 	c.saved, c.header = saved, header
+	c.unmapPages()
 	if c.needsCompaction() {
 		return c.compact()
 	}
 	return nil
+}
+
+// unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long as it
+// has room. Errors are ignored, because they only leave the pages where they are.
+func (c *File) unmapPages() {
+	_ = c.db.View(func(tx *bbolt.Tx) error {
+		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.db.Info().Data, uintptr(tx.Size()), syscall.MADV_DONTNEED)
+		return nil
+	})
 }
 
 func (c *File) needsCompaction() bool {
@@ -333,9 +344,7 @@ func writeTable(bucket *bbolt.Bucket, old *savedTable, content table.Content) (*
 		}
 		known = old.segments
 	}
-	if first, _ := bucket.Cursor().First(); first == nil {
-		bucket.FillPercent = 0.9 // The keys come in order, so no page has to be split.
-	}
+	bucket.FillPercent = 0.9 // Most new keys come in order, so bbolt's default would leave half of each page empty.
 	saved := &savedTable{content.Hash(), make([]savedSegment, 0, len(known))}
 	for segment, records := range segments(content) {
 		saved.segments = append(saved.segments, segment)

@@ -647,7 +647,7 @@ func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
 	for n := range 120 {
 		before := fileSize(t, path)
 		if n%10 == 0 {
-			save(t, c, newState(3_000))
+			save(t, c, newState(6_000))
 		}
 		s = changeState(s, random, 60)
 		save(t, c, s)
