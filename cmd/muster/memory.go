@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
+	"runtime/debug"
 	"runtime/metrics"
 	"sync/atomic"
 	"time"
@@ -24,6 +26,11 @@ const (
 
 	// lowMemoryShare is the part of the limit above which the garbage collector slows the node down.
 	lowMemoryShare = 0.75
+
+	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's default of
+	// 100%, a large node needs too much memory, and a small one collects too often.
+	minGCPercent  = 50
+	minHeapGrowth = 16 << 20
 
 	memoryInterval = time.Second // between two measurements
 )
@@ -55,13 +62,23 @@ func usedMemory() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// start measures the memory regularly until stop is called.
+// start measures the memory regularly and adapts the garbage collector to it, until stop is called. The environment variable
+// GOGC takes precedence.
 func (m *memoryMonitor) start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
 		for pause.For(ctx, memoryInterval) {
 			m.update()
+			if os.Getenv("GOGC") == "" {
+				debug.SetGCPercent(gcPercent(m.used()))
+			}
 		}
 	})
+}
+
+// gcPercent returns by how many percent a heap with used bytes may grow.
+func gcPercent(used uint64) int {
+	const smallestHeap = 4 << 20 // The Go runtime treats a smaller heap as one of this size.
+	return max(minGCPercent, int(100*minHeapGrowth/max(used, smallestHeap)))
 }
 
 func (m *memoryMonitor) update() {

@@ -30,6 +30,14 @@ func TestServerLimitsItsMemory(t *testing.T) {
 	}
 }
 
+func TestHeapGrowsByHalfOr16MiB(t *testing.T) {
+	for mebibytes, want := range map[uint64]int{0: 400, 4: 400, 16: 100, 32: 50, 1000: 50} {
+		if got := gcPercent(mebibytes << 20); got != want {
+			t.Errorf("a heap of %d MiB may grow by %d%%, want %d%%", mebibytes, got, want)
+		}
+	}
+}
+
 func TestMemoryMonitorWarnsOnce(t *testing.T) {
 	var log buffer
 	used := uint64(0)
