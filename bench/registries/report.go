@@ -1,0 +1,163 @@
+package main
+
+import (
+	"debug/buildinfo"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// figure is one number of a result.
+type figure struct {
+	name, unit string
+	of         func(result) float64
+}
+
+var (
+	rate   = figure{"rate, more is better", "/s", func(r result) float64 { return r.rate }}
+	p50    = figure{"p50, less is better", " ms", func(r result) float64 { return r.p50 }}
+	p99    = figure{"p99, less is better", " ms", func(r result) float64 { return r.p99 }}
+	cpu    = figure{"CPU, less is better", " µs", func(r result) float64 { return r.cpu }}
+	memory = figure{"RSS, less is better", " MiB", func(r result) float64 { return r.memory }}
+)
+
+// format returns at least three digits, or nothing for 0.
+func (f figure) format(v float64) string {
+	switch {
+	case v == 0:
+		return ""
+	case v < 10:
+		return fmt.Sprintf("%.2f%s", v, f.unit)
+	case v < 100:
+		return fmt.Sprintf("%.1f%s", v, f.unit)
+	}
+	return humanize.Comma(int64(v+0.5)) + f.unit
+}
+
+func ratio(a, b float64) string {
+	if a == 0 || b == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%.2f", a/b)
+}
+
+// table returns Markdown with aligned columns, which is readable in a terminal too. The first line is the heading.
+func table(lines [][]string) string {
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 1, ' ', 0)
+	for _, line := range slices.Insert(lines, 1, slices.Repeat([]string{"---"}, len(lines[0]))) {
+		fmt.Fprintf(w, "| %s\t|\n", strings.Join(line, "\t| "))
+	}
+	_ = w.Flush()
+	return text.String()
+}
+
+// summary returns a line for each row. The first system is compared with the others.
+func (c *comparison) summary() string {
+	lines := [][]string{{"work", "figure"}}
+	for _, s := range c.systems {
+		lines[0] = append(lines[0], s.name)
+	}
+	for _, s := range c.systems[1:] {
+		lines[0] = append(lines[0], c.systems[0].name+" ÷ "+s.name)
+	}
+	for _, r := range c.rows {
+		line := []string{r.name, r.figure.name}
+		var values []float64
+		for _, s := range c.systems {
+			at := cell{r.name, s.name}
+			values = append(values, c.median(at, r.figure))
+			line = append(line, c.label(r, s))
+		}
+		for _, v := range values[1:] {
+			line = append(line, ratio(values[0], v))
+		}
+		lines = append(lines, line)
+	}
+	return table(lines)
+}
+
+// label returns the figure that is compared, and the number of errors if there are any.
+func (c *comparison) label(r row, s *system) string {
+	at := cell{r.name, s.name}
+	text := r.figure.format(c.median(at, r.figure))
+	if n := c.failed[at].count; n > 0 {
+		return strings.TrimSpace(fmt.Sprintf("%s (errors: %d)", text, n))
+	}
+	return text
+}
+
+// details returns a line for each row and system, then the errors, and the reasons for empty cells.
+func (c *comparison) details() string {
+	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU ÷ etcd", "lowest and highest round", "errors"}}
+	var notes []string
+	for _, r := range c.rows {
+		for _, s := range c.systems {
+			at := cell{r.name, s.name}
+			if reason := s.lacks[r.needs]; reason != "" {
+				notes = append(notes, fmt.Sprintf("- Some rows lack %s, because %s.\n", s.name, reason))
+			}
+			if err := c.failed[at].first; err != nil {
+				notes = append(notes, fmt.Sprintf("- An error of %s in %q: %q\n", s.name, r.name, err))
+			}
+			rounds := c.values(at, r.figure)
+			if len(rounds) == 0 || r.figure.name == memory.name {
+				continue
+			}
+			line := []string{r.name, s.name}
+			for _, f := range []figure{rate, p50, p99, cpu} {
+				line = append(line, f.format(c.median(at, f)))
+			}
+			lines = append(lines, append(line, ratio(c.median(at, cpu), c.median(cell{r.name, "etcd"}, cpu)),
+				r.figure.format(slices.Min(rounds))+" to "+r.figure.format(slices.Max(rounds)), fmt.Sprint(c.failed[at].count)))
+		}
+	}
+	slices.Sort(notes)
+	return table(lines) + "\n" + strings.Join(slices.Compact(notes), "")
+}
+
+// conditions returns a list with the date, the machine and the versions.
+func conditions(systems []*system, began time.Time) string {
+	find := func(path, pattern string) string {
+		text, _ := os.ReadFile(path)
+		if match := regexp.MustCompile(pattern).FindSubmatch(text); match != nil {
+			return string(match[1])
+		}
+		return "unknown"
+	}
+	text := fmt.Sprintf("- Date: %s. The run took %s.\n- Machine: %d cores (%s, %s), %s KiB of memory, Linux %s.\n",
+		began.UTC().Format(time.DateOnly), time.Since(began).Round(time.Second),
+		runtime.NumCPU(), find("/proc/cpuinfo", `model name\s*: (.*)`), runtime.GOARCH,
+		find("/proc/meminfo", `MemTotal:\s*(\d+)`), find("/proc/sys/kernel/osrelease", `([\d.]+)`))
+	for _, s := range systems {
+		text += fmt.Sprintf("- %s: %s.\n", s.name, version(s))
+	}
+	return text
+}
+
+func version(s *system) string {
+	if s.name == "Consul" { // Its releases have no version in their build information.
+		text, _ := exec.Command(s.program, "version").Output()
+		line, _, _ := strings.Cut(string(text), "\n")
+		return strings.TrimPrefix(line, "Consul ")
+	}
+	info, err := buildinfo.ReadFile(s.program)
+	if err != nil {
+		return "unknown version"
+	}
+	text := info.Main.Version
+	for _, module := range info.Deps {
+		if strings.HasPrefix(module.Path, "github.com/hashicorp/raft") && !strings.HasSuffix(module.Path, "autopilot") {
+			text += ", " + strings.TrimPrefix(module.Path, "github.com/") + " " + module.Version
+		}
+	}
+	return text + ", " + info.GoVersion
+}

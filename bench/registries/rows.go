@@ -1,0 +1,264 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// row is one kind of work in the comparison.
+type row struct {
+	name    string
+	needs   feature
+	figure  figure // the one that is compared
+	measure measurement
+}
+
+type measurement func(context.Context, *cluster) (result, error)
+
+// group is a list of rows that use the same cluster, one after the other.
+type group struct {
+	rows []row
+	once bool // too slow for every round
+}
+
+// The roles of nodes, as positions in the result of [cluster.leaderFirst].
+const (
+	leader = iota
+	follower
+)
+
+// groups returns all rows. A load runs for d.
+func groups(d time.Duration, kills int) []group {
+	return []group{
+		{rows: []row{
+			{"leader killed: next write at a follower", forwarding, p50, failover(kills, false)},
+			{"leader killed: next write through the SDK", sdk, p50, failover(kills, true)},
+			{"register, 1 client at the leader", writes, p50, registration(1, leader, d)},
+			{"register, 1 client at a follower", forwarding, p50, registration(1, follower, d)},
+			{"register, 16 clients at the leader", writes, rate, registration(16, leader, d)},
+			{"register, 16 clients at a follower", forwarding, rate, registration(16, follower, d)},
+			{"register, 128 clients at the leader", writes, rate, registration(128, leader, d)},
+			{"register, 128 clients at a follower", forwarding, rate, registration(128, follower, d)},
+			{"discover", state, rate, discovery(local, serviceSize, d)},
+			{"discover with a filter", state, rate, discovery(filtered, canaries, d)},
+			{"discover, linearizable", state, rate, discovery(linearizable, serviceSize, d)},
+			{"one change to 5,000 watchers", state, p50, fanOut(5000, d)},
+		}},
+		{once: true, rows: []row{
+			{"memory, 10,000 instances", state, memory, memoryWith(10_000, false)},
+			{"memory, 100,000 instances", state, memory, memoryWith(100_000, false)},
+		}},
+		{once: true, rows: []row{
+			{"memory, 100,000 instances with leases", leases, memory, memoryWith(100_000, true)},
+		}},
+	}
+}
+
+func failover(kills int, throughSDK bool) measurement {
+	return func(ctx context.Context, c *cluster) (result, error) {
+		var latencies []float64
+		for range kills {
+			latency, err := killLeader(ctx, c, throughSDK)
+			if err != nil {
+				return result{}, err
+			}
+			latencies = append(latencies, latency)
+		}
+		return summarize(latencies, 0), nil
+	}
+}
+
+// killLeader returns the milliseconds from SIGKILL to the next acknowledged write. It then restarts the node.
+func killLeader(ctx context.Context, c *cluster, throughSDK bool) (float64, error) {
+	hosts, err := c.leaderFirst(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var client writer
+	if throughSDK {
+		client, err = c.connectSDK(hosts)
+	} else {
+		client, err = c.connect(hosts[follower])
+	}
+	if err != nil {
+		return 0, err
+	}
+	defer client.close()
+	write := func(i instance) error {
+		return await(ctx, func(ctx context.Context) error {
+			if c.tryTimeout > 0 {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, c.tryTimeout)
+				defer cancel()
+			}
+			return client.register(ctx, i)
+		})
+	}
+	first := c.newService()
+	if err := write(first); err != nil {
+		return 0, err
+	}
+	sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond)) // The kill must not depend on the timers of the nodes.
+
+	killed := time.Now()
+	c.kill(hosts[leader])
+	if err := write(instance{number: first.number + 1}); err != nil {
+		return 0, err
+	}
+	latency := millisecondsSince(killed)
+
+	if err := c.start(hosts[leader]); err != nil {
+		return 0, err
+	}
+	return latency, c.awaitService(ctx, first.service(), 2)
+}
+
+// withLoad gives use a load at the node with the role.
+func withLoad(ctx context.Context, c *cluster, clients, role int, use func(*load) result) (result, error) {
+	hosts, err := c.leaderFirst(ctx)
+	if err != nil {
+		return result{}, err
+	}
+	l, err := newLoad(c, clients, hosts[role])
+	if err != nil {
+		return result{}, err
+	}
+	defer l.close()
+	return use(l), nil
+}
+
+func registerFrom(first instance) operation {
+	return func(ctx context.Context, node connection, n int) error {
+		return node.register(ctx, instance{number: first.number + n, lease: first.lease})
+	}
+}
+
+func registration(clients, role int, d time.Duration) measurement {
+	return func(ctx context.Context, c *cluster) (result, error) {
+		return withLoad(ctx, c, clients, role, func(l *load) result {
+			r := l.runFor(ctx, registerFrom(c.newService()), d)
+			c.used += int(l.started.Load())
+			return r
+		})
+	}
+}
+
+// fill registers whole services with single writes, and waits until all nodes have the last one.
+func fill(ctx context.Context, c *cluster, instances int, lease bool) (first instance, err error) {
+	first = c.newService()
+	first.lease, c.used = lease, first.number+instances
+	r, err := withLoad(ctx, c, 128, leader, func(l *load) result {
+		return l.run(ctx, registerFrom(first), func(n int) bool { return n >= instances })
+	})
+	if err != nil {
+		return first, err
+	}
+	if r.count > 0 {
+		return first, fmt.Errorf("%d of %d registrations failed: %w", r.count, instances, r.first)
+	}
+	return first, c.awaitService(ctx, instance{number: c.used - 1}.service(), serviceSize)
+}
+
+func discovery(q query, want int, d time.Duration) measurement {
+	const services = 10
+	return func(ctx context.Context, c *cluster) (result, error) {
+		first, err := fill(ctx, c, services*serviceSize, false)
+		if err != nil {
+			return result{}, err
+		}
+		return withLoad(ctx, c, 16, follower, func(l *load) result {
+			return l.runFor(ctx, func(ctx context.Context, node connection, n int) error {
+				return checkDiscovery(ctx, node, instance{number: first.number + n%services*serviceSize}.service(), q, want)
+			}, d)
+		})
+	}
+}
+
+// fanOut measures the time from sending a change until the last watcher has it. It makes changes for d, and at least one.
+func fanOut(watchers int, d time.Duration) measurement {
+	return func(ctx context.Context, c *cluster) (result, error) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		changed, err := fill(ctx, c, serviceSize, false)
+		if err != nil {
+			return result{}, err
+		}
+		hosts, err := c.leaderFirst(ctx)
+		if err != nil {
+			return result{}, err
+		}
+		l, err := newLoad(c, 1+watchers, hosts...)
+		if err != nil {
+			return result{}, err
+		}
+		defer l.close()
+		atLeader, watches := l.clients[0], make([]func() ([]byte, error), watchers)
+		var opening errgroup.Group
+		opening.SetLimit(32)
+		for n := range watches {
+			opening.Go(func() (err error) {
+				watches[n], err = l.clients[1+n].watch(ctx, changed.service())
+				return err
+			})
+		}
+		if err := opening.Wait(); err != nil {
+			return result{}, err
+		}
+
+		var latencies []float64
+		var cpu, spent time.Duration
+		for spent < d {
+			changed.version++
+			before := c.cpuTime() // A blocking query already costs time before the change.
+			received := awaitEvents(watches, fmt.Appendf(nil, `"version":"2.3.%d"`, changed.version))
+			err := c.awaitIdle(ctx, 50*time.Millisecond)
+			sent := time.Now()
+			if err == nil {
+				err = atLeader.register(ctx, changed)
+			}
+			if err != nil {
+				cancel()
+				_ = received.Wait()
+				return result{}, err
+			}
+			if err := received.Wait(); err != nil {
+				return result{}, err
+			}
+			latencies = append(latencies, millisecondsSince(sent))
+			cpu, spent = cpu+c.cpuTime()-before, spent+time.Since(sent)
+		}
+		return summarize(latencies, cpu), nil
+	}
+}
+
+// awaitEvents reads each watch in the background, up to an event that contains want.
+func awaitEvents(watches []func() ([]byte, error), want []byte) *errgroup.Group {
+	var readers errgroup.Group
+	for _, next := range watches {
+		readers.Go(func() error {
+			for {
+				if event, err := next(); err != nil || bytes.Contains(event, want) {
+					return err
+				}
+			}
+		})
+	}
+	return &readers
+}
+
+// memoryWith adds instances until the cluster has the given number.
+func memoryWith(instances int, lease bool) measurement {
+	return func(ctx context.Context, c *cluster) (r result, err error) {
+		if _, err := fill(ctx, c, instances-c.used, lease); err != nil {
+			return r, err
+		}
+		sleep(ctx, 2*time.Second)
+		r.memory, err = c.memory()
+		return r, err
+	}
+}
