@@ -56,6 +56,20 @@ func (c consulConnection) register(ctx context.Context, i instance) error {
 	return c.expect(ctx, http.MethodPut, "/v1/catalog/register", body, "true")
 }
 
+// consulBatchSize divides serviceSize. A transaction may have 64 operations.
+const consulBatchSize = 25
+
+// registerBatch fills a cluster faster. Single registrations of 100,000 instances take more than a minute.
+func (c consulConnection) registerBatch(ctx context.Context, first int) error {
+	var operations []string
+	for n := first; n < first+consulBatchSize; n++ {
+		operations = append(operations,
+			fmt.Sprintf(`{"node":{"verb":"set","node":{"node":"host-%d","address":"127.0.0.1"}}}`, n%serviceSize),
+			fmt.Sprintf(`{"service":{"verb":"set","node":"host-%d","service":{%s}}}`, n%serviceSize, instance{number: n}.fields("meta")))
+	}
+	return c.expect(ctx, http.MethodPut, "/v1/txn", "["+strings.Join(operations, ",")+"]", `"Errors":null`)
+}
+
 func consulPath(service string, q query) string {
 	parameters := [...]string{local: "stale", filtered: "stale&filter=" + url.QueryEscape(`"canary" in ServiceTags`), linearizable: "consistent"}
 	return "/v1/catalog/service/" + service + "?" + parameters[q]

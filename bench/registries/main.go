@@ -1,8 +1,11 @@
-// Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. It needs Linux. The Makefile builds
-// the programs and runs it: see make bench-registries.
+// Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. With -growth, it measures how
+// Muster's costs grow with the number of instances. It needs Linux, and runs in the root of the repository.
+//
+// make bench-registries and make bench-growth build the programs and run it. The two templates describe the methods.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +17,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -21,10 +26,12 @@ import (
 )
 
 type options struct {
-	bin, baseline string
-	rows, systems string
-	rounds, kills int
-	duration      time.Duration
+	bin, docs, baseline string
+	growth              bool
+	sizes               string
+	rows, systems       string
+	rounds, kills       int
+	duration            time.Duration
 }
 
 func main() {
@@ -36,7 +43,17 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.IntVar(&o.kills, "kills", 3, "killed leaders in each round")
 	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "time of each load")
+	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats and discoveries run for four times -duration")
+	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
+	flag.StringVar(&o.docs, "docs", "", "folder for the page; by default docs, unless a flag limits or changes the measurements")
 	flag.Parse()
+	complete := true
+	flag.Visit(func(f *flag.Flag) {
+		complete = complete && slices.Contains([]string{"bin", "baseline", "growth"}, f.Name)
+	})
+	if complete {
+		o.docs = "docs"
+	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
@@ -52,7 +69,39 @@ func run(ctx context.Context, o options) error {
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
 		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk", os.TempDir())
 	}
+	if o.growth {
+		return runGrowth(ctx, o)
+	}
 	return runComparison(ctx, o)
+}
+
+func runGrowth(ctx context.Context, o options) error {
+	muster := musterSystem("Muster", filepath.Join(o.bin, "muster"), snapshotFlag)
+	began, d := time.Now(), 4*o.duration
+	var sizes []growth
+	var failed failures
+	for text := range strings.SplitSeq(o.sizes, ",") {
+		instances, err := strconv.Atoi(text)
+		if err != nil || instances <= 0 || instances%serviceSize != 0 {
+			return fmt.Errorf("-sizes has %q: use multiples of %d", text, serviceSize)
+		}
+		err = withCluster(ctx, muster, func(c *cluster) error {
+			g, err := measureGrowth(ctx, c, instances, d)
+			g.note(err)
+			sizes = append(sizes, g)
+			failed.add(g.failures)
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+	}
+	page := map[string]any{"Conditions": conditions([]*system{muster}, began), "Table": growthTable(sizes), "Duration": d}
+	fmt.Print(page["Conditions"], "\n", page["Table"])
+	if o.docs == "" {
+		return failed.first
+	}
+	return errors.Join(failed.first, writePage(o.docs, "benchmarks-growth.md", page))
 }
 
 func runComparison(ctx context.Context, o options) error {
@@ -62,13 +111,20 @@ func runComparison(ctx context.Context, o options) error {
 	}
 	began := time.Now()
 	c := compare(ctx, systems, groups, o.rounds)
-	fmt.Print(conditions(systems, began), "\n", c.details(), "\n", c.summary())
-	for _, f := range c.failed {
-		if f.count > 0 {
-			return errors.New("some operations have failed: see the tables")
-		}
+	page := map[string]any{
+		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
+		"Rounds": o.rounds, "Kills": o.kills, "Duration": o.duration,
 	}
-	return ctx.Err()
+	fmt.Print(page["Conditions"], "\n", page["Details"], "\n", page["Summary"])
+	var failed failures
+	for _, f := range c.failed {
+		failed.add(f)
+	}
+	if o.docs == "" || ctx.Err() != nil {
+		return cmp.Or(ctx.Err(), failed.first)
+	}
+	return errors.Join(failed.first, writePage(o.docs, "benchmarks.md", page),
+		os.WriteFile(filepath.Join(o.docs, "benchmarks.svg"), []byte(c.chart()), 0o644))
 }
 
 // choose returns the systems and the rows that the options select.

@@ -1,19 +1,36 @@
 package main
 
 import (
+	"bytes"
 	"debug/buildinfo"
+	"embed"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"text/template"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"golang.org/x/sys/unix"
 )
+
+//go:embed *.tmpl
+var templates embed.FS
+
+// writePage fills in the template of the same name.
+func writePage(dir, name string, values map[string]any) error {
+	var page bytes.Buffer
+	if err := template.Must(template.ParseFS(templates, name+".tmpl")).Execute(&page, values); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, name), page.Bytes(), 0o644)
+}
 
 // figure is one number of a result.
 type figure struct {
@@ -133,10 +150,12 @@ func conditions(systems []*system, began time.Time) string {
 		}
 		return "unknown"
 	}
-	text := fmt.Sprintf("- Date: %s. The run took %s.\n- Machine: %d cores (%s, %s), %s KiB of memory, Linux %s.\n",
+	var machine unix.Sysinfo_t
+	_ = unix.Sysinfo(&machine)
+	text := fmt.Sprintf("- Date: %s. The run took %s.\n- Machine: %d cores (%s, %s), %s of memory, Linux %s.\n",
 		began.UTC().Format(time.DateOnly), time.Since(began).Round(time.Second),
 		runtime.NumCPU(), find("/proc/cpuinfo", `model name\s*: (.*)`), runtime.GOARCH,
-		find("/proc/meminfo", `MemTotal:\s*(\d+)`), find("/proc/sys/kernel/osrelease", `([\d.]+)`))
+		humanize.IBytes(uint64(machine.Totalram)*uint64(machine.Unit)), find("/proc/sys/kernel/osrelease", `([\d.]+)`))
 	for _, s := range systems {
 		text += fmt.Sprintf("- %s: %s.\n", s.name, version(s))
 	}

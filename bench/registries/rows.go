@@ -2,7 +2,9 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -118,7 +120,7 @@ func killLeader(ctx context.Context, c *cluster, throughSDK bool) (float64, erro
 	return latency, c.awaitService(ctx, first.service(), 2)
 }
 
-// withLoad gives use a load at the node with the role.
+// withLoad gives use a load at the node with the role. A new leader counts as an error, because it may change the role.
 func withLoad(ctx context.Context, c *cluster, clients, role int, use func(*load) result) (result, error) {
 	hosts, err := c.leaderFirst(ctx)
 	if err != nil {
@@ -129,7 +131,12 @@ func withLoad(ctx context.Context, c *cluster, clients, role int, use func(*load
 		return result{}, err
 	}
 	defer l.close()
-	return use(l), nil
+	r := use(l)
+	now, err := c.leaderFirst(ctx)
+	if err == nil && now[leader] != hosts[leader] {
+		r.note(errors.New("the leader has changed during the load"))
+	}
+	return r, err
 }
 
 func registerFrom(first instance) operation {
@@ -148,18 +155,24 @@ func registration(clients, role int, d time.Duration) measurement {
 	}
 }
 
-// fill registers whole services with single writes, and waits until all nodes have the last one.
+// fill registers whole services, and waits until all nodes have the last one.
 func fill(ctx context.Context, c *cluster, instances int, lease bool) (first instance, err error) {
 	first = c.newService()
 	first.lease, c.used = lease, first.number+instances
-	r, err := withLoad(ctx, c, 128, leader, func(l *load) result {
-		return l.run(ctx, registerFrom(first), func(n int) bool { return n >= instances })
+	clients, size, register := 128, 1, registerFrom(first)
+	if c.name == "Consul" {
+		clients, size, register = 8, consulBatchSize, func(ctx context.Context, node connection, n int) error {
+			return node.(consulConnection).registerBatch(ctx, first.number+n*consulBatchSize)
+		}
+	}
+	r, err := withLoad(ctx, c, clients, leader, func(l *load) result {
+		return l.run(ctx, register, func(n int) bool { return n*size >= instances })
 	})
 	if err != nil {
 		return first, err
 	}
 	if r.count > 0 {
-		return first, fmt.Errorf("%d of %d registrations failed: %w", r.count, instances, r.first)
+		return first, fmt.Errorf("%d errors in %d registrations: %w", r.count, instances, r.first)
 	}
 	return first, c.awaitService(ctx, instance{number: c.used - 1}.service(), serviceSize)
 }
@@ -206,7 +219,7 @@ func fanOut(watchers int, d time.Duration) measurement {
 				return err
 			})
 		}
-		if err := opening.Wait(); err != nil {
+		if err := cmp.Or(opening.Wait(), c.awaitIdle(ctx, 200*time.Millisecond)); err != nil {
 			return result{}, err
 		}
 

@@ -1,0 +1,289 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// snapshotFlag makes a node check the threshold every second instead of every two minutes. The writes need more than 30 s for so
+// many log entries. That is the longest time between two checkpoints, whose cost belongs to the writes.
+const snapshotFlag = "--snapshot-threshold=24000"
+
+// growth has the results for one size of the registry.
+type growth struct {
+	instances                          int
+	heartbeat, fewServices, anyService result
+	write, writeDuringSnapshots        result
+	memoryFilled, memoryUsed           float64 // in MiB
+	fill, restart                      time.Duration
+	snapshots, checkpoints, elections  int
+	earlyCheckpoints                   int // before the first snapshot
+	failures
+}
+
+// measureGrowth fills an empty cluster of Muster. Heartbeats and discoveries run for d each.
+func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Duration) (g growth, err error) {
+	g.instances = instances
+	firstTerm, err := term(ctx, c)
+	if err != nil {
+		return g, err
+	}
+	l, err := newLoad(c, 16, c.hosts...)
+	if err != nil {
+		return g, err
+	}
+	defer l.close()
+
+	log.Printf("%d instances: filling", instances)
+	if err := g.fillWithBatches(ctx, c); err != nil {
+		return g, err
+	}
+	if err := awaitCheckpoint(ctx, c); err != nil {
+		return g, err
+	}
+	if g.memoryFilled, err = c.memory(); err != nil {
+		return g, err
+	}
+
+	log.Printf("%d instances: heartbeats and discoveries", instances)
+	g.heartbeat = l.runFor(ctx, func(ctx context.Context, node connection, _ int) error {
+		_, _, err := node.(musterConnection).call(ctx, http.MethodPost, musterPath(instance{number: rand.IntN(instances)})+"/heartbeat", "")
+		return err
+	}, d)
+	discoverAmong := func(instances int) operation {
+		return func(ctx context.Context, node connection, _ int) error {
+			return checkDiscovery(ctx, node, instance{number: rand.IntN(instances)}.service(), local, serviceSize)
+		}
+	}
+	g.fewServices = l.runFor(ctx, discoverAmong(min(instances, 100*serviceSize)), d)
+	g.anyService = l.runFor(ctx, discoverAmong(instances), d)
+
+	log.Printf("%d instances: writes", instances)
+	g.measureWrites(ctx, l)
+	for _, r := range []result{g.heartbeat, g.fewServices, g.anyService, g.write, g.writeDuringSnapshots} {
+		g.add(r.failures)
+	}
+	if g.memoryUsed, err = c.memory(); err != nil {
+		return g, err
+	}
+	lastTerm, err := term(ctx, c)
+	if err != nil {
+		return g, err
+	}
+	g.elections = lastTerm - firstTerm
+
+	log.Printf("%d instances: restart", instances)
+	g.restart, err = restartFollower(ctx, c)
+	return g, err
+}
+
+// fillWithBatches counts and repeats a batch that fails, so that an election appears in the results and does not end the run.
+func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
+	const batchSize = 500
+	var mu sync.Mutex
+	began := time.Now()
+	hosts, err := c.leaderFirst(ctx)
+	if err != nil {
+		return err
+	}
+	l, err := newLoad(c, 4, hosts[leader])
+	if err != nil {
+		return err
+	}
+	defer l.close()
+	r := l.run(ctx, func(ctx context.Context, node connection, n int) error {
+		var operations []string
+		for number := n * batchSize; number < min((n+1)*batchSize, g.instances); number++ {
+			operations = append(operations, `{"register":`+musterDocument(instance{number: number, lease: true})+"}")
+		}
+		body := `{"operations":[` + strings.Join(operations, ",") + "]}"
+		return await(ctx, func(ctx context.Context) error {
+			err := node.(musterConnection).expect(ctx, http.MethodPost, "/v1/batch", body, instance{number: n * batchSize}.id())
+			mu.Lock()
+			defer mu.Unlock()
+			g.note(err)
+			return err
+		})
+	}, func(n int) bool { return n*batchSize >= g.instances })
+	g.fill = time.Since(began)
+	return r.first
+}
+
+// awaitCheckpoint waits until the checkpoint of every node has all writes. Otherwise its cost would count for other operations.
+// A checkpoint that is being written may lack some, so the nodes first become idle.
+func awaitCheckpoint(ctx context.Context, c *cluster) error {
+	if err := c.awaitIdle(ctx, time.Second); err != nil {
+		return err
+	}
+	before := readFiles(c)
+	node := musterConnection{newHTTPConnection(c.hosts[0])}
+	defer node.close()
+	if err := node.register(ctx, instance{version: 1, lease: true}); err != nil { // Without a change, a node writes no checkpoint.
+		return err
+	}
+	return await(ctx, func(ctx context.Context) error {
+		sleep(ctx, 100*time.Millisecond)
+		if _, checkpoints := completed(before, readFiles(c)); checkpoints == 0 {
+			return errors.New("a node writes no checkpoint")
+		}
+		return nil
+	})
+}
+
+// measureWrites writes until a node begins a snapshot, and then until each node has completed a snapshot and a checkpoint.
+func (g *growth) measureWrites(ctx context.Context, l *load) {
+	before := readFiles(l.cluster)
+	writeUntil := func(done func([]files) bool) result {
+		var ended atomic.Bool
+		return l.run(ctx, func(ctx context.Context, node connection, n int) error {
+			return node.register(ctx, instance{number: rand.IntN(g.instances), version: 2 + n, lease: true})
+		}, func(n int) bool {
+			if n%200 == 0 && done(readFiles(l.cluster)) {
+				ended.Store(true)
+			}
+			return ended.Load()
+		})
+	}
+	g.write = writeUntil(func(now []files) bool {
+		return !slices.EqualFunc(before, now, func(a, b files) bool { return slices.Equal(a.snapshots, b.snapshots) })
+	})
+	_, g.earlyCheckpoints = completed(before, readFiles(l.cluster))
+	g.writeDuringSnapshots = writeUntil(func(now []files) bool {
+		snapshots, checkpoints := completed(before, now)
+		return snapshots > 0 && checkpoints > 0
+	})
+	g.snapshots, g.checkpoints = completed(before, readFiles(l.cluster))
+}
+
+// files describes the data directory of a node. The metrics do not count checkpoints.
+type files struct {
+	snapshots   []string // The name of an unfinished one ends with .tmp.
+	checkpoints int      // the number of the last transaction of bbolt
+}
+
+func readFiles(c *cluster) (nodes []files) {
+	const transactionOffset = 64 // in each of bbolt's two meta pages
+	for _, host := range c.hosts {
+		var f files
+		f.snapshots, _ = filepath.Glob(filepath.Join(c.dataDir(host), "raft", "snapshots", "*"))
+		if db, err := os.Open(filepath.Join(c.dataDir(host), "state.db")); err == nil {
+			pages := make([]byte, 2*os.Getpagesize())
+			_, _ = io.ReadFull(db, pages)
+			_ = db.Close()
+			for page := range slices.Chunk(pages, os.Getpagesize()) {
+				f.checkpoints = max(f.checkpoints, int(binary.NativeEndian.Uint64(page[transactionOffset:])))
+			}
+		}
+		nodes = append(nodes, f)
+	}
+	return nodes
+}
+
+// completed returns how many snapshots and checkpoints each node has at least completed in between.
+func completed(before, now []files) (snapshots, checkpoints int) {
+	var s, c []int
+	for n := range now {
+		s = append(s, len(slices.DeleteFunc(slices.Clone(now[n].snapshots), func(name string) bool {
+			return strings.HasSuffix(name, ".tmp") || slices.Contains(before[n].snapshots, name)
+		})))
+		c = append(c, now[n].checkpoints-before[n].checkpoints)
+	}
+	return slices.Min(s), slices.Min(c)
+}
+
+// term returns the term of the leader.
+func term(ctx context.Context, c *cluster) (int, error) {
+	hosts, err := c.leaderFirst(ctx)
+	if err != nil {
+		return 0, err
+	}
+	node := newHTTPConnection(hosts[leader])
+	defer node.close()
+	answer, _, err := node.call(ctx, http.MethodGet, "/v1/cluster", "")
+	if err != nil {
+		return 0, err
+	}
+	var status struct{ Term int }
+	if err := json.Unmarshal(answer, &status); err != nil || status.Term == 0 {
+		return 0, fmt.Errorf("the answer has no term: %.300s", answer)
+	}
+	return status.Term, nil
+}
+
+func restartFollower(ctx context.Context, c *cluster) (time.Duration, error) {
+	hosts, err := c.leaderFirst(ctx)
+	if err != nil {
+		return 0, err
+	}
+	c.kill(hosts[follower])
+	began := time.Now()
+	if err := c.start(hosts[follower]); err != nil {
+		return 0, err
+	}
+	err = await(ctx, func(ctx context.Context) error {
+		return c.ask(ctx, hosts[follower], func(ctx context.Context, node connection) error {
+			_, err := node.isLeader(ctx)
+			return err
+		})
+	})
+	return time.Since(began), err
+}
+
+// growthTable returns a column for each size, and the first error of each.
+func growthTable(sizes []growth) string {
+	lines := [][]string{{"instances"}}
+	var notes string
+	for _, g := range sizes {
+		lines[0] = append(lines[0], humanize.Comma(int64(g.instances)))
+		if g.first != nil {
+			notes += fmt.Sprintf("\nAn error with %d instances: %q\n", g.instances, g.first)
+		}
+	}
+	lines[0] = append(lines[0], "largest ÷ smallest")
+	measured := func(name, unit string, of func(growth) float64) {
+		line := []string{name}
+		for _, g := range sizes {
+			line = append(line, figure{unit: unit}.format(of(g)))
+		}
+		lines = append(lines, append(line, ratio(of(sizes[len(sizes)-1]), of(sizes[0]))))
+	}
+	counted := func(name string, of func(growth) int) {
+		line := []string{name}
+		for _, g := range sizes {
+			line = append(line, fmt.Sprint(of(g)))
+		}
+		lines = append(lines, append(line, ""))
+	}
+	measured("CPU of a write", cpu.unit, func(g growth) float64 { return g.write.cpu })
+	measured("CPU of a heartbeat", cpu.unit, func(g growth) float64 { return g.heartbeat.cpu })
+	measured("CPU of a discovery, among 100 services", cpu.unit, func(g growth) float64 { return g.fewServices.cpu })
+	measured("CPU of a discovery, of any service", cpu.unit, func(g growth) float64 { return g.anyService.cpu })
+	measured("p99 of a write", p99.unit, func(g growth) float64 { return g.write.p99 })
+	measured("p99 of a write during snapshots", p99.unit, func(g growth) float64 { return g.writeDuringSnapshots.p99 })
+	measured("memory after filling", memory.unit, func(g growth) float64 { return g.memoryFilled })
+	measured("memory after all loads", memory.unit, func(g growth) float64 { return g.memoryUsed })
+	measured("time to fill", " s", func(g growth) float64 { return g.fill.Seconds() })
+	measured("time to restart a node", " s", func(g growth) float64 { return g.restart.Seconds() })
+	counted("snapshots of each node", func(g growth) int { return g.snapshots })
+	counted("checkpoints of each node", func(g growth) int { return g.checkpoints })
+	counted("of these, in the CPU of a write", func(g growth) int { return g.earlyCheckpoints })
+	counted("elections", func(g growth) int { return g.elections })
+	counted("errors", func(g growth) int { return g.count })
+	return table(lines) + notes
+}
