@@ -20,7 +20,7 @@ rect { fill: var(--other) } .first { fill: var(--first) } .back { fill: var(--ba
 
 // chart returns an SVG with a panel for each row, in two columns. Each panel has its own scale, which begins at 0.
 func (c *comparison) chart() string {
-	const margin, panelWidth, nameWidth, barWidth, lineHeight = 16, 420, 64, 220, 17
+	const margin, panelWidth, nameWidth, barWidth, lineHeight = 16, 420, 80, 220, 17
 	panelHeight := (len(c.systems) + 3) * lineHeight
 	var svg strings.Builder
 	fmt.Fprintf(&svg, chartStart, 2*panelWidth+margin, (len(c.rows)+1)/2*panelHeight+margin)

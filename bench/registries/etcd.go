@@ -33,6 +33,14 @@ func etcdSystem(program string) *system {
 	}
 }
 
+// sharedEtcdSystem is etcd with the load that suits it best: gRPC sends concurrent requests on one connection together.
+func sharedEtcdSystem(program string) *system {
+	const reason = "it only shows what one connection changes for writes"
+	s := etcdSystem(program)
+	s.name, s.sharesConnection, s.lacks = "shared etcd", true, map[feature]string{state: reason, leases: reason, sdk: reason}
+	return s
+}
+
 // etcdConnection stores an instance as JSON under the key SERVICE/ID.
 type etcdConnection struct{ client *clientv3.Client }
 

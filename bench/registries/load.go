@@ -70,6 +70,10 @@ type operation func(ctx context.Context, node connection, n int) error
 func newLoad(c *cluster, clients int, hosts ...string) (*load, error) {
 	l := &load{cluster: c}
 	for n := range clients {
+		if c.sharesConnection && n >= len(hosts) {
+			l.clients = append(l.clients, l.clients[n%len(hosts)])
+			continue
+		}
 		client, err := c.connect(hosts[n%len(hosts)])
 		if err != nil {
 			l.close()

@@ -39,7 +39,7 @@ func main() {
 	flag.StringVar(&o.bin, "bin", "bin", "folder with the programs muster, etcd and floor")
 	flag.StringVar(&o.baseline, "baseline", "", "another muster program, for a further column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
-	flag.StringVar(&o.systems, "systems", "", "regular expression that selects systems: muster, baseline, etcd, consul, floor")
+	flag.StringVar(&o.systems, "systems", "", "regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.IntVar(&o.kills, "kills", 3, "killed leaders in each round")
 	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "time of each load")
@@ -139,6 +139,7 @@ func choose(o options) ([]*system, []group, error) {
 		musterSystem("Muster", filepath.Join(o.bin, "muster")),
 		musterSystem("baseline", o.baseline),
 		etcdSystem(filepath.Join(o.bin, "etcd")),
+		sharedEtcdSystem(filepath.Join(o.bin, "etcd")),
 		consulSystem(consul),
 		floorSystem(filepath.Join(o.bin, "floor")),
 	}, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })

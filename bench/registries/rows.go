@@ -38,7 +38,7 @@ const (
 func groups(d time.Duration, kills int) []group {
 	return []group{
 		{rows: []row{
-			{"leader killed: next write at a follower", forwarding, p50, failover(kills, false)},
+			{"leader killed: next write at a follower", state, p50, failover(kills, false)},
 			{"leader killed: next write through the SDK", sdk, p50, failover(kills, true)},
 			{"register, 1 client at the leader", writes, p50, registration(1, leader, d)},
 			{"register, 1 client at a follower", forwarding, p50, registration(1, follower, d)},

@@ -30,6 +30,9 @@ type system struct {
 	// tryTimeout limits a try to write after the leader was killed. Some systems don't answer such a write for seconds.
 	tryTimeout time.Duration
 
+	// sharesConnection makes all clients of a load use one connection, which must be safe for concurrent use.
+	sharesConnection bool
+
 	// lacks has the reasons why rows are not measured.
 	lacks map[feature]string
 }
