@@ -17,6 +17,9 @@ const (
 	// be long and the size of the body is limited.
 	maxHeartbeats = 2_500
 
+	// maxFirstRetry limits the first [heartbeatLoop.retryDelay] of long leases.
+	maxFirstRetry = 2500 * time.Millisecond
+
 	// Limits of [heartbeatLoop.timeout].
 	minLoopTimeout = 2 * time.Second
 	maxLoopTimeout = 12 * time.Second
@@ -50,6 +53,13 @@ func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerT
 // early on overloaded nodes and tried again, no request would ever succeed.
 func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
+}
+
+// retryDelay returns the random delay after a round that all nodes have failed, given the number of such rounds before. It soon
+// reaches the usual interval, because all clients of the registry are in the same situation.
+func (l *heartbeatLoop) retryDelay(failures int) time.Duration {
+	first := min(l.interval()/2, maxFirstRetry)
+	return jitter(min(first<<min(failures, 16), l.interval()))
 }
 
 // run sends heartbeats until the last member has left or ctx ends.
@@ -87,7 +97,7 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 		}
 		switch {
 		case err != nil && (heartbeatsDue || failures == 0):
-			timer.Reset(backoff(failures, l.interval()))
+			timer.Reset(l.retryDelay(failures))
 			failures++
 		case err == nil && heartbeatsDue:
 			timer.Reset(jitter(l.interval()) - time.Since(sent))

@@ -3,6 +3,7 @@ package client
 import (
 	"net/http"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -29,6 +30,28 @@ func TestThreeHeartbeatsPerTTL(t *testing.T) {
 		if err := r.Close(t.Context()); err != nil || f.count("", began) != 0 {
 			t.Errorf("calls after Close: %v, want no error and no further request", err)
 		}
+	})
+}
+
+func TestOutageCausesNoMoreHeartbeatsThanUsual(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		mustRegister(t, c, payments("p1"))
+		time.Sleep(DefaultTTL)
+		tries := 0
+		f.set(func() {
+			f.onRequest = func(call *http.Request, _ string) error {
+				if strings.HasSuffix(call.URL.Path, "heartbeats") {
+					f.set(func() { tries++ })
+				}
+				return syscall.ECONNREFUSED
+			}
+		})
+		time.Sleep(10 * beat)
+		f.set(func() {
+			if f.onRequest = nil; tries < 9 || tries > 12 {
+				t.Errorf("%d heartbeats in 10 intervals, want 9 to 12", tries)
+			}
+		})
 	})
 }
 

@@ -77,6 +77,15 @@ func (d *directory) NodeNames() map[string]string {
 	return names
 }
 
+// NodeURLs returns the base URLs of the API of all nodes, read replicas included. A URL is "" if gossip does not know it.
+func (d *directory) NodeURLs() (urls []string) {
+	for _, s := range d.raft.servers() {
+		n, _ := d.gossip.node(string(s.ID))
+		urls = append(urls, n.url())
+	}
+	return urls
+}
+
 // Voters returns the Raft ids of all voters.
 func (d *directory) Voters() []string { return idsOf(d.raft.voters()) }
 

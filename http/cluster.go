@@ -32,6 +32,19 @@ func showOfNode[T any](method func(context.Context, node.Caller, string) (T, err
 	}
 }
 
+// cluster describes the cluster, or only the addresses of its nodes.
+func (h *handler) cluster(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	onlyAddresses := p.flag(api.ParamAddresses)
+	if err := p.err(); err != nil {
+		return err
+	}
+	if onlyAddresses {
+		return w.writeJSON(nethttp.StatusOK, h.node.Addresses(r.Context(), callerOf(r)))
+	}
+	return w.writeJSON(nethttp.StatusOK, h.node.Cluster(r.Context(), callerOf(r)))
+}
+
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)

@@ -63,7 +63,7 @@ func (h *handler) routes() []route {
 		{"end_watch", del, api.PathWatch + "/{id}", maxBody, noParams(h.endWatch)},
 		{"acknowledge", post, api.PathWatch + "/{id}/ack", maxBody, noParams(h.acknowledge)},
 
-		{"cluster", get, api.PathCluster, maxBody, show(h.node.Cluster)},
+		{"cluster", get, api.PathCluster, maxBody, h.cluster},
 		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},
 		{"self", get, api.PathSelf, maxBody, showOfNode(h.node.SelfOf)},
 		{"diagnosis", get, api.PathDiagnosis, maxBody, showOfNode(h.node.Diagnose)},

@@ -18,6 +18,9 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
+	// NodeURLs returns the base URL of each node's API, or "" if it is unknown. It asks no other node.
+	NodeURLs() []string
+
 	// RaftState returns [api.Self.State], and TargetIndex returns [api.Self.TargetIndex].
 	RaftState() string
 	TargetIndex() uint64
@@ -52,6 +55,15 @@ func (n *Node) Cluster(ctx context.Context, _ Caller) api.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return n.config.Admin.Cluster(ctx)
+}
+
+// Addresses returns the addresses of all nodes. Unlike [Node.Cluster] it asks no other node, so every client can call it regularly.
+func (n *Node) Addresses(context.Context, Caller) api.ClusterAddresses {
+	addresses := api.ClusterAddresses{ID: n.ClusterID(), Nodes: []api.NodeAddress{}}
+	for _, url := range n.config.Admin.NodeURLs() {
+		addresses.Nodes = append(addresses.Nodes, api.NodeAddress{HTTP: url})
+	}
+	return addresses
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period

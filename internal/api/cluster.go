@@ -189,6 +189,24 @@ func GetCluster() Call[Cluster] {
 	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout, patience: leaderPatience}}
 }
 
+// ClusterAddresses is the part of a [Cluster] that a client needs to reach the nodes.
+type ClusterAddresses struct {
+	ID    string        `json:"id"` // empty if the node has not joined a cluster
+	Nodes []NodeAddress `json:"nodes"`
+}
+
+// NodeAddress is a node in [ClusterAddresses].
+type NodeAddress struct {
+	HTTP string `json:"http"` // base URL; empty if it is unknown
+}
+
+// getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because nobody waits
+// for the answer.
+func getAddresses() Call[ClusterAddresses] {
+	query := url.Values{ParamAddresses: {"true"}}
+	return Call[ClusterAddresses]{request{method: http.MethodGet, path: PathCluster, query: query, timeout: localTimeout}}
+}
+
 // GetSelf describes the node with a label or Raft id. If node is empty, it describes the node that answers.
 func GetSelf(node string) Call[Self] {
 	query := queryOf(map[string]string{ParamNode: node})

@@ -178,13 +178,15 @@ const (
 // refresher tells [KeepEndpointsFresh] when to update the endpoints.
 type refresher struct {
 	used   chan struct{} // has an element if a call was made since the last refresh
-	failed chan struct{} // has an element if a node failed
+	failed chan struct{} // has an element if a node failed and another one answered
 }
 
 // RefreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
 // removes former members, but never a configured address.
 func RefreshEndpoints(ctx context.Context, c *Client) error {
-	answer, err := Do(ctx, c, GetCluster().WithTimeout(localTimeout))
+	// The leader comes first, because a client that sends heartbeats has a connection to it.
+	call := getAddresses().request
+	answer, err := sendToNodes[ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
 	if err != nil {
 		return err
 	}
@@ -199,8 +201,8 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 	return nil
 }
 
-// KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after failures, until ctx ends. It makes
-// no calls while the client is not used.
+// KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
+// ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
 	for pause.For(ctx, delay) {
@@ -209,12 +211,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		case <-ctx.Done():
 			return
 		}
-		if RefreshEndpoints(ctx, c) == nil {
-			select {
-			case <-c.refresher.used: // The refresh itself was a call.
-			default:
-			}
-		}
+		_ = RefreshEndpoints(ctx, c) // The next refresh tries again.
 		select {
 		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):
 			delay, afterFailure = 0, minRefreshDelay

@@ -178,6 +178,25 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 	})
 }
 
+// While the registry is down, the refreshes of all clients would add to the calls that overload it when it returns.
+func TestOnlyAFailureThatAnotherNodeCoversRefreshesEndpoints(t *testing.T) {
+	for down, want := range map[string]int{"": 0, "n1": 1, "n1 n2": 0} {
+		c, err := NewWith(Options{Addresses: []string{"n1", "n2"}, Transport: responder(func(r *http.Request) *http.Response {
+			if strings.Contains(down, r.URL.Host) {
+				return &http.Response{StatusCode: http.StatusBadGateway, Body: http.NoBody}
+			}
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewBufferString(`{"id": "C1"}`))}
+		})})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = Do(t.Context(), c, GetCluster())
+		if got := len(c.refresher.failed); got != want {
+			t.Errorf("the nodes %q are down: %d refreshes are due, want %d", down, got, want)
+		}
+	}
+}
+
 // The client reaches only a load balancer.
 func TestDiscoveredAddressThatHasNeverAnsweredIsNotAskedFirstAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -34,8 +34,12 @@ const (
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
 // [*Problem].
 func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
-	return tryNodes(ctx, c, call.request, c.nodesFor(call.request), func(ctx context.Context, node *endpoint) (Response[T], error) {
-		return send[T](ctx, c, node.url, call.request)
+	return sendToNodes[T](ctx, c, call.request, c.nodesFor(call.request))
+}
+
+func sendToNodes[T any](ctx context.Context, c *Client, call request, nodes []*endpoint) (Response[T], error) {
+	return tryNodes(ctx, c, call, nodes, func(ctx context.Context, node *endpoint) (Response[T], error) {
+		return send[T](ctx, c, node.url, call)
 	})
 }
 
@@ -119,6 +123,9 @@ func tryNodes[T any](
 	}
 	if last.err == nil {
 		c.latencyOf(call).Store(int64(time.Since(last.start)))
+		if len(attempts) > 1 { // While all nodes fail, the refreshes of all clients would only delay the return of the registry.
+			concurrent.Notify(c.refresher.failed)
+		}
 		return last.result, nil
 	}
 	err := mostSpecific(attempts)
@@ -159,7 +166,6 @@ func wasSlow(ctx context.Context, start time.Time) bool {
 // nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
 // returns a node of it.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
-	concurrent.Notify(c.refresher.failed)
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
 

@@ -123,6 +123,7 @@ const (
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
 	ParamCaller      = "caller"      // of a watch: the name of the program, for the list of watchers
 	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that answers
+	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
 

@@ -318,6 +318,14 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	return c
 }
 
+// NodeURLs implements [node.Admin].
+func (m *Member) NodeURLs() (urls []string) {
+	for _, member := range m.log.all() {
+		urls = append(urls, member.url)
+	}
+	return urls
+}
+
 // RaftState implements [node.Admin].
 func (m *Member) RaftState() string {
 	if m.ReadyTerm() > 0 {
