@@ -69,16 +69,17 @@ func (m *memoryMonitor) start() (stop func()) {
 		for pause.For(ctx, memoryInterval) {
 			m.update()
 			if os.Getenv("GOGC") == "" {
-				debug.SetGCPercent(gcPercent(m.used()))
+				debug.SetGCPercent(gcPercent(m.used(), m.limit))
 			}
 		}
 	})
 }
 
-// gcPercent returns by how many percent a heap with used bytes may grow.
-func gcPercent(used uint64) int {
+// gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit gets less than
+// minHeapGrowth, because the pages of its program need the room.
+func gcPercent(used, limit uint64) int {
 	const smallestHeap = 4 << 20 // The Go runtime treats a smaller heap as one of this size.
-	return max(minGCPercent, int(100*minHeapGrowth/max(used, smallestHeap)))
+	return max(minGCPercent, int(100*min(minHeapGrowth, limit/8)/max(used, smallestHeap)))
 }
 
 func (m *memoryMonitor) update() {

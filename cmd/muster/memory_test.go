@@ -32,9 +32,12 @@ func TestServerLimitsItsMemory(t *testing.T) {
 
 func TestHeapGrowsByHalfOr16MiB(t *testing.T) {
 	for mebibytes, want := range map[uint64]int{0: 400, 4: 400, 16: 100, 32: 50, 1000: 50} {
-		if got := gcPercent(mebibytes << 20); got != want {
+		if got := gcPercent(mebibytes<<20, 4<<30); got != want {
 			t.Errorf("a heap of %d MiB may grow by %d%%, want %d%%", mebibytes, got, want)
 		}
+	}
+	if got := gcPercent(8<<20, 64<<20); got != 100 {
+		t.Errorf("a heap of 8 MiB with a limit of 64 MiB may grow by %d%%, want 100%%", got)
 	}
 }
 
