@@ -3,6 +3,7 @@ package operation_test
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -41,7 +42,7 @@ func TestReportHealth(t *testing.T) {
 				next.Service("payments").Index(), next.Index())
 		}
 		changes := slices.Collect(txn.ChangesFrom(0))
-		if len(changes) != 1 || changes[0].Visible() || changes[0].New != i || len(txn.Changed()) != 0 {
+		if len(changes) != 1 || changes[0].Visible() || !reflect.DeepEqual(changes[0].New, i) || len(txn.Changed()) != 0 {
 			t.Errorf("check %q: changes %+v of services %q; want one invisible change", check, changes, txn.Changed())
 		}
 

@@ -1,6 +1,7 @@
 package operation_test
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -80,7 +81,7 @@ func TestOutdatedLeaseOperationsHaveNoEffect(t *testing.T) {
 	} {
 		after, result := apply(t, c.state, c.op)
 		before, _ := c.state.Instance("payments", "p1")
-		if now, _ := after.Instance("payments", "p1"); now != before || result.Changed || result.Created {
+		if now, _ := after.Instance("payments", "p1"); !reflect.DeepEqual(now, before) || result.Changed || result.Created {
 			t.Errorf("%s: %+v became %+v; want no change", name, before, now)
 		}
 	}

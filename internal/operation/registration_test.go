@@ -28,7 +28,7 @@ func TestRegisterCreatesInstance(t *testing.T) {
 	if diff := cmp.Diff(operation.Result{Instance: &want, Created: true, Changed: true}, result); diff != "" {
 		t.Errorf("result (-want +got):\n%s", diff)
 	}
-	if stored, err := s.Instance("payments", "p1"); err != nil || stored != result.Instance {
+	if stored, err := s.Instance("payments", "p1"); err != nil || !reflect.DeepEqual(stored, result.Instance) {
 		t.Errorf("the state has %v, %v; want the instance of the result", stored, err)
 	}
 	apply(t, s, sample.Report("http", registry.Healthy, "200 OK"))
@@ -256,7 +256,7 @@ func TestDeregisterReturnsLastVersion(t *testing.T) {
 	before := stateAfter(t, sample.Register(sample.Instance()))
 	old, _ := before.Instance("payments", "p1")
 	after, result := apply(t, before, operation.Deregister{Service: "payments", ID: "p1"})
-	if result.Instance != old || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
+	if !reflect.DeepEqual(result.Instance, old) || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
 		t.Errorf("got %+v, %d instances; want the last version and no instances", result, after.Len())
 	}
 	if _, result = apply(t, after, sample.Register(sample.Instance())); !result.Created || result.Instance.CreateIndex != 3 {
