@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/pause"
 )
 
-// callLeaderGone asks a voter to confirm that a leader is gone. The request is a [leaderTerm]. The voter answers with its
-// [logEnd] as soon as it agrees, and otherwise not at all.
+// callLeaderGone asks a voter to confirm that a leader is gone. The request is a [leaderTerm]. The voter sends a
+// [pollAnswer] as soon as it agrees or is in a later term, and otherwise none.
 const callLeaderGone = "leader-gone"
 
 const (
@@ -50,18 +50,19 @@ type leaderTerm struct {
 	Term   uint64 `json:"term"`
 }
 
-// logEnd is the last entry in the log of a voter.
-type logEnd struct {
-	Term  uint64 `json:"term"`
-	Index uint64 `json:"index"`
+// pollAnswer has the current term of a voter, and the last entry of its log.
+type pollAnswer struct {
+	Term      uint64 `json:"term"`
+	LastTerm  uint64 `json:"last_term"`
+	LastIndex uint64 `json:"last_index"`
 }
 
 func (e *fastElector) run(ctx context.Context) {
 	for {
 		select {
 		case <-e.port.RaftDisconnected():
-			if l := e.current(); l.Leader != "" && l.Leader != e.raft.id {
-				e.replace(ctx, l)
+			if l := e.currentLeader(); l.Leader != "" && l.Leader != e.raft.id && slices.Contains(e.directory.Voters(), e.raft.id) {
+				e.replaceIfGone(ctx, l)
 			}
 		case <-ctx.Done():
 			return
@@ -69,18 +70,21 @@ func (e *fastElector) run(ctx context.Context) {
 	}
 }
 
-func (e *fastElector) current() leaderTerm {
+func (e *fastElector) currentLeader() leaderTerm {
 	_, leader := e.raft.LeaderWithID()
 	return leaderTerm{string(leader), e.raft.CurrentTerm()}
 }
 
-// replace polls the voters until this node is a candidate, the leader has changed or is connected, or Raft's own timeout is due.
-func (e *fastElector) replace(ctx context.Context, l leaderTerm) {
+// replaceIfGone polls the voters until a majority answers, the leader has changed or is connected, or Raft's own timeout is due.
+func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(heartbeatTimeout))
 	defer cancel()
-	for e.current() == l && !e.port.HasRaftConnection(l.Leader) {
-		if e.poll(ctx, l) && e.current() == l {
-			e.becomeCandidate(l)
+	for e.currentLeader() == l && !e.port.HasRaftConnection(l.Leader) {
+		answers := e.poll(ctx, l)
+		if _, own := answers[e.raft.id]; own && len(answers) > len(e.raft.voters())/2 {
+			if chooseCandidate(answers, l.Term) == e.raft.id && e.currentLeader() == l {
+				e.becomeCandidate(l)
+			}
 			return
 		}
 		if !pause.For(ctx, probeInterval) {
@@ -89,40 +93,39 @@ func (e *fastElector) replace(ctx context.Context, l leaderTerm) {
 	}
 }
 
-// poll reports whether a majority of the voters finds the leader gone, and this node has the most recent log among them. The Raft
-// id decides between equal logs. The poll waits for all voters, so that they all choose the same candidate.
-func (e *fastElector) poll(ctx context.Context, l leaderTerm) bool {
+// poll returns the answers of the voters by Raft id. It waits for all of them, so that they all choose the same candidate.
+func (e *fastElector) poll(ctx context.Context, l leaderTerm) map[string]pollAnswer {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(pollTimeout))
 	defer cancel()
-	voters := e.directory.Voters()
-	quorum := len(voters)/2 + 1
-	if !slices.Contains(voters, e.raft.id) {
-		return false
-	}
-	followers := slices.DeleteFunc(voters, func(id string) bool { return id == l.Leader })
-	agreed := concurrent.AskAll(followers, func(id string) (end logEnd, err error) {
-		err = e.directory.callJSON(ctx, id, callLeaderGone, l, &end)
-		return end, err
+	followers := slices.DeleteFunc(e.directory.Voters(), func(id string) bool { return id == l.Leader })
+	return concurrent.AskAll(followers, func(id string) (answer pollAnswer, err error) {
+		err = e.directory.callJSON(ctx, id, callLeaderGone, l, &answer)
+		return answer, err
 	})
-	own, ok := agreed[e.raft.id]
-	for id, end := range agreed {
-		if cmp.Or(cmp.Compare(end.Term, own.Term), cmp.Compare(end.Index, own.Index), cmp.Compare(id, e.raft.id)) > 0 {
-			return false
+}
+
+// chooseCandidate returns the voter with the most recent log, and among those the one with the highest Raft id. It returns "" if
+// a voter is in a later term: an election has begun, and a second candidate would split the votes.
+func chooseCandidate(answers map[string]pollAnswer, term uint64) (candidate string) {
+	for id, a := range answers {
+		if a.Term > term {
+			return ""
+		}
+		best := answers[candidate]
+		if cmp.Or(cmp.Compare(a.LastTerm, best.LastTerm), cmp.Compare(a.LastIndex, best.LastIndex), cmp.Compare(id, candidate)) > 0 {
+			candidate = id
 		}
 	}
-	return ok && len(agreed) >= quorum
+	return candidate
 }
 
 func (e *fastElector) handleLeaderGone(ctx context.Context, l leaderTerm) ([]byte, error) {
-	for e.raft.CurrentTerm() == l.Term {
-		if e.isGone(ctx, l.Leader) {
-			return json.Marshal(logEnd{e.raft.lastTerm(), e.raft.LastIndex()})
-		}
+	for e.raft.CurrentTerm() <= l.Term && !e.isGone(ctx, l.Leader) {
 		if !pause.For(ctx, probeInterval) {
 			return nil, ctx.Err()
 		}
 	}
-	return nil, errors.New("this node is in another term")
+	return json.Marshal(pollAnswer{e.raft.CurrentTerm(), e.raft.lastTerm(), e.raft.LastIndex()})
 }
 
 // isGone reports whether the process that was the leader has ended. A closed port is not enough: a firewall may reject this node's

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
 // settledCluster starts a cluster whose nodes all have a vote and the same log.
@@ -32,6 +34,8 @@ func wantFastElection(t *testing.T, n *testNode, term uint64, within time.Durati
 	}
 }
 
+func byRaftID(a, b *testNode) int { return strings.Compare(a.RaftID(), b.RaftID()) }
+
 // forVoters runs a test with three and with five voters.
 func forVoters(t *testing.T, test func(t *testing.T, w *testNetwork, voters int)) {
 	t.Helper()
@@ -51,6 +55,43 @@ func TestStoppedLeaderIsReplacedAtOnce(t *testing.T) {
 		leader.stop()
 		wantFastElection(t, followers[0], term, pollTimeout/2)
 	})
+}
+
+// The other voters can poll again while the candidate's requests for votes are on their way.
+func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(5)
+		candidate := slices.MaxFunc(followers, byRaftID)
+		for _, n := range followers {
+			w.memory.SetQuality(candidate.host, n.host, simnet.Quality{Delay: 10 * time.Millisecond, Jitter: time.Millisecond})
+		}
+		term := leader.Term()
+		leader.stop()
+		wantFastElection(t, followers[0], term, heartbeatTimeout/2)
+		for _, n := range followers {
+			if lines := n.logs.lines("this node starts an election"); n != candidate && len(lines) > 0 {
+				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
+			}
+		}
+	})
+}
+
+func TestChooseCandidate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		a, b pollAnswer
+		want string
+	}{
+		"equal logs":             {pollAnswer{3, 3, 9}, pollAnswer{3, 3, 9}, "b"},
+		"a longer log":           {pollAnswer{3, 3, 10}, pollAnswer{3, 3, 9}, "a"},
+		"an entry of a new term": {pollAnswer{3, 3, 9}, pollAnswer{3, 2, 10}, "a"},
+		"an election has begun":  {pollAnswer{4, 3, 9}, pollAnswer{3, 3, 9}, ""},
+	} {
+		if got := chooseCandidate(map[string]pollAnswer{"a": c.a, "b": c.b}, 3); got != c.want {
+			t.Errorf("%s: the candidate is %q, want %q", name, got, c.want)
+		}
+	}
 }
 
 // The followers find an open port, at which another process answers.
@@ -76,7 +117,7 @@ func TestVoterWithTheMostRecentLogIsElectedAtOnce(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		_, leader, followers := w.settledCluster(3)
-		slices.SortFunc(followers, func(a, b *testNode) int { return strings.Compare(a.RaftID(), b.RaftID()) })
+		slices.SortFunc(followers, byRaftID)
 		ahead, behind := followers[0], followers[1] // With equal logs, the higher id would win.
 		w.block(leader.config.Name, behind.config.Name)
 		leader.commit("only on one follower")
@@ -143,7 +184,7 @@ func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
 		for _, n := range followers {
 			w.block(n.config.Name, leader.config.Name)
 		}
-		cutOff := slices.MaxFunc(followers, func(a, b *testNode) int { return strings.Compare(a.RaftID(), b.RaftID()) })
+		cutOff := slices.MaxFunc(followers, byRaftID)
 		w.block(leader.config.Name, cutOff.config.Name)
 		time.Sleep(5 * time.Second)
 		if !leader.IsLeader() || leader.Term() != term {
@@ -174,11 +215,18 @@ func TestReadReplicasDoNotCountInAPoll(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		w.rejecting = true
 		c, leader, followers := w.settledCluster(3)
-		replica := c.add("replica", func(c *Config) { c.NonVoter = true }).start()
-		c.waitForServers(c.nodes, c.serversWith(replica)...)
-		term := leader.Term()
-		w.disconnect(leader.config.Name, replica.config.Name)
-		w.disconnect(leader.config.Name, followers[0].config.Name)
+		term, voter := leader.Term(), followers[0]
+		var replicas []*testNode
+		for _, name := range []string{"r1", "r2"} {
+			replicas = append(replicas, c.add(name, func(c *Config) { c.NonVoter = true }).start())
+		}
+		c.waitForServers(c.nodes, c.serversWith(replicas...)...)
+		for _, n := range replicas {
+			w.disconnect(leader.config.Name, n.config.Name)
+		}
+		leader.commit("only on the voters") // So the voter that is cut off would be the candidate.
+		time.Sleep(time.Second)
+		w.disconnect(leader.config.Name, voter.config.Name)
 		time.Sleep(5 * time.Second)
 		for _, n := range c.nodes {
 			if n.Term() != term {

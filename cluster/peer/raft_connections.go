@@ -56,8 +56,8 @@ func (p *Port) handshake(conn net.Conn) {
 	p.raft.put(&stallConn{Conn: p.senders.add(parseProcess(from).RaftID, conn)})
 }
 
-// HasRaftConnection reports whether a node has an open Raft connection to this one. If it has none, Raft has handled all of its
-// messages: it closes a connection only between two messages.
+// HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a connection only between two
+// messages. So if there is none, Raft has handled all messages from that node.
 func (p *Port) HasRaftConnection(raftID string) bool {
 	p.senders.mu.Lock()
 	defer p.senders.mu.Unlock()
