@@ -29,7 +29,7 @@ const (
 type batcher struct {
 	send    func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
 	maxKeys int                                          // limits the keys of a batch with several commands
-	where   string                                       // the commands wait, for errors
+	where   string                                       // ends the errors about the queue, such as "on the leader"
 
 	mu       sync.Mutex
 	queue    []*proposal

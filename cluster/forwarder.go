@@ -13,8 +13,13 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// callPropose asks the leader to apply commands. The request is a [commandBatch], and the answer an [outcomeBatch].
-const callPropose = "propose-batch"
+const (
+	// callPropose asks the leader to apply a command. The request is its [Command.Data], and the answer its encoded result.
+	callPropose = "propose"
+
+	// callProposeBatch does so for several commands. The request is a [commandBatch], and the answer an [outcomeBatch].
+	callProposeBatch = "propose-batch"
+)
 
 // forwarder sends the commands of a follower to the leader, in batches. Each command has an outcome of its own.
 type forwarder struct {
@@ -43,13 +48,8 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	done := make(chan struct{})
 	f.calls.Go(func() {
 		defer close(done)
-		outcomes, err := f.call(ctx, to, batch)
-		for i, p := range batch {
-			if err != nil {
-				p.finish(nil, err)
-			} else {
-				p.finish(outcomes[i].decode(f.codec))
-			}
+		if len(batch) == 1 || !f.sendTogether(ctx, to, batch) {
+			f.sendEach(ctx, to, batch)
 		}
 	})
 	select {
@@ -58,24 +58,43 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	}
 }
 
-// call returns an outcome for each command, or one error for all.
-func (f *forwarder) call(ctx context.Context, to route, batch []*proposal) (outcomeBatch, error) {
+// sendTogether finishes the commands with one call. It returns false if the leader refuses this call, as older versions do.
+func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposal) bool {
 	commands := make(commandBatch, len(batch))
 	for i, p := range batch {
 		commands[i] = p.Data
 	}
-	answer, err := f.router.send(ctx, to, callPropose, codec.Append(nil, commands.fields))
-	if err != nil {
-		return nil, err
-	}
 	var outcomes outcomeBatch
-	if err := codec.Decode(answer, outcomes.fields); err != nil {
-		return nil, unreadableAnswer(err)
+	answer, err := f.router.send(ctx, to, callProposeBatch, codec.Append(nil, commands.fields))
+	switch {
+	case err == nil:
+		outcomes, err = decodeOutcomes(answer, len(batch))
+	case !errors.Is(err, fault.ErrNotLeader) && !fault.IsUnknown(err):
+		return false
 	}
-	if len(outcomes) != len(batch) {
-		return nil, unreadableAnswer(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), len(batch)))
+	for i, p := range batch {
+		if err != nil {
+			p.finish(nil, err)
+		} else {
+			p.finish(outcomes[i].decode(f.codec))
+		}
 	}
-	return outcomes, nil
+	return true
+}
+
+// sendEach finishes the commands with one call for each.
+func (f *forwarder) sendEach(ctx context.Context, to route, batch []*proposal) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for _, p := range batch {
+		calls.Go(func() {
+			if answer, err := f.router.send(ctx, to, callPropose, p.Data); err != nil {
+				p.finish(nil, err)
+			} else {
+				p.finish(outcome{result: answer}.decode(f.codec))
+			}
+		})
+	}
 }
 
 func unreadableAnswer(err error) error {
@@ -90,10 +109,19 @@ type forwardReceiver struct {
 	versions func() int // [contacts.supportedCommands]
 }
 
-func (r *forwardReceiver) handlePropose(ctx context.Context, request []byte) ([]byte, error) {
-	if !r.raft.isLeader() {
-		return nil, fault.ErrNotLeader
+func (r *forwardReceiver) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
+	c, err := r.check(data)
+	if err != nil {
+		return nil, err
 	}
+	result, err := r.batcher.propose(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return r.codec.EncodeResult(result), nil
+}
+
+func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte) ([]byte, error) {
 	var commands commandBatch
 	if err := codec.Decode(request, commands.fields); err != nil {
 		return nil, err
@@ -115,7 +143,11 @@ func (r *forwardReceiver) handlePropose(ctx context.Context, request []byte) ([]
 	return codec.Append(nil, outcomes.fields), nil
 }
 
+// check returns a command of another node, or why this node does not accept it.
 func (r *forwardReceiver) check(data []byte) (c Command, err error) {
+	if !r.raft.isLeader() {
+		return c, fault.ErrNotLeader
+	}
 	c.Data = data
 	if c.Keys, c.Version, err = r.codec.CheckCommand(data); err != nil {
 		return c, err
@@ -146,6 +178,16 @@ func (b *outcomeBatch) fields(c *codec.Coder) {
 		codec.Bytes(c, 2, "error", &o.err)
 		codec.Bool(c, 3, "not_leader", &o.notLeader)
 	})
+}
+
+func decodeOutcomes(answer []byte, want int) (outcomes outcomeBatch, err error) {
+	if err := codec.Decode(answer, outcomes.fields); err != nil {
+		return nil, unreadableAnswer(err)
+	}
+	if len(outcomes) != want {
+		return nil, unreadableAnswer(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), want))
+	}
+	return outcomes, nil
 }
 
 func encodeOutcome(c CommandCodec, result any, err error) outcome {

@@ -192,6 +192,7 @@ func (m *Member) setHandlers() {
 	m.Handle(callRole, m.membership.handleRole)
 	m.Handle(callProcess, m.admission.handleProcess)
 	m.Handle(callPropose, m.receiver.handlePropose)
+	m.Handle(callProposeBatch, m.receiver.handleProposeBatch)
 	m.Handle(callLeaderGone, peer.JSONHandler(m.elector.handleLeaderGone))
 	m.Handle(callFit, m.resigner.handleFit)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)
