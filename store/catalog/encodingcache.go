@@ -13,8 +13,8 @@ func (s *Service) Encoded(encode func(*Service) []byte) []byte {
 	return b
 }
 
-// Summary is like [Service.Encoded] for a small value, such as counts. The value should keep no texts of instances: each is a
-// part of a whole registration.
+// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The value should
+// keep no texts of instances: each is a part of a whole registration.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
 	summary, ok := s.summary.Load().(T)
 	if !ok {

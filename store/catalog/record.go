@@ -2,8 +2,9 @@ package catalog
 
 import (
 	"crypto/sha256"
-	"slices"
+	"runtime"
 	"strings"
+	"sync/atomic"
 	"weak"
 
 	"github.com/musterhq/muster/internal/codec"
@@ -41,44 +42,59 @@ func (r record) hash() codec.Hash {
 	return sha256.Sum256(append(make([]byte, 0, 512), r...))
 }
 
-// decodedInstances holds the instances of one version of a service, sorted by ID. It is immutable.
+// decodedInstances holds the instances of one version of a service, sorted by ID. Readers decode each when they first need it.
 type decodedInstances struct {
-	of        *tree[record]
-	records   []record
-	instances []*registry.Instance
+	of    *tree[record]
+	slots []instanceSlot
+}
+
+type instanceSlot struct {
+	id       string
+	record   record
+	instance atomic.Pointer[registry.Instance] // nil until it is decoded
 }
 
 // decodeAll yields the instances of the service, sorted by ID.
 //
-// After a complete loop, the service keeps them until the next garbage collection, and its next versions decode only those
-// that have changed. So a service that is read often is rarely decoded, and the others need no memory for it.
+// The service keeps them until the next garbage collection, and its next versions decode only those that have changed. So a
+// service that is read often is rarely decoded, and the others need no memory for it.
 func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
-	var known decodedInstances
-	if pointer := s.decoded.Load(); pointer != nil {
-		if kept := pointer.Value(); kept != nil {
-			known = *kept
+	decoded := s.decodedInstances()
+	defer runtime.KeepAlive(decoded) // Concurrent readers must find it.
+	for n := range decoded.slots {
+		slot := &decoded.slots[n]
+		if slot.instance.Load() == nil {
+			slot.instance.CompareAndSwap(nil, slot.record.decode())
 		}
-	}
-	if known.of == s.instances {
-		slices.Values(known.instances)(yield)
-		return
-	}
-	all := &decodedInstances{s.instances, make([]record, 0, s.len), make([]*registry.Instance, 0, s.len)}
-	n := 0
-	for id, r := range s.instances.Scan {
-		for n < len(known.instances) && known.instances[n].ID < id {
-			n++
-		}
-		var i *registry.Instance
-		if n < len(known.records) && known.records[n] == r {
-			i = known.instances[n]
-		} else {
-			i = r.decode()
-		}
-		if !yield(i) {
+		if !yield(slot.instance.Load()) {
 			return
 		}
-		all.records, all.instances = append(all.records, r), append(all.instances, i)
 	}
-	s.decoded.Store(new(weak.Make(all)))
+}
+
+// decodedInstances returns the slots of this version of the service, with the unchanged instances of an earlier one.
+func (s *Service) decodedInstances() *decodedInstances {
+	s.decoding.Lock()
+	defer s.decoding.Unlock()
+	var earlier []instanceSlot
+	if pointer := s.decoded.Load(); pointer != nil {
+		if kept := pointer.Value(); kept != nil && kept.of == s.instances {
+			return kept
+		} else if kept != nil {
+			earlier = kept.slots
+		}
+	}
+	decoded, n := &decodedInstances{s.instances, make([]instanceSlot, s.len)}, 0
+	for id, r := range s.instances.Scan {
+		slot := &decoded.slots[n]
+		slot.id, slot.record, n = id, r, n+1
+		for len(earlier) > 0 && earlier[0].id < id {
+			earlier = earlier[1:]
+		}
+		if len(earlier) > 0 && earlier[0].record == r {
+			slot.instance.Store(earlier[0].instance.Load())
+		}
+	}
+	s.decoded.Store(new(weak.Make(decoded)))
+	return decoded
 }

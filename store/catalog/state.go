@@ -3,6 +3,7 @@ package catalog
 import (
 	"fmt"
 	"iter"
+	"sync"
 	"sync/atomic"
 	"weak"
 
@@ -61,6 +62,7 @@ type Service struct {
 	instances *tree[record] // by ID
 
 	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this version or an earlier one
+	decoding  sync.Mutex                                     // held by readers while they replace decoded
 	summary   atomic.Value
 	encoded   atomic.Pointer[[]byte]
 	encodings encodings
