@@ -18,7 +18,7 @@ const (
 	maxHeartbeats = 2_500
 
 	// maxFirstRetry limits the first [heartbeatLoop.retryDelay] of long leases.
-	maxFirstRetry = 2500 * time.Millisecond
+	maxFirstRetry = 2 * time.Second
 
 	// Limits of [heartbeatLoop.timeout].
 	minLoopTimeout = 2 * time.Second
@@ -58,7 +58,7 @@ func (l *heartbeatLoop) timeout() time.Duration {
 // retryDelay returns the random delay after a round that all nodes have failed, given the number of such rounds before. It soon
 // reaches the usual interval, because all clients of the registry are in the same situation.
 func (l *heartbeatLoop) retryDelay(failures int) time.Duration {
-	first := min(l.interval()/2, maxFirstRetry)
+	first := min(l.interval()/4, maxFirstRetry)
 	return jitter(min(first<<min(failures, 16), l.interval()))
 }
 

@@ -48,8 +48,8 @@ func TestOutageCausesNoMoreHeartbeatsThanUsual(t *testing.T) {
 		})
 		time.Sleep(10 * beat)
 		f.set(func() {
-			if f.onRequest = nil; tries < 9 || tries > 12 {
-				t.Errorf("%d heartbeats in 10 intervals, want 9 to 12", tries)
+			if f.onRequest = nil; tries < 9 || tries > 13 {
+				t.Errorf("%d heartbeats in 10 intervals, want 9 to 13", tries)
 			}
 		})
 	})

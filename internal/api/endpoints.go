@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
 )
 
@@ -205,13 +206,16 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 // ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
-	for pause.For(ctx, delay) {
+	for refreshed := false; pause.For(ctx, delay); {
 		select {
 		case <-c.refresher.used:
 		case <-ctx.Done():
 			return
 		}
-		_ = RefreshEndpoints(ctx, c) // The next refresh tries again.
+		if refreshed = RefreshEndpoints(ctx, c) == nil || refreshed; !refreshed { // The client may know a single node so far.
+			concurrent.Notify(c.refresher.used)
+			concurrent.Notify(c.refresher.failed)
+		}
 		select {
 		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):
 			delay, afterFailure = 0, minRefreshDelay

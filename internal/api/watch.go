@@ -127,8 +127,9 @@ func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
 		if err := handle(e); err != nil {
 			return err
 		}
-		if e.ID != nil {
+		if e.ID != nil && w.failures > 0 {
 			w.failures = 0
+			concurrent.Notify(w.client.refresher.failed)
 		}
 		return w.checkAge(ctx, e)
 	})
