@@ -8,11 +8,12 @@ import (
 )
 
 // Checkpoints take turns with the log on the disk. A late checkpoint only makes the next start replay more of the log. So
-// the interval grows with the time that a checkpoint takes.
+// the interval grows with the time that a checkpoint takes. But bbolt holds all changes of a checkpoint in memory until it is
+// written, so a long interval needs much memory while many instances change.
 const (
-	checkpointInterval    = 5 * time.Second
+	checkpointInterval    = 2 * time.Second
 	maxCheckpointInterval = 30 * time.Second
-	checkpointPause       = 20 // times the duration of the last checkpoint
+	checkpointPause       = 5 // times the duration of the last checkpoint
 )
 
 // Checkpoint keeps the state on disk. Package store/checkpoint implements it.

@@ -37,13 +37,13 @@ func TestCheckpointIsWrittenAtIntervals(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		synctest.Wait()
-		if n := len(checkpoint.saved); n < 9 || n > 10 {
-			t.Errorf("saved %d times in fifty seconds; want 9 or 10", n)
+		if n := len(checkpoint.saved); n < 24 || n > 25 {
+			t.Errorf("saved %d times in fifty seconds; want 24 or 25", n)
 		}
 		time.Sleep(time.Hour) // of nothing
 		synctest.Wait()
-		if n := len(checkpoint.saved); n > 11 {
-			t.Errorf("saved %d times, most of them without a change; want at most 11", n)
+		if n := len(checkpoint.saved); n > 26 {
+			t.Errorf("saved %d times, most of them without a change; want at most 26", n)
 		}
 		index++
 		mustApply(t, m, entryOf(index, writeOf(registerOp("orders", "last", "1"))))
@@ -65,8 +65,8 @@ func TestSlowCheckpointDelaysTheNext(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		synctest.Wait()
-		if n := len(checkpoint.saved); n < 2 || n > 3 {
-			t.Errorf("saved %d times in a minute, a second each; want 2 or 3", n)
+		if n := len(checkpoint.saved); n < 9 || n > 10 {
+			t.Errorf("saved %d times in a minute, a second each; want 9 or 10", n)
 		}
 		stop()
 		if err := <-done; err != nil {

@@ -43,6 +43,11 @@ const (
 	minCompactSize = 64 << 20
 	compactRatio   = 4
 
+	// mappedSize is the address space that is reserved for a file. Each time bbolt maps more, it copies all changes of the
+	// transaction. growthStep is by how much the file grows ahead of its content.
+	mappedSize = 1 << 30
+	growthStep = 32 << 10
+
 	compactSuffix = ".new" // of the compacted file, until it replaces the old one
 
 	// firstWrite is the ID of the first transaction in a bbolt file that can write something.
@@ -83,7 +88,10 @@ func Open(path string) (*File, error) {
 
 func (c *File) open(path string) error {
 	return withRecover(func() (err error) {
-		c.db, err = bbolt.Open(path, 0o600, &bbolt.Options{OpenFile: c.file.Open, FreelistType: bbolt.FreelistMapType})
+		options := &bbolt.Options{OpenFile: c.file.Open, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mappedSize}
+		if c.db, err = bbolt.Open(path, 0o600, options); err == nil {
+			c.db.AllocSize = growthStep
+		}
 		return err
 	})
 }
@@ -185,7 +193,8 @@ func (c *File) save(s store.State) error {
 }
 
 // unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long as it
-// has room. Errors are ignored, because they only leave the pages where they are.
+// has room. The mapping is shared and read-only, so no data is lost. Errors are ignored,
+// because they only leave the pages where they are.
 func (c *File) unmapPages() {
 	_ = c.db.View(func(tx *bbolt.Tx) error {
 		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.db.Info().Data, uintptr(tx.Size()), syscall.MADV_DONTNEED)
