@@ -23,13 +23,13 @@ type View struct {
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not
 // change the tags and zones in the result.
 func (v View) Summaries(query registry.Query) []api.ServiceSummary {
-	query.Status = ""
-	all := query.IsZero()
+	query.Status = "" // The status does not count as a condition.
+	unfiltered := query.IsZero()
 	query.Status = registry.StatusAny
 	summaries := []api.ServiceSummary{}
 	for s := range v.Services() {
 		var summary api.ServiceSummary
-		if all {
+		if unfiltered {
 			summary = catalog.Summary(s, func(s *catalog.Service) api.ServiceSummary { return summarize(s, query) })
 		} else {
 			summary = summarize(s, query)

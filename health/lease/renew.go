@@ -40,9 +40,9 @@ type Heartbeat struct {
 	RegistrationID string // of the sending process; may be empty
 	Digest         string // of the document that the process has registered; may be empty
 
-	Outcome Outcome
-	Matches bool                // the lease was renewed, and Digest is empty or that of its instance
-	Lease   operation.LeaseName // set if the lease has expired
+	Outcome  Outcome
+	UpToDate bool                // the lease was renewed, and Digest is empty or that of its instance
+	Lease    operation.LeaseName // set if the lease has expired
 }
 
 // Revival returns the operation that revives an expired lease. The node is the one that received the heartbeat.
@@ -77,7 +77,7 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 			h.Outcome, h.Lease = Expired, lease.name()
 			l.setProposed(lease)
 		default:
-			h.Outcome, h.Matches = Renewed, h.Digest == "" || h.Digest == string(lease.instance.digest[:])
+			h.Outcome, h.UpToDate = Renewed, h.Digest == "" || h.Digest == string(lease.instance.digest[:])
 			lease.restart(l.term, now, via)
 		}
 	}
@@ -153,7 +153,7 @@ func resultOf(state *catalog.State, h Heartbeat) result {
 	if outcome == Expired || outcome == Pending {
 		return undecided
 	}
-	if h.Matches {
+	if h.UpToDate {
 		return renewed
 	}
 	i, err := state.Instance(h.Service, h.ID)
