@@ -29,7 +29,7 @@ const (
 
 	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's default of
 	// 100%, a large node needs too much memory, and a small one collects too often.
-	minGCPercent  = 50
+	minGCPercent  = 35
 	minHeapGrowth = 16 << 20
 
 	memoryInterval = time.Second // between two measurements
@@ -66,10 +66,11 @@ func usedMemory() uint64 {
 // GOGC takes precedence.
 func (m *memoryMonitor) start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
-		for pause.For(ctx, memoryInterval) {
+		for percent := 0; pause.For(ctx, memoryInterval); {
 			m.update()
-			if os.Getenv("GOGC") == "" {
-				debug.SetGCPercent(gcPercent(m.used(), m.limit))
+			if next := gcPercent(m.used(), m.limit); next != percent && os.Getenv("GOGC") == "" {
+				percent = next
+				debug.SetGCPercent(percent) // It stops all goroutines for a moment.
 			}
 		}
 	})
