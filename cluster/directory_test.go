@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -31,6 +32,18 @@ func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
 			if err := n.machine.WaitForIndex(testContext(t), c.commit("after "+n.config.Name)); err != nil {
 				t.Errorf("%s: %v", n.config.Name, err)
 			}
+		}
+	})
+}
+
+func TestNodeURLsIncludeReadReplicas(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		replica := c.add("replica", func(c *Config) { c.NonVoter, c.AdvertiseHTTP = true, "127.0.0.1:2" }).start()
+		c.waitForServers(c.nodes, c.serversWith(replica)...)
+		if got, want := c.nodes[0].NodeURLs(), []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}; !slices.Equal(got, want) {
+			t.Errorf("the URLs are %q, want %q", got, want)
 		}
 	})
 }

@@ -23,6 +23,7 @@ func TestClusterAndSelf(t *testing.T) {
 	if cluster.ID != "01CLUSTER" || cluster.CommitIndex != 1 || cluster.Nodes == nil {
 		t.Errorf("got %+v; want cluster 01CLUSTER at index 1 with its nodes", cluster)
 	}
+	f.get("/v1/cluster?addresses=true").wantStatus(200).wantBody(`{"id":"01CLUSTER","nodes":[{"http":"` + cluster.Nodes[0].HTTP + `"}]}`)
 	f.node.clusterErr = fault.ErrTimeout
 	if got := decode[api.Self](f.get("/v1/cluster/self").wantStatus(200)); got.ID != "n1" || got.AppliedIndex != 1 {
 		t.Errorf("got %+v; want n1 at index 1", got)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -294,4 +295,31 @@ func TestFaultsExpireOnlyStoppedInstances(t *testing.T) {
 		inject(follower.Block, outage, follower.Unblock)
 	}
 	l.stopAndVerify()
+}
+
+// The new leader comes long before the agents have found another node. The test above has no such elections, because its proxies
+// keep the ports of a killed node open.
+func TestFastElectionsExpireOnlyStoppedInstances(t *testing.T) {
+	const leases = 300
+	kills := min(trials(t, 2), 30)
+	c := testcluster.StartProcesses(t, 3)
+	l := startLeases(t, c, leases, 0)
+	for range kills {
+		leader := c.Leader()
+		l.stopHeartbeats(leases / kills / 2)
+		l.recordFault()
+		leader.Kill()
+		leader.Start()
+		c.AwaitReady()
+		l.recordFault()
+		time.Sleep(leaseTTL + expiryDelay)
+	}
+	l.stopAndVerify()
+	fast := 0
+	for _, p := range c.Nodes {
+		fast += strings.Count(p.Log(), "a majority finds that the leader has stopped")
+	}
+	if t.Logf("%d kills, %d fast elections", kills, fast); fast == 0 {
+		t.Error("no election began before Raft's timeout, want some")
+	}
 }
