@@ -21,23 +21,23 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// snapshotFlag makes a node check the threshold every second instead of every two minutes. The writes need more than 30 s for so
-// many log entries. That is the longest time between two checkpoints, whose cost belongs to the writes.
-const snapshotFlag = "--snapshot-threshold=24000"
+// snapshotFlag has the default threshold. Setting it makes a node check it every second instead of every two minutes.
+const snapshotFlag = "--snapshot-threshold=8192"
 
 // growth has the results for one size of the registry.
 type growth struct {
-	instances                          int
-	heartbeat, fewServices, anyService result
-	write, writeDuringSnapshots        result
-	memoryFilled, memoryUsed           float64 // in MiB
-	fill, restart                      time.Duration
-	snapshots, checkpoints, elections  int
-	earlyCheckpoints                   int // before the first snapshot
+	instances                            int
+	heartbeat, discovery, firstDiscovery result
+	write, writeDuringSnapshots          result
+	memoryFilled, memoryUsed             float64 // in MiB
+	fill, restart                        time.Duration
+	snapshots, checkpoints, elections    int
+	earlyCheckpoints                     int // before the first snapshot
 	failures
 }
 
-// measureGrowth fills an empty cluster of Muster. Heartbeats and discoveries run for d each.
+// measureGrowth fills an empty cluster of Muster. Heartbeats run for d. Discoveries run twice as long, so that their time includes
+// garbage collections of a large heap.
 func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Duration) (g growth, err error) {
 	g.instances = instances
 	firstTerm, err := term(ctx, c)
@@ -66,17 +66,19 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 		_, _, err := node.(musterConnection).call(ctx, http.MethodPost, musterPath(instance{number: rand.IntN(instances)})+"/heartbeat", "")
 		return err
 	}, d)
-	discoverAmong := func(instances int) operation {
-		return func(ctx context.Context, node connection, _ int) error {
-			return checkDiscovery(ctx, node, instance{number: rand.IntN(instances)}.service(), local, serviceSize)
-		}
+	const services = 100
+	discover := func(ctx context.Context, node connection, n int) error {
+		return checkDiscovery(ctx, node, instance{number: n * serviceSize % instances}.service(), local, serviceSize)
 	}
-	g.fewServices = l.runFor(ctx, discoverAmong(min(instances, 100*serviceSize)), d)
-	g.anyService = l.runFor(ctx, discoverAmong(instances), d)
+	l.started.Store(0)
+	g.firstDiscovery = l.run(ctx, discover, func(n int) bool { return n >= min(services, instances/serviceSize) })
+	g.discovery = l.runFor(ctx, func(ctx context.Context, node connection, _ int) error {
+		return discover(ctx, node, rand.IntN(services))
+	}, 2*d)
 
 	log.Printf("%d instances: writes", instances)
 	g.measureWrites(ctx, l)
-	for _, r := range []result{g.heartbeat, g.fewServices, g.anyService, g.write, g.writeDuringSnapshots} {
+	for _, r := range []result{g.heartbeat, g.discovery, g.firstDiscovery, g.write, g.writeDuringSnapshots} {
 		g.add(r.failures)
 	}
 	if g.memoryUsed, err = c.memory(); err != nil {
@@ -272,8 +274,8 @@ func growthTable(sizes []growth) string {
 	}
 	measured("CPU of a write", cpu.unit, func(g growth) float64 { return g.write.cpu })
 	measured("CPU of a heartbeat", cpu.unit, func(g growth) float64 { return g.heartbeat.cpu })
-	measured("CPU of a discovery, among 100 services", cpu.unit, func(g growth) float64 { return g.fewServices.cpu })
-	measured("CPU of a discovery, of any service", cpu.unit, func(g growth) float64 { return g.anyService.cpu })
+	measured("CPU of a discovery", cpu.unit, func(g growth) float64 { return g.discovery.cpu })
+	measured("CPU of the first discovery of a service", cpu.unit, func(g growth) float64 { return g.firstDiscovery.cpu })
 	measured("p99 of a write", p99.unit, func(g growth) float64 { return g.write.p99 })
 	measured("p99 of a write during snapshots", p99.unit, func(g growth) float64 { return g.writeDuringSnapshots.p99 })
 	measured("memory after filling", memory.unit, func(g growth) float64 { return g.memoryFilled })

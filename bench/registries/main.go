@@ -43,7 +43,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.IntVar(&o.kills, "kills", 3, "killed leaders in each round")
 	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "time of each load")
-	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats and discoveries run for four times -duration")
+	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for four times -duration")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.StringVar(&o.docs, "docs", "", "folder for the page; by default docs, unless a flag limits or changes the measurements")
 	flag.Parse()

@@ -32,6 +32,10 @@ const (
 	minGCPercent  = 35
 	minHeapGrowth = 16 << 20
 
+	// A heap of more than largeHeap bytes may grow by all that exceeds this size. It does not fit into the caches of the processor,
+	// so collecting it costs several times as much for each byte.
+	largeHeap = 128 << 20
+
 	memoryInterval = time.Second // between two measurements
 )
 
@@ -80,7 +84,8 @@ func (m *memoryMonitor) start() (stop func()) {
 // minHeapGrowth, because the pages of its program need the room.
 func gcPercent(used, limit uint64) int {
 	const smallestHeap = 4 << 20 // The Go runtime treats a smaller heap as one of this size.
-	return max(minGCPercent, int(100*min(minHeapGrowth, limit/8)/max(used, smallestHeap)))
+	growth := max(min(minHeapGrowth, limit/8), used-min(used, largeHeap))
+	return max(minGCPercent, int(100*growth/max(used, smallestHeap)))
 }
 
 func (m *memoryMonitor) update() {

@@ -31,7 +31,7 @@ func TestServerLimitsItsMemory(t *testing.T) {
 }
 
 func TestHeapGrowsByHalfOr16MiB(t *testing.T) {
-	for mebibytes, want := range map[uint64]int{0: 400, 4: 400, 16: 100, 32: 50, 1000: 35} {
+	for mebibytes, want := range map[uint64]int{0: 400, 4: 400, 16: 100, 32: 50, 100: 35, 256: 50, 1024: 87} {
 		if got := gcPercent(mebibytes<<20, 4<<30); got != want {
 			t.Errorf("a heap of %d MiB may grow by %d%%, want %d%%", mebibytes, got, want)
 		}
