@@ -48,8 +48,14 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	done := make(chan struct{})
 	f.calls.Go(func() {
 		defer close(done)
-		if len(batch) == 1 || !f.sendTogether(ctx, to, batch) {
-			f.sendEach(ctx, to, batch)
+		if len(batch) == 1 {
+			f.sendOne(ctx, to, batch[0])
+		} else if !f.sendTogether(ctx, to, batch) {
+			var each sync.WaitGroup
+			for _, p := range batch {
+				each.Go(func() { f.sendOne(ctx, to, p) })
+			}
+			each.Wait()
 		}
 	})
 	select {
@@ -82,19 +88,14 @@ func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposa
 	return true
 }
 
-// sendEach finishes the commands with one call for each.
-func (f *forwarder) sendEach(ctx context.Context, to route, batch []*proposal) {
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	for _, p := range batch {
-		calls.Go(func() {
-			if answer, err := f.router.send(ctx, to, callPropose, p.Data); err != nil {
-				p.finish(nil, err)
-			} else {
-				p.finish(outcome{result: answer}.decode(f.codec))
-			}
-		})
+// sendOne finishes a command with a call of its own.
+func (f *forwarder) sendOne(ctx context.Context, to route, p *proposal) {
+	answer, err := f.router.send(ctx, to, callPropose, p.Data)
+	if err != nil {
+		p.finish(nil, err)
+		return
 	}
+	p.finish(outcome{result: answer}.decode(f.codec))
 }
 
 func unreadableAnswer(err error) error {

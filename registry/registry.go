@@ -42,15 +42,10 @@ func newVersion[T any]() *version[T] {
 	return &version[T]{Map: btree.NewMap[string, T](treeDegree), next: newChange()}
 }
 
-// put gives a copy of a version its own tree, in which a key has a value or is removed.
-func (v *version[T]) put(key string, value T, keep bool) {
+// cloneTree gives a copy of a version its own tree, so that it can be changed.
+func (v *version[T]) cloneTree() {
 	header := *v.Map // Copy writes to its receiver, which readers use.
 	v.Map = header.Copy()
-	if keep {
-		v.Set(key, value)
-	} else {
-		v.Delete(key)
-	}
 }
 
 // get returns the value of a key, or nil.
@@ -203,8 +198,18 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 		defer services.added.announce()
 		services.added = newChange()
 	}
-	service.put(id, next, next != nil)
-	services.put(name, &service, service.Len() > 0)
+	service.cloneTree()
+	services.cloneTree()
+	if next != nil {
+		service.Set(id, next)
+	} else {
+		service.Delete(id)
+	}
+	if service.Len() > 0 {
+		services.Set(name, &service)
+	} else {
+		services.Delete(name)
+	}
 	r.services.Store(&services)
 	return nil
 }

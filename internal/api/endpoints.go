@@ -212,7 +212,10 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		case <-ctx.Done():
 			return
 		}
-		if refreshed = RefreshEndpoints(ctx, c) == nil || refreshed; !refreshed { // The client may know a single node so far.
+		if RefreshEndpoints(ctx, c) == nil {
+			refreshed = true
+		}
+		if !refreshed { // Try again soon, because the client may know only one node.
 			concurrent.Notify(c.refresher.used)
 			concurrent.Notify(c.refresher.failed)
 		}

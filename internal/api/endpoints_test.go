@@ -178,6 +178,29 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 	})
 }
 
+func TestFirstRefreshIsRepeatedSoonUntilItSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		up := time.Now().Add(time.Second)
+		c, err := NewWith(Options{Addresses: []string{"n1"}, Transport: responder(func(*http.Request) *http.Response {
+			if time.Now().Before(up) {
+				return &http.Response{StatusCode: http.StatusBadGateway, Body: http.NoBody}
+			}
+			answer := `{"id": "C1", "nodes": [{"http": "http://n2"}]}`
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(answer))}
+		})})
+		if err != nil {
+			t.Fatal(err)
+		}
+		concurrent.Notify(c.refresher.used)
+		ctx, cancel := context.WithTimeout(t.Context(), refreshInterval/3)
+		defer cancel()
+		KeepEndpointsFresh(ctx, c)
+		if n := c.endpoints.count(); n != 2 {
+			t.Errorf("%d nodes are known, want 2", n)
+		}
+	})
+}
+
 // While the registry is down, the refreshes of all clients would add to the calls that overload it when it returns.
 func TestOnlyAFailureThatAnotherNodeCoversRefreshesEndpoints(t *testing.T) {
 	for down, want := range map[string]int{"": 0, "n1": 1, "n1 n2": 0} {
