@@ -55,8 +55,8 @@ func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
 }
 
-// retryDelay returns the random delay after a round that all nodes have failed, given the number of such rounds before. It soon
-// reaches the usual interval, because all clients of the registry are in the same situation.
+// retryDelay returns the random delay after a failed round, given the number of failed rounds before. The delay soon
+// reaches the usual interval, because in an outage all clients of the registry retry at the same time.
 func (l *heartbeatLoop) retryDelay(failures int) time.Duration {
 	first := min(l.interval()/4, maxFirstRetry)
 	return jitter(min(first<<min(failures, 16), l.interval()))

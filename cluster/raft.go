@@ -235,7 +235,7 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 	if err := errors.Join(raftErr, logErr); err != nil {
 		return fmt.Errorf("export the metrics of Raft: %w", err)
 	}
-	// Raft times some twenty steps of each entry, and a summary is expensive. The times of a commit, of a write to the disk and of
+	// Raft times many steps of each entry, and a summary is expensive. The times of a commit, of a write to the disk and of
 	// the replication to each follower remain.
 	_, raftErr = metrics.NewGlobal(&metrics.Config{
 		ServiceName: "muster", TimerGranularity: time.Millisecond, FilterDefault: true, BlockedPrefixes: []string{

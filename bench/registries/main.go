@@ -57,7 +57,7 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	signal.Ignore(syscall.SIGPIPE) // The data must be removed even if nobody reads the output.
+	signal.Ignore(syscall.SIGPIPE) // A closed output pipe must not end the program before it removes its data.
 	log.SetFlags(log.Ltime)
 	if err := run(ctx, o); err != nil {
 		log.Fatal(err)

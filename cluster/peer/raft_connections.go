@@ -149,7 +149,8 @@ type raftStreamLayer struct {
 	parse func(raft.ServerAddress) Address
 }
 
-// OwnRaft is the address at which a node reaches its own Raft, without the network. It may not reach the address that it advertises.
+// OwnRaft is the address at which a node reaches its own Raft, without the network. Behind NAT, a node can't always connect to
+// the address that it advertises.
 const OwnRaft raft.ServerAddress = "self"
 
 // Dial connects to the Raft of a node.

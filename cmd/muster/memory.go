@@ -32,8 +32,8 @@ const (
 	minGCPercent  = 35
 	minHeapGrowth = 16 << 20
 
-	// A heap of more than largeHeap bytes may grow by all that exceeds this size. It does not fit into the caches of the processor,
-	// so collecting it costs several times as much for each byte.
+	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large heap costs several times as much
+	// for each byte.
 	largeHeap = 128 << 20
 
 	memoryInterval = time.Second // between two measurements

@@ -200,8 +200,8 @@ type NodeAddress struct {
 	HTTP string `json:"http"` // base URL; empty if it is unknown
 }
 
-// getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because nobody waits
-// for the answer.
+// getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because the call
+// runs in the background.
 func getAddresses() Call[ClusterAddresses] {
 	query := url.Values{ParamAddresses: {"true"}}
 	return Call[ClusterAddresses]{request{method: http.MethodGet, path: PathCluster, query: query, timeout: localTimeout}}

@@ -123,7 +123,8 @@ func tryNodes[T any](
 	}
 	if last.err == nil {
 		c.latencyOf(call).Store(int64(time.Since(last.start)))
-		if len(attempts) > 1 { // While all nodes fail, the refreshes of all clients would only delay the return of the registry.
+		// A node has failed and another one has answered. If all nodes fail, the refreshes of all clients would overload them.
+		if len(attempts) > 1 {
 			concurrent.Notify(c.refresher.failed)
 		}
 		return last.result, nil
