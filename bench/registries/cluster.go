@@ -25,6 +25,7 @@ type cluster struct {
 	hosts     []string
 	processes map[string]*exec.Cmd // by host
 	used      int                  // instances with lower numbers may be registered
+	readable  *instance            // the first instance of the services that discoveries read; nil until they are registered
 }
 
 // withCluster starts a cluster, calls use when it is ready, and removes its processes and data.
@@ -35,8 +36,9 @@ func withCluster(ctx context.Context, s *system, use func(*cluster) error) error
 	}
 	defer os.RemoveAll(dir)
 	c := &cluster{system: s, dir: dir, processes: map[string]*exec.Cmd{}}
-	network := fmt.Sprintf("127.%d.%d.", 100+rand.IntN(100), rand.IntN(256)) // so that two runs can share a machine
-	c.hosts = []string{network + "1", network + "2", network + "3"}
+	for range 3 { // The addresses are random, so that clusters can share a machine.
+		c.hosts = append(c.hosts, fmt.Sprintf("127.%d.%d.%d", 100+rand.IntN(100), rand.IntN(256), 1+rand.IntN(254)))
+	}
 	for _, host := range c.hosts {
 		if err := c.start(host); err != nil {
 			return err
@@ -48,6 +50,16 @@ func withCluster(ctx context.Context, s *system, use func(*cluster) error) error
 		return fmt.Errorf("%s is not ready: %w; the end of a node's log:\n%s", s.name, err, log[max(0, len(log)-1000):])
 	}
 	return use(c)
+}
+
+// withClusters is like withCluster for several systems at once.
+func withClusters(ctx context.Context, systems []*system, use func([]*cluster) error) error {
+	if len(systems) == 0 {
+		return use(nil)
+	}
+	return withCluster(ctx, systems[0], func(first *cluster) error {
+		return withClusters(ctx, systems[1:], func(others []*cluster) error { return use(append(others, first)) })
+	})
 }
 
 func (c *cluster) dataDir(host string) string { return filepath.Join(c.dir, host) }

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"log"
+	"math/rand/v2"
 	"slices"
 	"time"
 )
@@ -11,53 +14,57 @@ import (
 type comparison struct {
 	systems []*system
 	rows    []row
-	results map[cell][]result // one for each round
-	failed  map[cell]failures // of all rounds
+	results map[cell][]result // one for each turn, in the same order for all systems
+	failed  map[cell]failures // of all turns
 }
 
 // cell has the names of a row and a system.
 type cell struct{ row, system string }
 
-// compare runs one cluster at a time, because an idle cluster needs the processor too. Each round begins with another system.
-func compare(ctx context.Context, systems []*system, groups []group, rounds int) *comparison {
+// compare starts a new cluster of each system for each round of a group.
+func compare(ctx context.Context, systems []*system, groups []group, rounds int) (*comparison, error) {
 	c := &comparison{systems: systems, results: map[cell][]result{}, failed: map[cell]failures{}}
 	for _, g := range groups {
 		c.rows = append(c.rows, g.rows...)
+		needed := slices.DeleteFunc(slices.Clone(systems), func(s *system) bool { return !slices.ContainsFunc(g.rows, s.supports) })
 		for round := range rounds {
 			if g.once && round > 0 {
 				break
 			}
-			for n := range systems {
-				c.measure(ctx, systems[(round+n)%len(systems)], g.rows)
+			err := withClusters(ctx, needed, func(clusters []*cluster) error {
+				for _, r := range g.rows {
+					if err := c.measure(ctx, r, clusters); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+			if err != nil {
+				return nil, err
 			}
 		}
 	}
-	return c
+	return c, nil
 }
 
-// measure continues with a new cluster after a row has failed.
-func (c *comparison) measure(ctx context.Context, s *system, rows []row) {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return s.lacks[r.needs] != "" })
-	for len(rows) > 0 && ctx.Err() == nil {
-		err := withCluster(ctx, s, func(nodes *cluster) error {
-			for ; len(rows) > 0; rows = rows[1:] {
-				began := time.Now()
-				r, err := rows[0].measure(ctx, nodes)
-				if err != nil {
-					return err
-				}
-				c.record(cell{rows[0].name, s.name}, r)
-				log.Printf("%-8s %-42s %12s  %d errors  (%.1f s)",
-					s.name, rows[0].name, rows[0].figure.format(rows[0].figure.of(r)), r.count, time.Since(began).Seconds())
+// measure lets the clusters take turns, in a random order. The speed of a shared machine can double within a minute, so only
+// results that are close in time can be compared.
+func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) error {
+	began := time.Now()
+	for range r.turns {
+		for _, n := range rand.Perm(len(clusters)) {
+			if !clusters[n].supports(r) {
+				continue
 			}
-			return nil
-		})
-		if err != nil {
-			log.Printf("%-8s %s: %v", s.name, rows[0].name, err)
-			c.record(cell{rows[0].name, s.name}, result{failures: failures{1, err}})
-			rows = rows[1:]
+			result, err := r.measure(ctx, clusters[n])
+			if err := cmp.Or(ctx.Err(), err); err != nil {
+				return fmt.Errorf("%s, %s: %w", clusters[n].name, r.name, err)
+			}
+			c.record(cell{r.name, clusters[n].name}, result)
 		}
 	}
+	log.Printf("%s: %.1f s", r.name, time.Since(began).Seconds())
+	return nil
 }
 
 func (c *comparison) record(at cell, r result) {
@@ -66,7 +73,7 @@ func (c *comparison) record(at cell, r result) {
 	c.failed[at] = r.failures
 }
 
-// values returns a figure of all rounds that have it.
+// values returns a figure of all turns that have it.
 func (c *comparison) values(at cell, f figure) (values []float64) {
 	for _, r := range c.results[at] {
 		if v := f.of(r); v > 0 {
@@ -82,4 +89,15 @@ func (c *comparison) median(at cell, f figure) float64 {
 		return median(values)
 	}
 	return 0
+}
+
+// ratios divides a figure of one system by that of another, for each turn in which both have it.
+func (c *comparison) ratios(row, dividend, divisor string, f figure) (ratios []float64) {
+	a, b := c.results[cell{row, dividend}], c.results[cell{row, divisor}]
+	for turn := range min(len(a), len(b)) {
+		if x, y := f.of(a[turn]), f.of(b[turn]); x > 0 && y > 0 {
+			ratios = append(ratios, x/y)
+		}
+	}
+	return ratios
 }

@@ -5,7 +5,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -30,7 +29,7 @@ type options struct {
 	growth              bool
 	sizes               string
 	rows, systems       string
-	rounds, kills       int
+	rounds              int
 	duration            time.Duration
 }
 
@@ -41,9 +40,8 @@ func main() {
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
 	flag.StringVar(&o.systems, "systems", "", "regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
-	flag.IntVar(&o.kills, "kills", 3, "killed leaders in each round")
-	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "time of each load")
-	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for four times -duration")
+	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each turn")
+	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.StringVar(&o.docs, "docs", "", "folder for the page; by default docs, unless a flag limits or changes the measurements")
 	flag.Parse()
@@ -77,7 +75,7 @@ func run(ctx context.Context, o options) error {
 
 func runGrowth(ctx context.Context, o options) error {
 	muster := musterSystem("Muster", filepath.Join(o.bin, "muster"), snapshotFlag)
-	began, d := time.Now(), 4*o.duration
+	began, d := time.Now(), 24*o.duration
 	var sizes []growth
 	var failed failures
 	for text := range strings.SplitSeq(o.sizes, ",") {
@@ -110,18 +108,21 @@ func runComparison(ctx context.Context, o options) error {
 		return err
 	}
 	began := time.Now()
-	c := compare(ctx, systems, groups, o.rounds)
+	c, err := compare(ctx, systems, groups, o.rounds)
+	if err != nil {
+		return err
+	}
 	page := map[string]any{
 		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
-		"Rounds": o.rounds, "Kills": o.kills, "Duration": o.duration,
+		"Rounds": o.rounds, "Kills": kills, "Loads": loads, "Duration": o.duration,
 	}
 	fmt.Print(page["Conditions"], "\n", page["Details"], "\n", page["Summary"])
 	var failed failures
 	for _, f := range c.failed {
 		failed.add(f)
 	}
-	if o.docs == "" || ctx.Err() != nil {
-		return cmp.Or(ctx.Err(), failed.first)
+	if o.docs == "" {
+		return failed.first
 	}
 	return errors.Join(failed.first, writePage(o.docs, "benchmarks.md", page),
 		os.WriteFile(filepath.Join(o.docs, "benchmarks.svg"), []byte(c.chart()), 0o644))
@@ -145,7 +146,7 @@ func choose(o options) ([]*system, []group, error) {
 	}, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })
 
 	var selected []group
-	for _, g := range groups(o.duration, o.kills) {
+	for _, g := range groups(o.duration) {
 		if g.rows = slices.DeleteFunc(g.rows, func(r row) bool { return !rowPattern.MatchString(r.name) }); len(g.rows) > 0 {
 			selected = append(selected, g)
 		}

@@ -66,6 +66,22 @@ func ratio(a, b float64) string {
 	return fmt.Sprintf("%.2f", a/b)
 }
 
+// typical returns the median of ratios, or nothing if there are none.
+func typical(ratios []float64) string {
+	if len(ratios) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%.2f", median(ratios))
+}
+
+// quartiles returns the range of the middle half of ratios, or nothing if there are too few.
+func quartiles(ratios []float64) string {
+	if len(ratios) < 2 {
+		return ""
+	}
+	return fmt.Sprintf("%.2f to %.2f", percentile(ratios, 25), percentile(ratios, 75))
+}
+
 // table returns Markdown with aligned columns, which is readable in a terminal too. The first line is the heading.
 func table(lines [][]string) string {
 	var text strings.Builder
@@ -88,14 +104,11 @@ func (c *comparison) summary() string {
 	}
 	for _, r := range c.rows {
 		line := []string{r.name, r.figure.name}
-		var values []float64
 		for _, s := range c.systems {
-			at := cell{r.name, s.name}
-			values = append(values, c.median(at, r.figure))
 			line = append(line, c.label(r, s))
 		}
-		for _, v := range values[1:] {
-			line = append(line, ratio(values[0], v))
+		for _, s := range c.systems[1:] {
+			line = append(line, typical(c.ratios(r.name, c.systems[0].name, s.name, r.figure)))
 		}
 		lines = append(lines, line)
 	}
@@ -114,7 +127,8 @@ func (c *comparison) label(r row, s *system) string {
 
 // details returns a line for each row and system, then the errors, and the reasons for empty cells.
 func (c *comparison) details() string {
-	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU ÷ etcd", "lowest and highest round", "errors"}}
+	first := c.systems[0].name
+	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU: " + first + " ÷ system", "quartiles of the ratio", "errors"}}
 	var notes []string
 	for _, r := range c.rows {
 		for _, s := range c.systems {
@@ -125,16 +139,18 @@ func (c *comparison) details() string {
 			if err := c.failed[at].first; err != nil {
 				notes = append(notes, fmt.Sprintf("- An error of %s in %q: %q\n", s.name, r.name, err))
 			}
-			rounds := c.values(at, r.figure)
-			if len(rounds) == 0 || r.figure.name == memory.name {
+			if len(c.values(at, r.figure)) == 0 || r.figure.name == memory.name {
 				continue
 			}
 			line := []string{r.name, s.name}
 			for _, f := range []figure{rate, p50, p99, cpu} {
 				line = append(line, f.format(c.median(at, f)))
 			}
-			lines = append(lines, append(line, ratio(c.median(at, cpu), c.median(cell{r.name, "etcd"}, cpu)),
-				r.figure.format(slices.Min(rounds))+" to "+r.figure.format(slices.Max(rounds)), fmt.Sprint(c.failed[at].count)))
+			cpuRatio, spread := "", ""
+			if s.name != first {
+				cpuRatio, spread = typical(c.ratios(r.name, first, s.name, cpu)), quartiles(c.ratios(r.name, first, s.name, r.figure))
+			}
+			lines = append(lines, append(line, cpuRatio, spread, fmt.Sprint(c.failed[at].count)))
 		}
 	}
 	slices.Sort(notes)

@@ -30,11 +30,11 @@ func TestSummaryShowsMediansRatiosAndErrors(t *testing.T) {
 	for _, r := range []result{{rate: 9000}, {rate: 1000}, {rate: 3000}} {
 		c.record(cell{"write", "Muster"}, r)
 	}
-	// A round without a figure must not lower the median.
-	for _, r := range []result{{failures: failures{2, errors.New("refused")}}, {rate: 2000}} {
+	// A turn without a figure must not lower the median, and the ratios must be those of the same turns: 2 and 1.
+	for _, r := range []result{{failures: failures{2, errors.New("refused")}}, {rate: 500}, {rate: 3000}} {
 		c.record(cell{"write", "etcd"}, r)
 	}
-	const want = "| write | rate, more is better | 3,000/s | 2,000/s (errors: 2) | | 1.50 | |"
+	const want = "| write | rate, more is better | 3,000/s | 1,750/s (errors: 2) | | 1.50 | |"
 	if got := strings.Join(strings.Fields(c.summary()), " "); !strings.HasSuffix(got, want) {
 		t.Errorf("the summary is %q, want the line %q", got, want)
 	}

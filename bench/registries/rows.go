@@ -17,12 +17,14 @@ type row struct {
 	name    string
 	needs   feature
 	figure  figure // the one that is compared
+	turns   int    // of each system in a round
 	measure measurement
 }
 
+// measurement is one turn. It counts failed operations in the result. An error ends the whole run.
 type measurement func(context.Context, *cluster) (result, error)
 
-// group is a list of rows that use the same cluster, one after the other.
+// group is a list of rows that use the same clusters, one after the other.
 type group struct {
 	rows []row
 	once bool // too slow for every round
@@ -34,44 +36,43 @@ const (
 	follower
 )
 
-// groups returns all rows. A load runs for d.
-func groups(d time.Duration, kills int) []group {
+// The turns of a system in a round.
+const (
+	kills = 2
+	loads = 6
+)
+
+// groups returns all rows. A load runs for d in each turn.
+func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
-			{"leader killed: next write at a follower", state, p50, failover(kills, false)},
-			{"leader killed: next write through the SDK", sdk, p50, failover(kills, true)},
-			{"register, 1 client at the leader", writes, p50, registration(1, leader, d)},
-			{"register, 1 client at a follower", forwarding, p50, registration(1, follower, d)},
-			{"register, 16 clients at the leader", writes, rate, registration(16, leader, d)},
-			{"register, 16 clients at a follower", forwarding, rate, registration(16, follower, d)},
-			{"register, 128 clients at the leader", writes, rate, registration(128, leader, d)},
-			{"register, 128 clients at a follower", forwarding, rate, registration(128, follower, d)},
-			{"discover", state, rate, discovery(local, serviceSize, d)},
-			{"discover with a filter", state, rate, discovery(filtered, canaries, d)},
-			{"discover, linearizable", state, rate, discovery(linearizable, serviceSize, d)},
-			{"one change to 5,000 watchers", state, p50, fanOut(5000, d)},
+			{"leader killed: next write at a follower", state, p50, kills, failover(false)},
+			{"leader killed: next write through the SDK", sdk, p50, kills, failover(true)},
+			{"register, 1 client at the leader", writes, p50, loads, registration(1, leader, d)},
+			{"register, 1 client at a follower", forwarding, p50, loads, registration(1, follower, d)},
+			{"register, 16 clients at the leader", writes, rate, loads, registration(16, leader, d)},
+			{"register, 16 clients at a follower", forwarding, rate, loads, registration(16, follower, d)},
+			{"register, 128 clients at the leader", writes, rate, loads, registration(128, leader, d)},
+			{"register, 128 clients at a follower", forwarding, rate, loads, registration(128, follower, d)},
+			{"discover", state, rate, loads, discovery(local, serviceSize, d)},
+			{"discover with a filter", state, rate, loads, discovery(filtered, canaries, d)},
+			{"discover, linearizable", state, rate, loads, discovery(linearizable, serviceSize, d)},
+			{"one change to 5,000 watchers", state, p50, 1, fanOut(5000, 4*d)},
 		}},
 		{once: true, rows: []row{
-			{"memory, 10,000 instances", state, memory, memoryWith(10_000, false)},
-			{"memory, 100,000 instances", state, memory, memoryWith(100_000, false)},
+			{"memory, 10,000 instances", state, memory, 1, memoryWith(10_000, false)},
+			{"memory, 100,000 instances", state, memory, 1, memoryWith(100_000, false)},
 		}},
 		{once: true, rows: []row{
-			{"memory, 100,000 instances with leases", leases, memory, memoryWith(100_000, true)},
+			{"memory, 100,000 instances with leases", leases, memory, 1, memoryWith(100_000, true)},
 		}},
 	}
 }
 
-func failover(kills int, throughSDK bool) measurement {
+func failover(throughSDK bool) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
-		var latencies []float64
-		for range kills {
-			latency, err := killLeader(ctx, c, throughSDK)
-			if err != nil {
-				return result{}, err
-			}
-			latencies = append(latencies, latency)
-		}
-		return summarize(latencies, 0), nil
+		latency, err := killLeader(ctx, c, throughSDK)
+		return result{p50: latency}, err
 	}
 }
 
@@ -180,13 +181,16 @@ func fill(ctx context.Context, c *cluster, instances int, lease bool) (first ins
 func discovery(q query, want int, d time.Duration) measurement {
 	const services = 10
 	return func(ctx context.Context, c *cluster) (result, error) {
-		first, err := fill(ctx, c, services*serviceSize, false)
-		if err != nil {
-			return result{}, err
+		if c.readable == nil {
+			first, err := fill(ctx, c, services*serviceSize, false)
+			if err != nil {
+				return result{}, err
+			}
+			c.readable = &first
 		}
 		return withLoad(ctx, c, 16, follower, func(l *load) result {
 			return l.runFor(ctx, func(ctx context.Context, node connection, n int) error {
-				return checkDiscovery(ctx, node, instance{number: first.number + n%services*serviceSize}.service(), q, want)
+				return checkDiscovery(ctx, node, instance{number: c.readable.number + n%services*serviceSize}.service(), q, want)
 			}, d)
 		})
 	}

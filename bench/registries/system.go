@@ -37,6 +37,8 @@ type system struct {
 	lacks map[feature]string
 }
 
+func (s *system) supports(r row) bool { return s.lacks[r.needs] == "" }
+
 // feature is something that a row needs.
 type feature int
 
