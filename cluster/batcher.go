@@ -24,8 +24,8 @@ const (
 	maxInFlight  = 2
 )
 
-// batcher combines commands in batches. Commands that arrive while batches are in progress share the next one. If none are in
-// progress, a command does not wait. On the leader a batch becomes a log entry, and on a follower a call to the leader.
+// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. Otherwise
+// a command does not wait. On the leader a batch becomes a log entry, and on a follower a call to the leader.
 type batcher struct {
 	send    func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
 	maxKeys int                                          // limits the keys of a batch with several commands
@@ -34,6 +34,7 @@ type batcher struct {
 	mu       sync.Mutex
 	queue    []*proposal
 	inFlight map[*proposal]time.Time // the first command of each batch in progress, and when the batch was made
+	backlog  bool                    // some commands did not fit into the last batch
 	closed   bool
 	wake     chan struct{} // has a value if the queue may not be empty
 }
@@ -123,7 +124,7 @@ func (b *batcher) run(ctx context.Context) {
 				<-slots
 				break
 			}
-			done := make(chan struct{})
+			began, done := time.Now(), make(chan struct{})
 			batches.Go(func() {
 				defer close(done)
 				b.send(ctx, batch)
@@ -134,10 +135,37 @@ func (b *batcher) run(ctx context.Context) {
 			})
 			select {
 			case <-done:
+				b.awaitMore(len(batch), time.Since(began)/2)
 			case <-time.After(overlapAfter):
 			}
 		}
 	}
+}
+
+// awaitMore waits until n more commands are queued, but no longer than limit. It delays neither a backlog nor a light load,
+// whose batches have one command.
+//
+// The callers of a finished batch often send their next commands at once. Without the wait, they and the callers in the queue
+// would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count or a time.
+func (b *batcher) awaitMore(n int, limit time.Duration) {
+	queued, backlog := b.queued()
+	if backlog || n == 1 {
+		return
+	}
+	timeout := time.After(limit)
+	for want := queued + n; queued < want; queued, _ = b.queued() {
+		select {
+		case <-b.wake:
+		case <-timeout:
+			return
+		}
+	}
+}
+
+func (b *batcher) queued() (commands int, backlog bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.queue), b.backlog
 }
 
 // next removes the commands for the next batch from the queue.
@@ -167,7 +195,7 @@ func (b *batcher) next() []*proposal {
 		}
 	}
 	clear(b.queue[len(rest):])
-	b.queue = rest
+	b.queue, b.backlog = rest, len(rest) > 0
 	if len(batch) > 0 {
 		b.inFlight[batch[0]] = time.Now()
 	}

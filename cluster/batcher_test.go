@@ -108,6 +108,55 @@ func TestBatchWaitsForThePreviousOneUnlessThatIsSlow(t *testing.T) {
 	}
 }
 
+func TestCallersThatWriteAgainShareOneBatch(t *testing.T) {
+	t.Parallel()
+	const callers, writes, roundTrip = 16, 20, time.Millisecond
+	log := &batchLog{delay: 10 * time.Millisecond}
+	batching(t, log, func(t *testing.T, b *batcher) {
+		var all sync.WaitGroup
+		for caller := range callers {
+			all.Go(func() {
+				time.Sleep(time.Duration(caller) * time.Microsecond) // The first batch has only the first caller.
+				for n := range writes {
+					start := time.Now()
+					_, err := b.propose(t.Context(), commandOf(fmt.Sprint(caller)))
+					if took := time.Since(start); err != nil || n == writes/2 && took != log.delay {
+						t.Errorf("write %d took %s, error %v, want %s", n, took, err, log.delay)
+					}
+					time.Sleep(roundTrip)
+				}
+			})
+		}
+		all.Wait()
+	})
+	if n := len(log.entries); n > writes+2 {
+		t.Errorf("%d callers with %d writes each took %d entries, want at most %d", callers, writes, n, writes+2)
+	}
+}
+
+func TestWaitForCallersThatDoNotWriteAgain(t *testing.T) {
+	t.Parallel()
+	const delay = 10 * time.Millisecond
+	for _, c := range []struct {
+		name  string
+		first []Command
+		wait  time.Duration
+	}{
+		{"a batch", []Command{commandOf("a"), commandOf("b")}, delay / 2},
+		{"a single command", []Command{commandOf("a")}, 0},
+		{"a batch that leaves a backlog", []Command{commandOf("a"), commandOf("b"), commandOf("a")}, 0},
+	} {
+		batching(t, &batchLog{delay: delay}, func(t *testing.T, b *batcher) {
+			b.enqueue(c.first...)
+			synctest.Wait()
+			start, want := time.Now(), delay+c.wait+delay
+			if _, err := b.propose(t.Context(), commandOf("next")); err != nil || time.Since(start) != want {
+				t.Errorf("after %s: error %v after %s, want success after %s", c.name, err, time.Since(start), want)
+			}
+		})
+	}
+}
+
 // Commands are named by their keys: "ab1" changes a and b. A command without keys is named by its number alone.
 func TestBatcherNeverPutsTwoCommandsWithACommonKeyInOneEntry(t *testing.T) {
 	t.Parallel()
