@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync/atomic"
-	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
@@ -16,7 +16,6 @@ import (
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/metric"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -35,8 +34,6 @@ const (
 	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large heap costs several times as much
 	// for each byte.
 	largeHeap = 128 << 20
-
-	memoryInterval = time.Second // between two measurements
 )
 
 // memoryMonitor keeps the process within the available memory, and warns when the state becomes too large for it. Its methods
@@ -66,18 +63,30 @@ func usedMemory() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// start measures the memory regularly and adapts the garbage collector to it, until stop is called. The environment variable
-// GOGC takes precedence.
+// start measures the memory after each garbage collection and adapts the collector to it, until stop is called. The environment
+// variable GOGC takes precedence.
 func (m *memoryMonitor) start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
-		for percent := 0; pause.For(ctx, memoryInterval); {
+		for ctx.Err() == nil {
+			collected := nextCollection()
 			m.update()
-			if next := gcPercent(m.used(), m.limit); next != percent && os.Getenv("GOGC") == "" {
-				percent = next
-				debug.SetGCPercent(percent) // It stops all goroutines for a moment.
+			if os.Getenv("GOGC") == "" {
+				debug.SetGCPercent(gcPercent(m.used(), m.limit))
+			}
+			select {
+			case <-collected:
+			case <-ctx.Done():
 			}
 		}
 	})
+}
+
+// nextCollection returns a channel that is closed after the next garbage collection.
+func nextCollection() <-chan struct{} {
+	collected := make(chan struct{})
+	garbage := new([32]byte) // Smaller objects can share memory with others, which would keep them.
+	runtime.AddCleanup(garbage, func(c chan struct{}) { close(c) }, collected)
+	return collected
 }
 
 // gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit gets less than

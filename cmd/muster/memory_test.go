@@ -1,14 +1,21 @@
 package main
 
 import (
+	"fmt"
 	"log/slog"
 	"math"
 	"os"
+	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 func TestServerLimitsItsMemory(t *testing.T) {
@@ -30,7 +37,7 @@ func TestServerLimitsItsMemory(t *testing.T) {
 	}
 }
 
-func TestHeapGrowsByHalfOr16MiB(t *testing.T) {
+func TestHeapGrowthDependsOnItsSize(t *testing.T) {
 	for mebibytes, want := range map[uint64]int{0: 400, 4: 400, 16: 100, 32: 50, 100: 35, 256: 50, 1024: 87} {
 		if got := gcPercent(mebibytes<<20, 4<<30); got != want {
 			t.Errorf("a heap of %d MiB may grow by %d%%, want %d%%", mebibytes, got, want)
@@ -38,6 +45,26 @@ func TestHeapGrowsByHalfOr16MiB(t *testing.T) {
 	}
 	if got := gcPercent(8<<20, 64<<20); got != 100 {
 		t.Errorf("a heap of 8 MiB with a limit of 64 MiB may grow by %d%%, want 100%%", got)
+	}
+}
+
+func TestGarbageCollectorIsAdaptedAfterEachCollection(t *testing.T) {
+	t.Setenv("GOGC", "")
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	var used atomic.Uint64
+	monitor := &memoryMonitor{log: slog.New(slog.DiscardHandler), limit: 4 << 30, used: used.Load}
+	defer monitor.start()()
+	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	for _, bytes := range []uint64{0, 32 << 20, 100 << 20} {
+		used.Store(bytes)
+		testutil.Eventually(t, time.Minute, func() error {
+			runtime.GC()
+			metrics.Read(percent)
+			if got, want := int(percent[0].Value.Uint64()), gcPercent(bytes, monitor.limit); got != want {
+				return fmt.Errorf("a heap of %d bytes may grow by %d%%, want %d%%", bytes, got, want)
+			}
+			return nil
+		})
 	}
 }
 
