@@ -24,8 +24,8 @@ const (
 	maxInFlight  = 2
 )
 
-// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. Otherwise
-// a command does not wait. On the leader a batch becomes a log entry, and on a follower a call to the leader.
+// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An idle
+// batcher sends a command at once. On the leader a batch becomes a log entry, and on a follower a call to the leader.
 type batcher struct {
 	send    func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
 	maxKeys int                                          // limits the keys of a batch with several commands
@@ -34,7 +34,7 @@ type batcher struct {
 	mu       sync.Mutex
 	queue    []*proposal
 	inFlight map[*proposal]time.Time // the first command of each batch in progress, and when the batch was made
-	backlog  bool                    // some commands did not fit into the last batch
+	backlog  bool                    // the last batch has left commands in the queue
 	closed   bool
 	wake     chan struct{} // has a value if the queue may not be empty
 }
@@ -135,15 +135,15 @@ func (b *batcher) run(ctx context.Context) {
 			})
 			select {
 			case <-done:
-				b.awaitMore(len(batch), time.Since(began)/2)
+				b.awaitMore(len(batch), min(time.Since(began), overlapAfter)/2) // The process may have been paused.
 			case <-time.After(overlapAfter):
 			}
 		}
 	}
 }
 
-// awaitMore waits until n more commands are queued, but no longer than limit. It delays neither a backlog nor a light load,
-// whose batches have one command.
+// awaitMore waits until n more commands are queued, but no longer than limit. It returns at once if n is 1, so that a
+// light load never waits, or if the last batch has left commands in the queue.
 //
 // The callers of a finished batch often send their next commands at once. Without the wait, they and the callers in the queue
 // would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count or a time.

@@ -63,7 +63,7 @@ func usedMemory() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// start measures the memory after each garbage collection and adapts the collector to it, until stop is called. The environment
+// start measures the memory after garbage collections and adapts the collector to it, until stop is called. The environment
 // variable GOGC takes precedence.
 func (m *memoryMonitor) start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
@@ -81,10 +81,10 @@ func (m *memoryMonitor) start() (stop func()) {
 	})
 }
 
-// nextCollection returns a channel that is closed after the next garbage collection.
+// nextCollection returns a channel that is closed after the next garbage collection, or after the one that follows it.
 func nextCollection() <-chan struct{} {
 	collected := make(chan struct{})
-	garbage := new([32]byte) // Smaller objects can share memory with others, which would keep them.
+	garbage := new([32]byte) // Go's tiny allocator frees smaller objects only in groups.
 	runtime.AddCleanup(garbage, func(c chan struct{}) { close(c) }, collected)
 	return collected
 }

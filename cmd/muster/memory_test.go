@@ -48,7 +48,7 @@ func TestHeapGrowthDependsOnItsSize(t *testing.T) {
 	}
 }
 
-func TestGarbageCollectorIsAdaptedAfterEachCollection(t *testing.T) {
+func TestGarbageCollectorIsAdaptedToTheHeap(t *testing.T) {
 	t.Setenv("GOGC", "")
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	var used atomic.Uint64
