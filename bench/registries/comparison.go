@@ -21,7 +21,7 @@ type comparison struct {
 // cell has the names of a row and a system.
 type cell struct{ row, system string }
 
-// compare starts a new cluster of each system for each round of a group.
+// compare starts a new cluster of each system for each round of a group. After an error, it returns the results so far.
 func compare(ctx context.Context, systems []*system, groups []group, rounds int) (*comparison, error) {
 	c := &comparison{systems: systems, results: map[cell][]result{}, failed: map[cell]failures{}}
 	for _, g := range groups {
@@ -40,7 +40,7 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 				return nil
 			})
 			if err != nil {
-				return nil, err
+				return c, err
 			}
 		}
 	}
@@ -57,6 +57,9 @@ func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) er
 				continue
 			}
 			result, err := r.measure(ctx, clusters[n])
+			if err == nil { // What is left of the work must not slow the next system down.
+				err = clusters[n].awaitIdle(ctx, 20*time.Millisecond)
+			}
 			if err := cmp.Or(ctx.Err(), err); err != nil {
 				return fmt.Errorf("%s, %s: %w", clusters[n].name, r.name, err)
 			}
@@ -100,4 +103,13 @@ func (c *comparison) ratios(row, dividend, divisor string, f figure) (ratios []f
 		}
 	}
 	return ratios
+}
+
+// p99 is taken over the operations of all turns, because one turn may have too few. It is 0 if there are none.
+func (c *comparison) p99(at cell) float64 {
+	var latencies []float64
+	for _, r := range c.results[at] {
+		latencies = append(latencies, r.latencies...)
+	}
+	return summarize(latencies, 0).p99
 }

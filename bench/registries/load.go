@@ -17,6 +17,8 @@ type result struct {
 	cpu      float64 // of all servers for a successful operation, in µs
 	memory   float64 // in MiB
 	failures
+
+	latencies []float64 // of successful operations, in ms
 }
 
 // failures counts failed operations and wrong answers.
@@ -41,7 +43,10 @@ func summarize(latencies []float64, cpu time.Duration) result {
 	if len(latencies) == 0 {
 		return result{}
 	}
-	return result{p50: median(latencies), p99: percentile(latencies, 99), cpu: float64(cpu.Microseconds()) / float64(len(latencies))}
+	return result{
+		p50: median(latencies), p99: percentile(latencies, 99), latencies: latencies,
+		cpu: float64(cpu.Microseconds()) / float64(len(latencies)),
+	}
 }
 
 // percentile returns the smallest value that p percent of the values do not exceed.
@@ -127,15 +132,17 @@ func (l *load) run(ctx context.Context, do operation, done func(n int) bool) res
 	return r
 }
 
-// runFor measures for d, after a warm-up that opens the connections. Failures of the warm-up count too.
+// runFor measures for d, after a warm-up that opens the connections. Failures of the warm-up count too. A slow system gets
+// more time, so that the start and the end of the load do not decide its figures.
 func (l *load) runFor(ctx context.Context, do operation, d time.Duration) result {
-	warmUp := l.run(ctx, do, after(d/6))
-	r := l.run(ctx, do, after(d))
+	warmUp := l.run(ctx, do, l.after(d/6, 1))
+	r := l.run(ctx, do, l.after(d, 10))
 	r.add(warmUp.failures)
 	return r
 }
 
-func after(d time.Duration) func(int) bool {
-	end := time.Now().Add(d)
-	return func(int) bool { return time.Now().After(end) }
+// after ends a run when d has passed and the clients have started a mean of so many operations.
+func (l *load) after(d time.Duration, operations int) (done func(n int) bool) {
+	end, least := time.Now().Add(d), int(l.started.Load())+operations*len(l.clients)
+	return func(n int) bool { return n >= least && time.Now().After(end) }
 }

@@ -109,20 +109,17 @@ func runComparison(ctx context.Context, o options) error {
 	}
 	began := time.Now()
 	c, err := compare(ctx, systems, groups, o.rounds)
-	if err != nil {
-		return err
-	}
 	page := map[string]any{
 		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
-		"Rounds": o.rounds, "Kills": kills, "Loads": loads, "Duration": o.duration,
+		"Rounds": o.rounds, "Kills": killTurns, "Loads": loadTurns, "Duration": o.duration,
 	}
 	fmt.Print(page["Conditions"], "\n", page["Details"], "\n", page["Summary"])
 	var failed failures
 	for _, f := range c.failed {
 		failed.add(f)
 	}
-	if o.docs == "" {
-		return failed.first
+	if o.docs == "" || err != nil {
+		return errors.Join(err, failed.first)
 	}
 	return errors.Join(failed.first, writePage(o.docs, "benchmarks.md", page),
 		os.WriteFile(filepath.Join(o.docs, "benchmarks.svg"), []byte(c.chart()), 0o644))

@@ -76,7 +76,7 @@ func typical(ratios []float64) string {
 
 // quartiles returns the range of the middle half of ratios, or nothing if there are too few.
 func quartiles(ratios []float64) string {
-	if len(ratios) < 2 {
+	if len(ratios) < 4 {
 		return ""
 	}
 	return fmt.Sprintf("%.2f to %.2f", percentile(ratios, 25), percentile(ratios, 75))
@@ -128,7 +128,7 @@ func (c *comparison) label(r row, s *system) string {
 // details returns a line for each row and system, then the errors, and the reasons for empty cells.
 func (c *comparison) details() string {
 	first := c.systems[0].name
-	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU: " + first + " ÷ system", "quartiles of the ratio", "errors"}}
+	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU: " + first + " ÷ system", "first table: quartiles", "errors"}}
 	var notes []string
 	for _, r := range c.rows {
 		for _, s := range c.systems {
@@ -142,9 +142,9 @@ func (c *comparison) details() string {
 			if len(c.values(at, r.figure)) == 0 || r.figure.name == memory.name {
 				continue
 			}
-			line := []string{r.name, s.name}
-			for _, f := range []figure{rate, p50, p99, cpu} {
-				line = append(line, f.format(c.median(at, f)))
+			line := []string{
+				r.name, s.name, rate.format(c.median(at, rate)), p50.format(c.median(at, p50)), p99.format(c.p99(at)),
+				cpu.format(c.median(at, cpu)),
 			}
 			cpuRatio, spread := "", ""
 			if s.name != first {

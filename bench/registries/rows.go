@@ -38,25 +38,25 @@ const (
 
 // The turns of a system in a round.
 const (
-	kills = 2
-	loads = 6
+	killTurns = 2
+	loadTurns = 6
 )
 
 // groups returns all rows. A load runs for d in each turn.
 func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
-			{"leader killed: next write at a follower", state, p50, kills, failover(false)},
-			{"leader killed: next write through the SDK", sdk, p50, kills, failover(true)},
-			{"register, 1 client at the leader", writes, p50, loads, registration(1, leader, d)},
-			{"register, 1 client at a follower", forwarding, p50, loads, registration(1, follower, d)},
-			{"register, 16 clients at the leader", writes, rate, loads, registration(16, leader, d)},
-			{"register, 16 clients at a follower", forwarding, rate, loads, registration(16, follower, d)},
-			{"register, 128 clients at the leader", writes, rate, loads, registration(128, leader, d)},
-			{"register, 128 clients at a follower", forwarding, rate, loads, registration(128, follower, d)},
-			{"discover", state, rate, loads, discovery(local, serviceSize, d)},
-			{"discover with a filter", state, rate, loads, discovery(filtered, canaries, d)},
-			{"discover, linearizable", state, rate, loads, discovery(linearizable, serviceSize, d)},
+			{"leader killed: next write at a follower", state, p50, killTurns, failover(false)},
+			{"leader killed: next write through the SDK", sdk, p50, killTurns, failover(true)},
+			{"register, 1 client at the leader", writes, p50, loadTurns, registration(1, leader, d)},
+			{"register, 1 client at a follower", forwarding, p50, loadTurns, registration(1, follower, d)},
+			{"register, 16 clients at the leader", writes, rate, loadTurns, registration(16, leader, d)},
+			{"register, 16 clients at a follower", forwarding, rate, loadTurns, registration(16, follower, d)},
+			{"register, 128 clients at the leader", writes, rate, loadTurns, registration(128, leader, d)},
+			{"register, 128 clients at a follower", forwarding, rate, loadTurns, registration(128, follower, d)},
+			{"discover", state, rate, loadTurns, discovery(local, serviceSize, d)},
+			{"discover with a filter", state, rate, loadTurns, discovery(filtered, canaries, d)},
+			{"discover, linearizable", state, rate, loadTurns, discovery(linearizable, serviceSize, d)},
 			{"one change to 5,000 watchers", state, p50, 1, fanOut(5000, 4*d)},
 		}},
 		{once: true, rows: []row{
@@ -72,7 +72,7 @@ func groups(d time.Duration) []group {
 func failover(throughSDK bool) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		latency, err := killLeader(ctx, c, throughSDK)
-		return result{p50: latency}, err
+		return summarize([]float64{latency}, 0), err
 	}
 }
 
