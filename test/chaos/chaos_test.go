@@ -74,10 +74,15 @@ func (r *run) round() {
 		f := r.faults[r.random.IntN(len(r.faults))]
 		r.t.Logf("round %d: %s", r.rounds, f.name)
 		r.injected[f.name]++
-		end := f.inject(r.cluster)
+		_, longest := r.leaders.result()
+		began, end := time.Now(), f.inject(r.cluster)
 		time.Sleep(r.duration(200*time.Millisecond, 6*time.Second))
 		end()
+		lasted := time.Since(began)
 		r.awaitHealthy()
+		if _, now := r.leaders.result(); now > longest {
+			r.t.Logf("the fault lasted %.1f s, and caused the longest time without a leader so far: %.1f s", lasted.Seconds(), now.Seconds())
+		}
 	}
 	clients.stop()
 
