@@ -135,7 +135,8 @@ func (b *batcher) run(ctx context.Context) {
 			})
 			select {
 			case <-done:
-				b.awaitMore(len(batch), min(time.Since(began), overlapAfter)/2) // The process may have been paused.
+				// More than overlapAfter can have passed if the process was paused.
+				b.awaitMore(len(batch), min(time.Since(began), overlapAfter)/2)
 			case <-time.After(overlapAfter):
 			}
 		}

@@ -141,7 +141,7 @@ func (l *load) runFor(ctx context.Context, do operation, d time.Duration) result
 	return r
 }
 
-// after ends a run when d has passed and the clients have started a mean of so many operations.
+// after ends a run when d has passed and the run has started the given number of operations per client, on average.
 func (l *load) after(d time.Duration, operations int) (done func(n int) bool) {
 	end, least := time.Now().Add(d), int(l.started.Load())+operations*len(l.clients)
 	return func(n int) bool { return n >= least && time.Now().After(end) }

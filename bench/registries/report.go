@@ -66,8 +66,8 @@ func ratio(a, b float64) string {
 	return fmt.Sprintf("%.2f", a/b)
 }
 
-// typical returns the median of ratios, or nothing if there are none.
-func typical(ratios []float64) string {
+// medianRatio returns the median of ratios, or nothing if there are none.
+func medianRatio(ratios []float64) string {
 	if len(ratios) == 0 {
 		return ""
 	}
@@ -108,7 +108,7 @@ func (c *comparison) summary() string {
 			line = append(line, c.label(r, s))
 		}
 		for _, s := range c.systems[1:] {
-			line = append(line, typical(c.ratios(r.name, c.systems[0].name, s.name, r.figure)))
+			line = append(line, medianRatio(c.ratios(r.name, c.systems[0].name, s.name, r.figure)))
 		}
 		lines = append(lines, line)
 	}
@@ -148,7 +148,7 @@ func (c *comparison) details() string {
 			}
 			cpuRatio, spread := "", ""
 			if s.name != first {
-				cpuRatio, spread = typical(c.ratios(r.name, first, s.name, cpu)), quartiles(c.ratios(r.name, first, s.name, r.figure))
+				cpuRatio, spread = medianRatio(c.ratios(r.name, first, s.name, cpu)), quartiles(c.ratios(r.name, first, s.name, r.figure))
 			}
 			lines = append(lines, append(line, cpuRatio, spread, fmt.Sprint(c.failed[at].count)))
 		}

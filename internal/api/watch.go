@@ -129,7 +129,7 @@ func (w *Watcher) Run(ctx context.Context, handle func(Event) error) error {
 		}
 		if e.ID != nil && w.failures > 0 {
 			w.failures = 0
-			concurrent.Notify(w.client.refresher.failed)
+			concurrent.Notify(w.client.refresher.failed) // A node has failed, and the registry answers again.
 		}
 		return w.checkAge(ctx, e)
 	})

@@ -193,8 +193,8 @@ func (c *File) save(s store.State) error {
 }
 
 // unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long as it
-// has room. The mapping is shared and read-only, so no data is lost. Errors are ignored,
-// because they only leave the pages where they are.
+// has room. The mapping is shared and read-only, so no data is lost. Errors are ignored, because they only leave the pages
+// where they are.
 func (c *File) unmapPages() {
 	_ = c.db.View(func(tx *bbolt.Tx) error {
 		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.db.Info().Data, uintptr(tx.Size()), syscall.MADV_DONTNEED)
