@@ -106,6 +106,7 @@ type cachedService struct {
 	subscribed bool         // the stream includes the service
 	streamed   bool         // data is from the current stream
 	overdue    bool         // a watch has waited too long for the stream, so data is used without it
+	forbidden  error        // why the token may not read the service; nil if it may
 	watchers   map[*watcher]struct{}
 	lastUsed   time.Time
 }

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/traffic"
@@ -33,6 +34,13 @@ var (
 	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may have been applied, or
 	// may still be. It is safe to repeat the call. The error also matches its cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
+
+	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and repeats its
+	// heartbeats and watches until a node accepts it again, for example after [Config.TokenFile] has changed.
+	ErrUnauthorized = api.ErrUnauthorized
+
+	// ErrForbidden means that the token lacks a right. The error names it.
+	ErrForbidden = api.ErrForbidden
 
 	// ErrLost is yielded by a watch if no node answers. The last snapshot may be outdated. The watch continues.
 	ErrLost = errors.New("client: no node answers")
@@ -61,16 +69,24 @@ const maxNameLength = 128
 // Config configures a [Client]. Only Addrs is required.
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without a scheme, HTTP is
-	// used. The client discovers the other nodes, but several addresses help if a node is down when the program
-	// starts. An address may also be that of a load balancer, with a path prefix: https://tools.example/muster.
+	// used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the other nodes, but several addresses help if a
+	// node is down when the program starts. An address may also be that of a load balancer, with a path prefix:
+	// https://tools.example/muster.
 	Addrs []string
 
 	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random, so that the
 	// clients spread over the nodes.
 	InOrder bool
 
-	// Token is sent as a bearer token with every call, unless it is empty.
-	Token string
+	// Token is the secret of a token for a closed cluster, and TokenFile is a file that contains one. The client notices when the
+	// file changes. Set at most one of them. The default is the environment variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN.
+	// With a token, addresses on other machines must use HTTPS.
+	Token, TokenFile string
+
+	// CAFile is a file with the certificates of the cluster's authorities. TLSDir is the folder of an operator, whose certificate
+	// has all rights; programs should use a token. The client notices when the files change. If neither these nor TLSConfig nor
+	// Transport are set, the defaults are the environment variables MUSTER_CA_FILE and MUSTER_TLS_DIR.
+	CAFile, TLSDir string
 
 	// Name identifies the client in the result of a drain, if the client has not acknowledged a deregistration. It
 	// can have 128 bytes. By default it consists of the host name, the process id and a random part.
@@ -120,8 +136,11 @@ func (c Config) Validate() error {
 	if strings.HasPrefix(c.Name, "node:") {
 		fail("Name is %q, but the prefix node: is reserved", c.Name)
 	}
-	if c.TLSConfig != nil && c.Transport != nil {
-		fail("TLSConfig has no effect together with Transport: set the TLSClientConfig of the transport")
+	if (c.TLSConfig != nil || c.CAFile != "" || c.TLSDir != "") && c.Transport != nil {
+		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: set the TLSClientConfig of the transport")
+	}
+	if c.Token != "" && c.TokenFile != "" {
+		fail("Token and TokenFile exclude each other")
 	}
 	if c.Caller != "" && !registry.ValidName(c.Caller) {
 		fail("Caller is %q, but must be valid as the name of a service, such as web-shop", c.Caller)
@@ -137,6 +156,12 @@ func (c Config) Validate() error {
 
 func (c Config) withDefaults() Config {
 	c.Name = cmp.Or(c.Name, defaultName())
+	if c.Token == "" && c.TokenFile == "" {
+		c.Token, c.TokenFile = os.Getenv(api.EnvToken), os.Getenv(api.EnvTokenFile)
+	}
+	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {
+		c.CAFile, c.TLSDir = os.Getenv(api.EnvCAFile), os.Getenv(api.EnvTLSDir)
+	}
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.Linger = cmp.Or(c.Linger, DefaultLinger)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
@@ -167,7 +192,7 @@ type Client struct {
 	running sync.WaitGroup
 }
 
-// New returns a client. It does not connect to the registry, which may be down.
+// New returns a client. It reads the files of the configuration, but does not connect to the registry, which may be down.
 func New(config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -175,7 +200,10 @@ func New(config Config) (*Client, error) {
 	config = config.withDefaults()
 	calls, err := api.NewWith(api.Options{
 		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Overlap: true,
-		Token: config.Token, Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport,
+		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
+		Credentials: api.Credentials{
+			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,
+		},
 	})
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	}
 	data, v, err := c.fetch(ctx, service)
 	switch {
-	case err != nil && old != nil:
+	case err != nil && old != nil && !errors.Is(err, ErrForbidden):
 		if !errors.Is(err, context.Canceled) {
 			c.logCacheState(err)
 		}

@@ -118,8 +118,15 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 		}
 	}
 	l.group.mu.Unlock()
-	for batch := range slices.Chunk(due, maxHeartbeats) {
+	for len(due) > 0 {
+		batch := due[:min(len(due), maxHeartbeats)]
 		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), batch...))
+		if n, ok := forbiddenItem(err, len(batch)); ok { // The leases of the other services must not expire.
+			service := batch[n].Service
+			l.heartbeatsAnswered(slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service }), answer.Body, err)
+			due = slices.DeleteFunc(due, func(h api.Heartbeat) bool { return h.Service == service })
+			continue
+		}
 		if err != nil {
 			l.heartbeatsAnswered(due, answer.Body, err)
 			return err

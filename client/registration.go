@@ -205,6 +205,8 @@ func (r *Registration) failed(err error) {
 	case isRefused(err):
 		r.retryAt = time.Now().Add(jitter(refusedRetryDelay))
 		r.setState(Refused, err)
+	case errors.Is(err, ErrUnauthorized) && !r.wasRegistered(): // The program was probably started with a wrong token.
+		r.setState(Refused, err)
 	case r.status.State != Superseded:
 		r.setState(Retrying, err)
 	}

@@ -16,7 +16,8 @@ import (
 // minBackoff is the delay after the first failure. It doubles with each failure.
 const minBackoff = 100 * time.Millisecond
 
-// retry calls write until it succeeds or is refused, or ctx ends. If ctx ends, the outcome is unknown if that of any call was.
+// retry calls write until it succeeds or is refused, the credentials are refused, or ctx ends. In the last two cases, the outcome is
+// unknown if that of any call was.
 func retry(ctx context.Context, write func() error) error {
 	var last error
 	unknown := false
@@ -29,12 +30,15 @@ func retry(ctx context.Context, write func() error) error {
 			last = err
 		}
 		unknown = unknown || fault.IsUnknown(err)
-		if !pause.For(ctx, backoff(failures, time.Second)) {
+		if errors.Is(err, ErrUnauthorized) || !pause.For(ctx, backoff(failures, time.Second)) {
 			break
 		}
 	}
 	if unknown && !fault.IsUnknown(last) {
 		last = fault.Unknown(last)
+	}
+	if ctx.Err() == nil {
+		return last
 	}
 	return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
 }
@@ -50,10 +54,22 @@ func backoff(failures int, limit time.Duration) time.Duration {
 	return d/2 + rand.N(d/2+1)
 }
 
-// isRefused reports whether the registry refused a call, so that repeating it is useless.
+// isRefused reports whether the registry refused a call, so that repeating it is useless. A 401 says nothing about the call: it
+// may succeed with the next token.
 func isRefused(err error) bool {
 	p, ok := errors.AsType[*api.Problem](err)
-	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err)
+	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err) &&
+		p.Code != api.CodeUnauthorized
+}
+
+// forbiddenItem returns the position of the item for which the token lacks a right, if that is why a request with a number of items
+// has failed.
+func forbiddenItem(err error, items int) (position int, ok bool) {
+	p, ok := errors.AsType[*api.Problem](err)
+	if !ok || p.Code != api.CodeForbidden || p.Position == nil {
+		return 0, false
+	}
+	return *p.Position, *p.Position >= 0 && *p.Position < items
 }
 
 func isSuperseded(err error) bool { return errors.Is(err, registry.ErrSuperseded) }

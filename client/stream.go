@@ -38,6 +38,11 @@ func (c *Client) stream(ctx context.Context) {
 		if sub.ctx.Err() != nil || errors.Is(err, errReplaced) {
 			continue
 		}
+		if n, ok := forbiddenItem(err, len(sub.names)); ok {
+			c.config.Logger.Warn("the token may not watch a service", "service", sub.names[n], "error", err)
+			c.cache.forbid(ctx, sub.services[sub.names[n]], err)
+			continue
+		}
 		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", err)
 		if errors.Is(err, fault.ErrTimeout) {
 			c.logCacheState(err) // The stream has been silent for so long that the cache is old already.

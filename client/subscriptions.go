@@ -98,7 +98,7 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
 		for _, s := range fetched {
-			s.subscribed = true
+			s.subscribed, s.forbidden = true, nil
 		}
 		c.cache.resubscribe(ctx)
 	}
@@ -132,7 +132,7 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 			empty = false
 		case unused(s, c.linger):
 			s.overdue = false
-		case started && time.Since(s.version.verifiedAt) > recentlyVerified:
+		case s.forbidden != nil, started && time.Since(s.version.verifiedAt) > recentlyVerified:
 			outdated, empty = append(outdated, s), false
 		default:
 			s.subscribed, joined, empty = true, true, false
@@ -140,7 +140,7 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 	}
 	if joined && !started {
 		c.resubscribe(ctx) // Now, because the services would have to be fetched once the stream has started.
-		return nil, false, false
+		return outdated, false, false
 	}
 	return outdated, changed || joined, empty
 }
@@ -163,6 +163,19 @@ func (c *cache) resubscribe(ctx context.Context) {
 	}
 	c.subscription = sub
 	concurrent.Notify(c.resubscribed)
+}
+
+// forbid removes a service that the token may not read from the stream, so that the stream can carry the others. The service joins
+// again after it was fetched.
+func (c *cache) forbid(ctx context.Context, s *cachedService, refusal error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.forbidden, s.subscribed, s.streamed = refusal, false, false
+	for w := range s.watchers {
+		concurrent.Notify(w.wake)
+	}
+	c.resubscribe(ctx)
+	concurrent.Notify(c.subscriptionsChanged)
 }
 
 func (c *cache) currentSubscription() *subscription {

@@ -16,8 +16,9 @@ import (
 //
 // Watch also yields errors, and continues afterwards:
 //
-//   - [ErrLost] if no node answers. The last snapshot may be outdated. If there was none, the watch first yields what
-//     the cache holds.
+//   - [ErrLost] if no node answers or accepts the token. The last snapshot may be outdated. If there was none, the watch
+//     first yields what the cache holds.
+//   - [ErrForbidden] if the token may not read the service.
 //   - [ErrNewHistory] if the next snapshot may be older than the last one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
@@ -143,6 +144,9 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
 		w.changed, w.handling, w.waiting = false, w.waiting, 0
 		return s.data.copySnapshot(), true, nil
+	case s.forbidden != nil && !w.lossReported:
+		w.lossReported = true
+		return registry.Snapshot{}, true, s.forbidden
 	case c.unavailable != nil && !w.lossReported:
 		w.lossReported = true
 		return registry.Snapshot{}, true, fmt.Errorf("%w: %w", ErrLost, c.unavailable)

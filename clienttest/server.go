@@ -107,9 +107,9 @@ func (s *Server) ReportHealth(service, id, check string, status registry.Status)
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)
-	known := state.Service(service)
-	if known == nil {
-		return nil
+	known, err := state.Service(service)
+	if err != nil {
+		return nil // The service does not exist.
 	}
 	for i := range known.Instances() {
 		instances = append(instances, *i)

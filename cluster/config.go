@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/store/diskspace"
 )
@@ -76,6 +77,9 @@ type Config struct {
 
 	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
 	Storage Storage
+
+	// TLS has the certificates for the peer port and the keys for gossip. Nil means no encryption.
+	TLS *auth.NodeDir
 
 	Network peer.Network
 	Machine StateMachine

@@ -18,6 +18,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/ratelog"
 )
 
 // maxMeta is the size of the metadata that memberlist carries for each node.
@@ -30,6 +31,7 @@ type nodeMeta struct {
 	BootstrapExpect int    `json:"e,omitempty"`
 	NonVoter        bool   `json:"r,omitempty"`
 	HTTPAddr        string `json:"h"`
+	HTTPS           bool   `json:"s,omitempty"`
 	PeerAddr        string `json:"p"`
 	Zone            string `json:"z,omitempty"`
 	DC              string `json:"d,omitempty"`
@@ -61,10 +63,14 @@ func decodeMeta(node *memberlist.Node) (m nodeMeta) {
 
 // url returns the base URL of the node's API, or "" if it is unknown.
 func (m nodeMeta) url() string {
-	if m.HTTPAddr == "" {
+	switch {
+	case m.HTTPAddr == "":
 		return ""
+	case m.HTTPS:
+		return "https://" + m.HTTPAddr
+	default:
+		return "http://" + m.HTTPAddr
 	}
-	return "http://" + m.HTTPAddr
 }
 
 // fits checks that the metadata is small enough, also after the node has joined a cluster.
@@ -88,11 +94,13 @@ func (n gossipNode) server() Server {
 // gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
 // may have the same name.
 type gossip struct {
-	raftID  string
-	log     *slog.Logger
-	udp     udpMonitor
-	hear    func(clusterID, from string) // called for each member of a cluster
-	accepts func(peer.Address) bool      // see [admission.acceptsAddress]
+	raftID     string
+	log        *slog.Logger
+	libraryLog *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
+	keyring    *memberlist.Keyring // empty unless gossip is encrypted
+	udp        udpMonitor
+	hear       func(clusterID, from string) // called for each member of a cluster
+	accepts    func(peer.Address) bool      // see [admission.acceptsAddress]
 
 	// list is nil while gossip does not run; see [advertiser]. A start and updateMeta hold starting, so that no update is lost.
 	list      atomic.Pointer[memberlist.Memberlist]
@@ -124,6 +132,8 @@ func newGossip(log *slog.Logger, raftID string, local nodeMeta, heard *heardClus
 		log: log, raftID: raftID, hear: heard.hear, accepts: admission.acceptsAddress, local: local, logged: map[string]bool{},
 		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
+
+		libraryLog: ratelog.New(log), keyring: new(memberlist.Keyring),
 	}
 }
 
@@ -133,6 +143,7 @@ func (g *gossip) memberlistConfig() *memberlist.Config {
 	config.Name = g.raftID
 	config.Logger = gossipLogger(g)
 	config.EnableCompression = false // The messages are small.
+	config.Keyring = g.keyring
 	config.TCPTimeout = gossipTimeout
 	return config
 }
@@ -239,10 +250,12 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 	}](err); ok && len(all.WrappedErrors()) > 0 {
 		err = all.WrappedErrors()[0] // The text of the list has several lines.
 	}
-	if err != nil && slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp"}, func(text string) bool {
-		return strings.Contains(err.Error(), text)
-	}) {
+	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
+	switch {
+	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp"}, mentions):
 		return fmt.Errorf("%w: is this the gossip address of a node?", err)
+	case mentions("crypt"): // "remote state is not encrypted", "no installed keys could decrypt the message"
+		return fmt.Errorf("%w: do both nodes run with --tls-dir, and with the same gossip.keys?", err)
 	}
 	return err
 }

@@ -115,7 +115,7 @@ func (w gossipWriter) Write(line []byte) (int, error) {
 		to = slog.LevelWarn
 	}
 	if ctx := context.Background(); w.g.log.Enabled(ctx, to) {
-		w.g.log.Log(ctx, to, w.g.withNames(message))
+		w.g.libraryLog.Log(ctx, to, w.g.withNames(message))
 	}
 	return len(line), nil
 }

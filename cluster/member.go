@@ -88,7 +88,7 @@ func New(ctx context.Context, c Config) (*Member, error) {
 	}
 	m.admission = newAdmission(m.raft, c.Log)
 	m.port, err = peer.Open(ctx, peer.Config{
-		Network: c.Network, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
+		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
 		Hear: m.heard.hearPeer, Admit: m.admission.admit, Log: c.Log,
 	})
 	if err != nil {
@@ -97,7 +97,10 @@ func New(ctx context.Context, c Config) (*Member, error) {
 	m.admission.port = m.port
 	m.assemble()
 	m.setHandlers()
-	if err := m.gossip.localMeta().fits(); err != nil {
+	if c.TLS != nil {
+		err = m.UpdateGossipKeys()
+	}
+	if err := errors.Join(err, m.gossip.localMeta().fits()); err != nil {
 		return nil, errors.Join(err, m.Close(ctx))
 	}
 	return m, nil
@@ -247,7 +250,7 @@ func (m *Member) gossipMeta() nodeMeta {
 	c := m.config
 	return nodeMeta{
 		Name: c.Name, ClusterID: m.joinedCluster(), BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
-		HTTPAddr: c.AdvertiseHTTP, PeerAddr: m.PeerAddr(),
+		HTTPAddr: c.AdvertiseHTTP, HTTPS: c.TLS != nil, PeerAddr: m.PeerAddr(),
 		Zone: c.Zone, DC: c.Datacenter, Version: c.Version, CommandVersion: c.CommandVersion, Extra: c.Meta,
 	}
 }

@@ -19,7 +19,8 @@ import (
 // until all nodes support the version. So a cluster can be upgraded node by node.
 const CommandVersion = 1
 
-// Operation is a change of the state that the log carries: a [Write], a step of a restore, or events of the cluster.
+// Operation is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
+// the tokens.
 type Operation interface {
 	// Keys names what the operation changes. Operations with a common key need different log entries. An operation without
 	// keys needs an entry of its own.
@@ -32,7 +33,8 @@ type Operation interface {
 	Idempotent() bool
 
 	// Validate checks the operation without a state. Call it before the operation is proposed. The machine does not call it
-	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk] is the one exception.
+	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk] and [createToken] are the
+	// exceptions.
 	Validate() error
 
 	// Command encodes the operation for [Machine.EncodeEntry].
@@ -54,6 +56,8 @@ func operations() decoders {
 		kindWrite:         decodeWrite,
 		kindRestoreStep:   decodeRestoreStep,
 		kindClusterEvents: decodeRecordEvents,
+		kindCreateToken:   decodeCreateToken,
+		kindRevokeToken:   decodeRevokeToken,
 	}
 }
 

@@ -34,19 +34,22 @@ const (
 	abortTimeout = 10 * time.Second
 )
 
-// Restore replaces the state of all nodes with a snapshot, at the same index. The history names the client that requested it.
-// Call [Inspect] first: the nodes refuse a snapshot with another checksum than sum. Restore waits if there is no leader for a
-// while.
+// RestoreOptions are what a restore needs besides the snapshot.
+type RestoreOptions struct {
+	By     codec.Client // for the history
+	Tokens TokenChoice
+}
+
+// Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first: the nodes refuse a snapshot with
+// another checksum than sum. Restore waits if there is no leader for a while.
 //
 // After an error nothing has changed, unless [fault.IsUnknown] returns true. [fault.ErrConflict] means that another restore
-// has begun.
-func Restore(
-	ctx context.Context, propose Propose, by codec.Client, snapshot io.Reader, sum Checksum,
-) (Result, error) {
+// has begun, or that the choice of tokens is not possible.
+func Restore(ctx context.Context, propose Propose, o RestoreOptions, snapshot io.Reader, sum Checksum) (Result, error) {
 	id := rand.Text()
 	err := propose.chunks(ctx, id, snapshot)
 	if err == nil {
-		result, unknown, commitErr := propose.step(ctx, restoreStep{id: id, kind: stepCommit, data: sum[:], by: by})
+		result, unknown, commitErr := propose.step(ctx, restoreStep{id: id, kind: stepCommit, data: sum[:], by: o.By, tokens: o.Tokens})
 		if commitErr == nil {
 			return result, nil
 		}
@@ -155,6 +158,7 @@ type restoreStep struct {
 	number uint64 // of a chunk, from 0
 	data   []byte // of a chunk; for a commit, the SHA-256 of the whole snapshot
 	by     codec.Client
+	tokens TokenChoice
 }
 
 type stepKind uint64
@@ -171,6 +175,7 @@ func (s *restoreStep) fields(c *codec.Coder) {
 	codec.Number(c, 3, "number", &s.number)
 	codec.Bytes(c, 4, "data", &s.data)
 	codec.Sender(c, 5, "by", &s.by)
+	codec.Enum(c, 6, "tokens", &s.tokens, numTokenChoices)
 }
 
 func (restoreStep) Keys() []string  { return nil }
@@ -264,13 +269,16 @@ func (s restoreStep) commit(t *txn) error {
 	if err != nil {
 		return err
 	}
+	tokens, err := s.tokens.choose(t.state.Tokens(), backup.Tokens())
+	if err != nil {
+		return err
+	}
 	before, instances := t.state.Registry, backup.Registry.Len()
 	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
+	store.Set(&t.state, tokens)
 	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
-	t.addEvents(store.ClusterEvent{
-		Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s %s", instances, s.by.UserAgent, s.by.Address),
-	})
+	t.addEvents(store.ClusterEvent{Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s", instances, s.by)})
 	return nil
 }
 

@@ -21,7 +21,6 @@ import (
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -76,7 +75,7 @@ func restoring(t *testing.T, pass func(log *fakeLog, s restoreStep, carry func()
 			return pass(log, op.(restoreStep), func() (Result, error) { return log.propose(ctx, op) })
 		}
 		snapshot := largeBackup(t)
-		restored, err := Restore(t.Context(), propose, codec.Client{}, bytes.NewReader(snapshot), sha256.Sum256(snapshot))
+		restored, err := Restore(t.Context(), propose, RestoreOptions{}, bytes.NewReader(snapshot), sha256.Sum256(snapshot))
 		synctest.Wait()
 		look(t, log.machine, restored, err)
 	})
@@ -302,7 +301,7 @@ func TestCanceledRestoreLeavesNoChunks(t *testing.T) {
 				cancel(stopping)
 			}
 		}))
-		restored, err := Restore(ctx, log.propose, codec.Client{}, source, sha256.Sum256(snapshot))
+		restored, err := Restore(ctx, log.propose, RestoreOptions{}, source, sha256.Sum256(snapshot))
 		if staged == 0 || !errors.Is(err, stopping) || fault.IsUnknown(err) {
 			t.Errorf("staged %d chunks, then error %v; want some chunks and the cause of the cancellation", staged, err)
 		}

@@ -236,6 +236,7 @@ type Summary struct {
 	StateHash string                   `json:"state_hash"`
 	Instances int                      `json:"instances"`
 	Services  []catalog.ServiceSummary `json:"services"` // sorted by name
+	Tokens    int                      `json:"tokens"`
 	Bytes     int64                    `json:"bytes"`
 	SHA256    Checksum                 `json:"sha256"` // of all bytes
 }
@@ -256,13 +257,13 @@ func Inspect(from io.Reader) (Summary, error) {
 	counter := &countingWriter{to: sum}
 	loader := store.NewState().Loader()
 	loader.Registry.Visit = func(*registry.Instance) {}
-	_, h, err := readSnapshot(io.TeeReader(from, counter), loader)
+	state, h, err := readSnapshot(io.TeeReader(from, counter), loader)
 	if err != nil {
 		return Summary{}, err
 	}
 	return Summary{
 		Format: h.Format, ClusterID: h.ClusterID, Index: h.Index, Term: h.Term,
-		StateHash: h.StateHash, Instances: h.Instances, Services: loader.Registry.Services(),
+		StateHash: h.StateHash, Instances: h.Instances, Services: loader.Registry.Services(), Tokens: state.Tokens().Len(),
 		Bytes: counter.bytes, SHA256: Checksum(sum.Sum(nil)),
 	}, nil
 }

@@ -166,7 +166,7 @@ func TestToyTableInBackupAndRestore(t *testing.T) {
 				t.Errorf("the backup contains the word: %t, want %t", got, c.inBackup)
 			}
 			log := withWords(t, toy, "current")
-			if _, err := Restore(t.Context(), log.propose, codec.Client{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
+			if _, err := Restore(t.Context(), log.propose, RestoreOptions{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
 				t.Fatal(err)
 			}
 			wantWords(t, log.machine.State(), c.want...)

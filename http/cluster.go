@@ -10,9 +10,9 @@ import (
 )
 
 // show returns a handler that answers with the result of a method of the node.
-func show[T any](method func(context.Context, node.Caller) T) handlerFunc {
+func show[T any](method func(context.Context, node.Caller) (T, error)) handlerFunc {
 	return noParams(func(w *response, r *nethttp.Request) error {
-		return w.writeJSON(nethttp.StatusOK, method(r.Context(), callerOf(r)))
+		return w.answer(method(r.Context(), w.caller))
 	})
 }
 
@@ -24,11 +24,7 @@ func showOfNode[T any](method func(context.Context, node.Caller, string) (T, err
 		if err := p.err(); err != nil {
 			return err
 		}
-		result, err := method(r.Context(), callerOf(r), name)
-		if err != nil {
-			return err
-		}
-		return w.writeJSON(nethttp.StatusOK, result)
+		return w.answer(method(r.Context(), w.caller, name))
 	}
 }
 
@@ -40,9 +36,9 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 		return err
 	}
 	if onlyAddresses {
-		return w.writeJSON(nethttp.StatusOK, h.node.Addresses(r.Context(), callerOf(r)))
+		return w.answer(h.node.Addresses(r.Context(), w.caller))
 	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Cluster(r.Context(), callerOf(r)))
+	return w.answer(h.node.Cluster(r.Context(), w.caller))
 }
 
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
@@ -53,8 +49,8 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	events := h.node.ClusterEvents(r.Context(), callerOf(r), since, until, limit)
-	return w.writeJSON(nethttp.StatusOK, api.ClusterEventList{Events: events})
+	events, err := h.node.ClusterEvents(r.Context(), w.caller, since, until, limit)
+	return w.answer(api.ClusterEventList{Events: events}, err)
 }
 
 // initCluster forms a new cluster of the nodes that wait for one.
@@ -68,7 +64,7 @@ func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 			return err
 		}
 	}
-	formed, err := h.node.InitCluster(r.Context(), callerOf(r), body.Force)
+	formed, err := h.node.InitCluster(r.Context(), w.caller, body.Force)
 	if err != nil {
 		return err
 	}
@@ -86,7 +82,7 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 			return err
 		}
 	}
-	leader, err := h.node.TransferLeadership(r.Context(), callerOf(r), body.To)
+	leader, err := h.node.TransferLeadership(r.Context(), w.caller, body.To)
 	if err != nil {
 		return err
 	}
@@ -101,9 +97,5 @@ func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	if err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), err); err != nil {
 		return err
 	}
-	removed, err := h.node.RemoveNode(r.Context(), callerOf(r), name, force)
-	if err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, removed)
+	return w.answer(h.node.RemoveNode(r.Context(), w.caller, name, force))
 }

@@ -91,6 +91,9 @@ func methodLabel(method string) string {
 
 // showMetrics returns the metrics in the format of Prometheus.
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
+	if err := h.node.AuthorizeMetrics(w.caller); err != nil {
+		return err
+	}
 	h.metricsHandler.ServeHTTP(w, r)
 	return nil
 }

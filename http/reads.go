@@ -40,9 +40,9 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	service := state.Service(name)
-	if service == nil {
-		return fmt.Errorf("%w: no instance of %q is registered", registry.ErrServiceNotFound, name)
+	service, err := state.Service(name)
+	if err != nil {
+		return err
 	}
 	if query.IsZero() {
 		w.writeBody(nethttp.StatusOK, api.TypeJSON, service.Encoded(encodeService))
@@ -67,11 +67,7 @@ func (h *handler) getInstance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	instance, err := state.Instance(service, id)
-	if err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, instance)
+	return w.answer(state.Instance(service, id))
 }
 
 // instanceState returns the state for a read of the instance in the path, whose only parameters are those for the
@@ -113,7 +109,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Calls(r.Context(), callerOf(r), service))
+	return w.answer(h.node.Calls(r.Context(), w.caller, service))
 }
 
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
@@ -122,7 +118,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, h.node.Watchers(r.Context(), callerOf(r), service))
+	return w.answer(h.node.Watchers(r.Context(), w.caller, service))
 }
 
 // transitions returns the transitions of all services, or of one, also of those without instances.
@@ -134,7 +130,7 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, state.Transitions(query))
+	return w.answer(state.Transitions(query))
 }
 
 const (
@@ -178,7 +174,7 @@ func (h *handler) read(w *response, r *nethttp.Request, p *params) (node.View, e
 	if err := p.err(); err != nil {
 		return node.View{}, err
 	}
-	return w.describe(h.node.Read(r.Context(), callerOf(r), c))
+	return w.describe(h.node.Read(r.Context(), w.caller, c))
 }
 
 // readOrPoll is like read. If the request has an index, it is a long poll for a change after that index.
@@ -196,7 +192,7 @@ func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change 
 	if err := p.err(); err != nil {
 		return node.View{}, err
 	}
-	return w.describe(h.node.Wait(r.Context(), callerOf(r), c, change))
+	return w.describe(h.node.Wait(r.Context(), w.caller, c, change))
 }
 
 // describe sets the headers that describe the result of a read, and returns that result.

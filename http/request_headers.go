@@ -1,21 +1,13 @@
 package http
 
 import (
-	"net"
 	nethttp "net/http"
 	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/node"
 )
-
-// callerOf tells who sent a request.
-func callerOf(r *nethttp.Request) node.Caller {
-	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	return node.Caller{Address: address, UserAgent: r.UserAgent()}
-}
 
 const (
 	ifMatch     = "If-Match"

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
 )
 
 // response is a response writer that records what was written, for metrics, logs and panics.
 type response struct {
 	nethttp.ResponseWriter
 	route  string
+	caller node.Caller
 	status int   // 0 until the response begins
 	bytes  int64 // of the body
 
@@ -69,6 +71,14 @@ func (w *response) writeJSON(status int, v any) error {
 	return nil
 }
 
+// answer writes the result of a call as the whole response, or returns its error.
+func (w *response) answer(result any, err error) error {
+	if err != nil {
+		return err
+	}
+	return w.writeJSON(nethttp.StatusOK, result)
+}
+
 // noContent answers without a body if a call has succeeded. It returns the error of the call.
 func (w *response) noContent(err error) error {
 	if err == nil {
@@ -101,6 +111,9 @@ func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
 	if problem.Code == api.CodeInternal {
 		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
 			slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()), slog.Any("error", err))
+	}
+	if problem.Code == api.CodeUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="muster"`)
 	}
 	if problem.Code.Retryable() {
 		w.Header().Set("Retry-After", strconv.Itoa(int(api.RetryAfter.Seconds())))

@@ -34,6 +34,11 @@ type handlerFunc func(w *response, r *nethttp.Request) error
 // routeUnmatched is the name of requests that match no route.
 const routeUnmatched = "unmatched"
 
+// isOpen reports whether a route ignores who the caller is. The handlers of all others pass the caller to the node, which decides.
+func isOpen(route string) bool {
+	return route == "healthz" || route == "readyz" || route == "dashboard" || route == "to_dashboard"
+}
+
 func (h *handler) routes() []route {
 	const (
 		service   = api.PathServices + "/{service}"
@@ -71,8 +76,13 @@ func (h *handler) routes() []route {
 		{"transfer", post, api.PathLeadership, maxBody, noParams(h.transfer)},
 		{"remove_node", del, api.PathNodes + "/{id}", maxBody, h.removeNode},
 		{"save_snapshot", get, api.PathSnapshot, maxBody, h.saveSnapshot},
-		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, noParams(h.restoreSnapshot)},
+		{"restore_snapshot", put, api.PathSnapshot, fsm.MaxSnapshotSize, h.restoreSnapshot},
+
 		{"me", get, api.PathMe, maxBody, show(h.node.Me)},
+		{"tokens", get, api.PathTokens, maxBody, show(h.node.Tokens)},
+		{"create_token", post, api.PathTokens, maxBody, noParams(h.createToken)},
+		{"revoke_token", del, api.PathTokens + "/{id}", maxBody, noParams(h.revokeToken)},
+
 		{"healthz", get, api.PathHealthz, maxBody, noParams(h.healthz)},
 		{"readyz", get, api.PathReadyz, maxBody, noParams(h.readyz)},
 		{"metrics", get, api.PathMetrics, maxBody, noParams(h.showMetrics)},

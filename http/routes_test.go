@@ -116,6 +116,9 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 		if name == "watch" || name == "acknowledge" || name == "end_watch" {
 			t.Skip("see TestWatchSendsStateAndChanges and TestDrainIgnoresEndedWatches")
 		}
+		if name == "create_token" || name == "revoke_token" {
+			t.Skip("an open cluster has no tokens; see TestEveryRouteNeedsItsRight")
+		}
 		f := newFixture(t)
 		f.register("payments", "payments-1")
 		r := f.call(method, path, bodies[name])

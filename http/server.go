@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node"
 )
 
@@ -72,7 +73,7 @@ func New(c Config) (*Server, error) {
 			ReadTimeout:       requestTimeout,
 			IdleTimeout:       idleTimeout,
 			MaxHeaderBytes:    maxHeader + maxWatchQuery,
-			ErrorLog:          slog.NewLogLogger(c.Logger.Handler(), slog.LevelWarn),
+			ErrorLog:          slog.NewLogLogger(ratelog.New(c.Logger).Handler(), slog.LevelWarn), // gets each failed TLS handshake
 
 			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
 			WriteTimeout: responseTimeout,
@@ -184,12 +185,18 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	h.writeError(w, r, fault.Unknown(fmt.Errorf("panic: %v", cause)))
 }
 
-// serveRoute returns a handler that checks a request, calls the handler of the route, and writes its error.
+// serveRoute returns a handler that authenticates and checks a request, calls the handler of the route, and writes its error.
 func (h *handler) serveRoute(rt route) nethttp.Handler {
 	return nethttp.HandlerFunc(func(rw nethttp.ResponseWriter, r *nethttp.Request) {
 		w := rw.(*response) // from ServeHTTP
 		w.route = rt.name
-		err := h.checkRequest(w, r, rt.maxBody)
+		var err error
+		if !isOpen(rt.name) {
+			w.caller, err = h.authenticate(r, rt.name)
+		}
+		if err == nil {
+			err = h.checkRequest(w, r, rt.maxBody)
+		}
 		if err == nil {
 			err = rt.handle(w, r)
 		}

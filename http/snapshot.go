@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
@@ -27,7 +28,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 		return err
 	}
 	c.Linearizable = c.Linearizable || !stale && c.MaxStale == nil
-	backup, age, err := h.node.Backup(r.Context(), callerOf(r), c)
+	backup, age, err := h.node.Backup(r.Context(), w.caller, c)
 	if err == nil || errors.Is(err, fault.ErrTooStale) {
 		w.setAge(age)
 	}
@@ -69,18 +70,30 @@ func (l longResponse) Write(b []byte) (written int, err error) {
 // restoreSnapshot replaces the state of the cluster with the snapshot in the body.
 func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
 	isSnapshot := func(mediaType string) bool { return mediaType == api.TypeSnapshot }
-	err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), checkContentType(r, api.TypeSnapshot, isSnapshot))
+	p := newParams(r)
+	tokens := p.tokenChoice()
+	err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), checkContentType(r, api.TypeSnapshot, isSnapshot))
 	if err != nil {
 		return err
 	}
 	body := &upload{control: nethttp.NewResponseController(w), body: r.Body, isStopping: h.node.ShuttingDown}
 	defer h.node.OnShutdown(body.interrupt)()
-	restored, err := h.node.Restore(r.Context(), callerOf(r), body)
+	restored, err := h.node.Restore(r.Context(), w.caller, tokens, body)
 	if err != nil {
 		return err
 	}
 	w.setIndex(restored.Index)
 	return w.writeJSON(nethttp.StatusOK, restored)
+}
+
+// tokenChoice takes the parameter that says what a restore does with tokens.
+func (p *params) tokenChoice() fsm.TokenChoice {
+	text, given := p.text(api.ParamTokens)
+	choice, known := map[string]fsm.TokenChoice{api.KeepTokens: fsm.KeepTokens, api.RestoreTokens: fsm.RestoreTokens}[text]
+	if given && !known {
+		p.fail(api.ParamTokens, "must be %s or %s, not %q", api.KeepTokens, api.RestoreTokens, text)
+	}
+	return choice
 }
 
 // upload reads a large body. It times out if the client sends nothing for [requestTimeout], and ends when the server stops.

@@ -83,7 +83,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	opened, err := h.node.Watch(r.Context(), callerOf(r), req)
+	opened, err := h.node.Watch(r.Context(), w.caller, req)
 	if err != nil {
 		return err
 	}
@@ -158,10 +158,10 @@ func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
 	if body.Index == nil {
 		return invalid("index", "is missing: send the id of the last event that was applied")
 	}
-	return w.noContent(h.node.Acknowledge(r.Context(), callerOf(r), mux.Vars(r)["id"], *body.Index))
+	return w.noContent(h.node.Acknowledge(r.Context(), w.caller, mux.Vars(r)["id"], *body.Index))
 }
 
 // endWatch removes an acknowledging watch whose data the client no longer uses, so that drains do not wait for it.
 func (h *handler) endWatch(w *response, r *nethttp.Request) error {
-	return w.noContent(h.node.EndWatch(r.Context(), callerOf(r), mux.Vars(r)["id"]))
+	return w.noContent(h.node.EndWatch(r.Context(), w.caller, mux.Vars(r)["id"]))
 }

@@ -19,7 +19,7 @@ func (h *handler) write(w *response, r *nethttp.Request, drain time.Duration, op
 	if err != nil {
 		return node.WriteResult{}, err
 	}
-	written, err := h.node.Write(r.Context(), callerOf(r), node.WriteRequest{Operations: ops, Key: key, Drain: drain})
+	written, err := h.node.Write(r.Context(), w.caller, node.WriteRequest{Operations: ops, Key: key, Drain: drain})
 	if index := cmp.Or(written.Index, fault.IndexOf(err)); index > 0 {
 		w.setIndex(index)
 	}
@@ -227,7 +227,7 @@ func addPosition(ops []operation.Operation, err error) error {
 		return err
 	}
 	switch api.ErrorCode(err) {
-	case api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeSuperseded:
+	case api.CodeInstanceNotFound, api.CodeCheckNotFound, api.CodeSuperseded, api.CodeForbidden:
 		return &operation.Error{Err: err}
 	case api.CodeInvalidRequest:
 		if err := operation.Normalize(ops[0]).Validate(); err != nil {
@@ -257,7 +257,7 @@ func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
 		}
 	}
 	heartbeat := api.Heartbeat{Service: service, ID: id, RegistrationID: body.RegistrationID}
-	return w.noContent(h.node.HeartbeatOne(r.Context(), callerOf(r), heartbeat))
+	return w.noContent(h.node.HeartbeatOne(r.Context(), w.caller, heartbeat))
 }
 
 // heartbeats renews the leases of many instances.
@@ -269,7 +269,7 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 	if err := decodeBody(r, &body); err != nil {
 		return err
 	}
-	result, err := h.node.Heartbeat(r.Context(), callerOf(r), body)
+	result, err := h.node.Heartbeat(r.Context(), w.caller, body)
 	if err != nil {
 		return err
 	}

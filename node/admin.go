@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 )
@@ -26,8 +28,8 @@ type Admin interface {
 	TargetIndex() uint64
 }
 
-// Self describes this node. It needs no other node.
-func (n *Node) Self(context.Context, Caller) api.Self {
+// Self describes this node. It needs no other node. Front ends use [Node.SelfOf].
+func (n *Node) Self() api.Self {
 	state := n.machine.State()
 	age, _ := n.freshness()
 	return api.Self{
@@ -46,29 +48,41 @@ func (n *Node) Self(context.Context, Caller) api.Self {
 
 // SelfOf is [Node.Self] of the node with a name or Raft ID, or of this node for "". The error is [fault.ErrNodeNotFound], or
 // [fault.ErrTimeout] if the node does not answer.
-func (n *Node) SelfOf(ctx context.Context, _ Caller, node string) (api.Self, error) {
+func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self, error) {
+	if err := n.authorizeAny(caller); err != nil {
+		return api.Self{}, err
+	}
 	return n.calls.self.on(ctx, n.raftIDOf(node), struct{}{})
 }
 
 // Cluster describes all nodes. It asks each for its status, and needs no leader.
-func (n *Node) Cluster(ctx context.Context, _ Caller) api.Cluster {
+func (n *Node) Cluster(ctx context.Context, caller Caller) (api.Cluster, error) {
+	if err := n.authorizeAny(caller); err != nil {
+		return api.Cluster{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return n.config.Admin.Cluster(ctx)
+	return n.config.Admin.Cluster(ctx), nil
 }
 
 // Addresses returns the addresses of all nodes. Unlike [Node.Cluster] it asks no other node, so every client can call it regularly.
-func (n *Node) Addresses(context.Context, Caller) api.ClusterAddresses {
+func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses, error) {
+	if err := n.authorizeAny(caller); err != nil {
+		return api.ClusterAddresses{}, err
+	}
 	addresses := api.ClusterAddresses{ID: n.ClusterID(), Nodes: []api.NodeAddress{}}
 	for _, url := range n.config.Admin.NodeURLs() {
 		addresses.Nodes = append(addresses.Nodes, api.NodeAddress{HTTP: url})
 	}
-	return addresses
+	return addresses, nil
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
 // open, and the limit 0 means all events. ClusterEvents answers from the state of this node, also without a leader.
-func (n *Node) ClusterEvents(_ context.Context, _ Caller, since, until time.Time, limit int) []api.ClusterEvent {
+func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
+	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
+		return nil, err
+	}
 	events := []api.ClusterEvent{}
 	for _, event := range slices.Backward(n.machine.ClusterEvents().All()) {
 		if event.Time.Before(since) || limit > 0 && len(events) == limit {
@@ -78,18 +92,24 @@ func (n *Node) ClusterEvents(_ context.Context, _ Caller, since, until time.Time
 			events = append(events, api.ClusterEvent(event))
 		}
 	}
-	return events
+	return events, nil
 }
 
 // Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader. The parameter
 // node and the errors are those of [Node.SelfOf].
-func (n *Node) Diagnose(ctx context.Context, _ Caller, node string) (api.Diagnosis, error) {
+func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Diagnosis, error) {
+	if err := n.authorize(caller, auth.Operator, ""); err != nil {
+		return api.Diagnosis{}, err
+	}
 	return n.calls.diagnose.on(ctx, n.raftIDOf(node), struct{}{})
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have heard
 // of another cluster.
-func (n *Node) InitCluster(ctx context.Context, _ Caller, force bool) (api.InitClusterResponse, error) {
+func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.InitClusterResponse, error) {
+	if err := n.authorizeOperator(ctx, caller); err != nil {
+		return api.InitClusterResponse{}, err
+	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.InitClusterResponse, error) {
 		return n.config.Admin.InitCluster(ctx, force)
 	})
@@ -97,8 +117,8 @@ func (n *Node) InitCluster(ctx context.Context, _ Caller, force bool) (api.InitC
 
 // TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns the name
 // of the new leader.
-func (n *Node) TransferLeadership(ctx context.Context, _ Caller, to string) (leader string, err error) {
-	if err := n.peers.Removed(); err != nil {
+func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string) (leader string, err error) {
+	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
 		return "", err
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (string, error) { return n.config.Admin.TransferLeadership(ctx, to) })
@@ -107,11 +127,10 @@ func (n *Node) TransferLeadership(ctx context.Context, _ Caller, to string) (lea
 // RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if the
 // cluster would lose its quorum.
 func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force bool) (api.RemoveNodeResponse, error) {
-	if err := n.peers.Removed(); err != nil {
+	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
 		return api.RemoveNodeResponse{}, err
 	}
-	by := caller.client()
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {
-		return n.config.Admin.RemoveNode(ctx, node, force, "requested by "+by.UserAgent+" "+by.Address)
+		return n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.client().String())
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
@@ -19,6 +20,9 @@ import (
 // Unlike a read, a backup that is not linearizable also works before the node has caught up since its start: without a majority,
 // it never does. Only a node without instances refuses then, so that an empty snapshot does not replace a good one.
 func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.Backup, age time.Duration, _ error) {
+	if err := n.authorize(caller, auth.Operator, ""); err != nil {
+		return fsm.Backup{}, 0, err
+	}
 	if _, caughtUp := n.log.Age(); !c.Linearizable && !caughtUp && n.state().Len() == 0 {
 		return fsm.Backup{}, 0, n.notCaughtUp()
 	}
@@ -36,7 +40,10 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 
 // Restore replaces the state of the cluster with a snapshot, which may take long. It reads and checks the whole snapshot before it
 // changes anything. A node runs one restore at a time, and returns [fault.ErrConflict] for others.
-func (n *Node) Restore(ctx context.Context, caller Caller, upload io.Reader) (api.RestoreResponse, error) {
+func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoice, upload io.Reader) (api.RestoreResponse, error) {
+	if err := n.authorizeOperator(ctx, caller); err != nil {
+		return api.RestoreResponse{}, err
+	}
 	if !n.restoring.TryLock() {
 		return api.RestoreResponse{}, fmt.Errorf("%w: this node is already restoring a snapshot", fault.ErrConflict)
 	}
@@ -50,11 +57,14 @@ func (n *Node) Restore(ctx context.Context, caller Caller, upload io.Reader) (ap
 	if err != nil {
 		return api.RestoreResponse{}, err
 	}
+	if err := n.refuse(caller, n.checkCredentials(caller)); err != nil { // The upload may have taken hours.
+		return api.RestoreResponse{}, err
+	}
 	log := n.config.Logger.With("instances", summary.Instances, "services", len(summary.Services), "bytes", summary.Bytes)
 	log.Info("restoring a snapshot", "by", caller.Address, "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
-	restored, err := fsm.Restore(ctx, n.log.Propose, caller.client(), snapshot, summary.SHA256)
+	restored, err := fsm.Restore(ctx, n.log.Propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
 	if err != nil {
 		log.Warn("the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err

@@ -38,7 +38,7 @@ func TestRestoreRejectsInvalidSnapshot(t *testing.T) {
 	for name, body := range map[string][]byte{
 		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1], "too long": append(bytes.Clone(valid), 0), "text": []byte("no snapshot"),
 	} {
-		_, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(body))
+		_, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(body))
 		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "not a complete snapshot") {
 			t.Errorf("%s: got %v, want an invalid request", name, err)
 		}
@@ -50,13 +50,13 @@ func TestOneRestoreAtATime(t *testing.T) {
 	body, client := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		_, err := n.Restore(context.WithoutCancel(t.Context()), node.Caller{}, body)
+		_, err := n.Restore(context.WithoutCancel(t.Context()), node.Caller{}, fsm.NoTokenChoice, body)
 		done <- err
 	}()
 	if _, err := client.Write([]byte("the beginning")); err != nil { // returns when Restore reads it
 		t.Fatal(err)
 	}
-	if _, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(nil)); !errors.Is(err, fault.ErrConflict) {
+	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("the second restore returned %v, want a conflict", err)
 	}
 	if err := client.Close(); err != nil {
@@ -65,7 +65,7 @@ func TestOneRestoreAtATime(t *testing.T) {
 	if err := <-done; !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("the first restore returned %v, want an invalid request", err)
 	}
-	if _, err := n.Restore(t.Context(), node.Caller{}, bytes.NewReader(nil)); errors.Is(err, fault.ErrConflict) {
+	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); errors.Is(err, fault.ErrConflict) {
 		t.Errorf("a later restore returned %v, want no conflict", err)
 	}
 }

@@ -1,41 +1,205 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
 	"strings"
+	"time"
 	"unicode"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
-// Caller is the sender of a request.
+// Caller is the sender of a request. It is anonymous until [Node.Authenticate] has found its token or certificate.
 type Caller struct {
 	Address   string // the source IP address
 	UserAgent string // as the caller has sent it
+	Call      string // the front end's name for the request, for logs
+
+	token   *auth.Token
+	tokenID string
+
+	operator string                // the name in the certificate
+	chains   [][]*x509.Certificate // of an operator
 }
 
-// Me tells a caller what it may do. There is no access control, so every caller may do everything.
-func (n *Node) Me(context.Context, Caller) api.Me {
-	all := []string{"*"}
-	return api.Me{Name: "anonymous", Rights: api.Rights{Read: all, Write: all, Operator: true}}
+// Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.
+type Credentials struct {
+	Token  auth.Secret
+	Chains [][]*x509.Certificate // of a client certificate, as TLS has verified them
 }
 
-// maxUserAgent is how many bytes of a user agent are kept. Every write in the log has them.
-const maxUserAgent = 100
+// Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes a request.
+// It passes whether the request only reads, because anonymous callers may do nothing else. An open cluster ignores credentials.
+//
+// The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
+func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, readOnly bool) (_ Caller, err error) {
+	if n.config.Access == nil {
+		return c, nil
+	}
+	if sent.Token != "" {
+		if c.token, err = n.findToken(ctx, sent.Token); err != nil {
+			return c, n.refuse(c, err)
+		}
+		c.tokenID = c.token.ID()
+		return c, n.refuse(c, n.checkCredentials(c))
+	}
+	refusal := errNoCredentials
+	if len(sent.Chains) > 0 {
+		identity, err := n.config.Access.Identify(sent.Chains, auth.RoleOperator)
+		if err == nil {
+			c.operator, c.chains = printable(identity.Name), sent.Chains
+			return c, nil
+		}
+		refusal = fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err)
+	}
+	if readOnly && len(n.config.Access.Public) > 0 {
+		return c, nil
+	}
+	return c, n.refuse(c, refusal)
+}
+
+var (
+	errNoCredentials = fmt.Errorf("%w: this cluster is closed: send a token in the header Authorization: Bearer, or with --token-file",
+		api.ErrUnauthorized)
+	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
+)
+
+// findToken returns the token with a secret. Before it refuses a secret, it catches up: the token may have just been created.
+func (n *Node) findToken(ctx context.Context, secret auth.Secret) (*auth.Token, error) {
+	hash := secret.Hash()
+	find := func() *auth.Token {
+		if token := n.machine.Tokens().Get(hash.ID()); token != nil && token.Hash.Equal(hash) {
+			return token
+		}
+		return nil
+	}
+	if token := find(); token != nil {
+		return token, nil
+	}
+	if !secret.WellFormed() {
+		return nil, errUnknownToken
+	}
+	err := n.catchUp(ctx)
+	if token := find(); token != nil {
+		return token, nil
+	}
+	switch _, caughtUpOnce := n.log.Age(); {
+	case err == nil:
+		return nil, errUnknownToken
+	case !caughtUpOnce:
+		return nil, n.notCaughtUp()
+	case errors.Is(n.log.FollowError(), fault.ErrNoLeader):
+		return nil, fmt.Errorf("%w; this node has no leader, so it may also lack a token that is new", errUnknownToken)
+	default:
+		return nil, fmt.Errorf("this node does not know the token, and can't catch up: %w", err)
+	}
+}
+
+const (
+	// catchUpInterval is the time between two rounds of [Node.catchUp].
+	catchUpInterval = 50 * time.Millisecond
+
+	// catchUpTimeout limits a round, so that a client can still ask another node.
+	catchUpTimeout = time.Second
+)
+
+// catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share the round
+// at its end. So a flood of wrong tokens neither loads the leader, nor takes the turn of a new token.
+func (n *Node) catchUp(ctx context.Context) error {
+	if err := n.log.FollowError(); err != nil {
+		return err
+	}
+	start := time.Now().Truncate(catchUpInterval).Add(catchUpInterval)
+	round := n.catchUps.DoChan(start.String(), func() (any, error) {
+		time.Sleep(min(time.Until(start), catchUpInterval))
+		ctx, cancel := context.WithTimeout(n.shutdown, catchUpTimeout)
+		defer cancel()
+		return nil, n.waitForReadIndex(ctx)
+	})
+	select {
+	case result := <-round:
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid. To send nothing
+// that was written after a revocation, call it after the state was read.
+func (n *Node) checkCredentials(c Caller) error {
+	switch {
+	case c.token != nil && n.machine.Tokens().Get(c.tokenID) == nil:
+		return errUnknownToken
+	case c.token != nil && c.token.Expired(time.Now()):
+		return errExpired(c.token)
+	case c.chains != nil:
+		if _, err := n.config.Access.Identify(c.chains, auth.RoleOperator); err != nil {
+			return fmt.Errorf("%w: %w", api.ErrUnauthorized, err)
+		}
+	}
+	return nil
+}
+
+func errExpired(token *auth.Token) error {
+	return fmt.Errorf("%w: the token has expired at %s; ask an operator for a new one",
+		api.ErrUnauthorized, time.Unix(0, token.ExpiresAt).UTC().Format(time.RFC3339))
+}
+
+func (c Caller) isAnonymous() bool { return c.token == nil && c.chains == nil }
+
+// owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous. It stays the same when a client
+// gets a new token with the same name.
+func (c Caller) owner() string {
+	switch {
+	case c.token != nil:
+		return "token " + c.token.Name
+	case c.chains != nil:
+		return "operator " + c.operator
+	default:
+		return ""
+	}
+}
+
+// identity names the caller's token or certificate, or is "" if the caller is anonymous.
+func (c Caller) identity() string {
+	if c.token != nil {
+		return c.owner() + " (" + c.tokenID + ")"
+	}
+	return c.owner()
+}
+
+// name returns the name in the caller's token or certificate.
+func (c Caller) name() string {
+	if c.token != nil {
+		return c.token.Name
+	}
+	return cmp.Or(c.operator, "anonymous")
+}
 
 // client returns the caller as the history stores it.
 func (c Caller) client() codec.Client {
-	agent := strings.ToValidUTF8(c.UserAgent[:min(len(c.UserAgent), maxUserAgent)], "")
-	return codec.Client{Address: c.Address, UserAgent: strings.Map(graphicOnly, agent)}
+	return codec.Client{Address: c.Address, UserAgent: printable(c.UserAgent), Identity: c.identity()}
 }
 
-func graphicOnly(c rune) rune {
-	if unicode.IsGraphic(c) {
-		return c
-	}
-	return -1 // strings.Map removes it.
+// maxText is how many bytes of a user agent or of an operator's name are kept. Every write in the log has them.
+const maxText = 100
+
+// printable returns the start of a text from outside, without characters that can't be shown.
+func printable(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsGraphic(c) {
+			return c
+		}
+		return -1 // strings.Map removes it.
+	}, strings.ToValidUTF8(text[:min(len(text), maxText)], ""))
 }
 
 // program returns the name of the program in the user agent, such as "curl" for "curl/8.5.0".

@@ -35,13 +35,13 @@ type Consistency struct {
 }
 
 // Read waits for a state that satisfies c and returns it. The error is one of package fault, or that of ctx. With
-// [fault.ErrTooStale] the view has its age, but no state.
-func (n *Node) Read(ctx context.Context, _ Caller, c Consistency) (View, error) {
-	confirmedAt, err := n.waitForConsistency(ctx, c)
+// [fault.ErrTooStale] the view has its age, but no state. The view shows only what the caller may read.
+func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, error) {
+	confirmedAt, err := n.waitForConsistency(ctx, caller, c)
 	if err != nil {
 		return View{}, err
 	}
-	return n.view(c, confirmedAt)
+	return n.view(caller, c, confirmedAt)
 }
 
 // CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node without a
@@ -68,7 +68,7 @@ func (n *Node) freshness() (age time.Duration, ready bool) {
 }
 
 // view returns the latest state, or an error if it is too old for c.
-func (n *Node) view(c Consistency, confirmedAt time.Time) (View, error) {
+func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, error) {
 	age, ready := n.freshness()
 	if c.Linearizable { // The read index proves the age even if the node has just started.
 		age = min(age, time.Since(confirmedAt))
@@ -82,13 +82,16 @@ func (n *Node) view(c Consistency, confirmedAt time.Time) (View, error) {
 	if err := n.machine.Healthy(); err != nil {
 		return View{}, err
 	}
-	// The state is read after the age, so it is at least as new as the age says.
-	return View{State: n.state(), Age: age, machine: n.machine}, nil
+	state := n.state() // after the age, so it is at least as new as the age says
+	if err := n.checkCredentials(caller); err != nil {
+		return View{}, n.refuse(caller, err)
+	}
+	return View{Age: age, state: state, node: n, caller: caller}, nil
 }
 
 // waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns the time at
 // which it has requested the read index.
-func (n *Node) waitForConsistency(ctx context.Context, c Consistency) (confirmedAt time.Time, err error) {
+func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consistency) (confirmedAt time.Time, err error) {
 	if ours := n.ClusterID(); c.Cluster != "" && ours != "" && c.Cluster != ours {
 		return confirmedAt, fmt.Errorf("%w: the index belongs to cluster %q, and this node to cluster %q; "+
 			"start again without an index", fault.ErrConflict, c.Cluster, ours)
@@ -96,7 +99,7 @@ func (n *Node) waitForConsistency(ctx context.Context, c Consistency) (confirmed
 	if err := n.machine.Healthy(); err != nil {
 		return confirmedAt, err
 	}
-	if err := n.waitForMinIndex(ctx, c); err != nil {
+	if err := n.waitForMinIndex(ctx, caller, c); err != nil {
 		return confirmedAt, err
 	}
 	if c.Linearizable {
@@ -106,13 +109,15 @@ func (n *Node) waitForConsistency(ctx context.Context, c Consistency) (confirmed
 	return confirmedAt, err
 }
 
-func (n *Node) waitForMinIndex(ctx context.Context, c Consistency) error {
+func (n *Node) waitForMinIndex(ctx context.Context, caller Caller, c Consistency) error {
 	if n.Applied() >= c.MinIndex {
 		return nil
 	}
 	if _, ready := n.freshness(); !ready && !c.Linearizable {
 		return n.notCaughtUp() // The caller gets the index sooner from another node.
 	}
+	ctx, cancel := n.untilRevoked(ctx, caller)
+	defer cancel()
 	wait := min(c.Wait, maxWait)
 	return n.waitForIndex(ctx, c.MinIndex, wait, func() error {
 		return fmt.Errorf("%w: this node has applied index %d, but not %d, after %s%s",

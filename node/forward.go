@@ -58,7 +58,9 @@ func (c nodeCall[Request, Answer]) on(ctx context.Context, raftID string, reques
 	switch {
 	case err == nil:
 		err = json.Unmarshal(encoded, &answer)
-	case !errors.Is(err, api.ErrWatchNotFound) && !errors.Is(err, fault.ErrConflict): // the only errors of answers
+	case errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
+		// These are the only errors of answers.
+	default:
 		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.
 		err = fault.Unknown(fmt.Errorf("%w: the call was forwarded to %s, which does not answer: %s", fault.ErrTimeout, node, reason))
 	}
@@ -74,8 +76,8 @@ type nodeCalls struct {
 
 func newNodeCalls(n *Node) nodeCalls {
 	return nodeCalls{
-		self: newNodeCall(n.peers, "node-self", 2*time.Second, func(ctx context.Context, _ struct{}) (api.Self, error) {
-			return n.Self(ctx, Caller{}), nil
+		self: newNodeCall(n.peers, "node-self", 2*time.Second, func(context.Context, struct{}) (api.Self, error) {
+			return n.Self(), nil
 		}),
 		diagnose: newNodeCall(n.peers, "node-diagnose", 5*time.Second, func(ctx context.Context, _ struct{}) (api.Diagnosis, error) {
 			return n.config.Admin.Diagnose(ctx), nil

@@ -5,35 +5,55 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
 // Heartbeat renews leases through the leader, and stores the call reports of the request. After an error some leases may have been
-// renewed. Repeating the request is harmless.
-func (n *Node) Heartbeat(ctx context.Context, _ Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
+// renewed. Repeating the request is harmless. If the caller may not write one of the services, nothing is renewed, and the error is
+// an [operation.Error] with the position of that heartbeat.
+func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
 	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
-	err := validateHeartbeats(r)
+	err := cmp.Or(n.authorizeHeartbeats(caller, r.Instances), validateHeartbeats(r))
 	if err == nil && len(r.Instances) > 0 {
-		response, err = n.renew(ctx, r.Instances)
+		response, err = n.renew(ctx, caller, r.Instances)
 	}
 	if err != nil {
 		return api.HeartbeatResponse{}, err
 	}
 	// The caller may repeat a failed request, so its reports must not count.
-	n.traffic.Report(r.Calls, n.state().Len())
+	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool { return !n.mayReport(caller, report) })
+	n.traffic.Report(reports, n.state().Len())
 	return response, nil
+}
+
+func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
+	for position, h := range heartbeats {
+		if err := n.authorize(caller, auth.Write, h.Service); err != nil {
+			return &operation.Error{Position: position, Err: err}
+		}
+	}
+	return n.authorizeAny(caller)
+}
+
+// mayReport reports whether a caller may read the service that was called, and does not report in the name of another service. Other
+// reports are dropped, like those that exceed the memory: a refusal would also cost the leases and the other reports of the request.
+func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
+	return n.allows(caller, auth.Read, r.To) && (n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil)
 }
 
 // HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of package registry if the instance
 // is missing or superseded.
-func (n *Node) HeartbeatOne(ctx context.Context, _ Caller, h api.Heartbeat) error {
-	if err := validateHeartbeat(h); err != nil {
+func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat) error {
+	if err := cmp.Or(n.authorize(caller, auth.Write, h.Service), validateHeartbeat(h)); err != nil {
 		return err
 	}
-	response, err := n.renew(ctx, []api.Heartbeat{h})
+	response, err := n.renew(ctx, caller, []api.Heartbeat{h})
 	switch {
 	case err != nil:
 		return err
@@ -47,8 +67,11 @@ func (n *Node) HeartbeatOne(ctx context.Context, _ Caller, h api.Heartbeat) erro
 	return nil
 }
 
-func (n *Node) renew(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
+func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
 	if err := n.usable(); err != nil {
+		return api.HeartbeatResponse{}, err
+	}
+	if err := n.confirmToken(ctx, caller); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
 	return n.heartbeats.Send(ctx, heartbeats)
@@ -80,9 +103,16 @@ func validateHeartbeat(h api.Heartbeat) error {
 }
 
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
-// the name is empty. It needs neither a leader nor the state.
-func (n *Node) Calls(ctx context.Context, _ Caller, service string) api.CallList {
-	return n.traffic.Calls(ctx, service)
+// the name is empty. It shows a call only if the caller may read both sides. It needs neither a leader nor the state.
+func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
+	if service != "" {
+		if err := n.authorize(caller, auth.Read, service); err != nil {
+			return api.CallList{}, err
+		}
+	}
+	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)
+	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !mayRead(c.From) || !mayRead(c.To) })
+	return list, nil
 }
 
 // leaseCluster implements [lease.Cluster].

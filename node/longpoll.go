@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
@@ -24,20 +25,32 @@ type Poll struct {
 
 // Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns at once if the index of the
 // caller is not in the log of this cluster.
-func (n *Node) Wait(ctx context.Context, _ Caller, c Consistency, p Poll) (View, error) {
-	confirmedAt, err := n.waitForConsistency(ctx, c)
+func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (View, error) {
+	service := p.Service
+	if p.Transitions != nil {
+		query := *p.Transitions
+		service, query.Visible, p.Transitions = query.Service, n.readable(caller), &query
+	}
+	if service != "" { // The time of the answer would tell when the service changes.
+		if err := n.authorize(caller, auth.Read, service); err != nil {
+			return View{}, err
+		}
+	}
+	confirmedAt, err := n.waitForConsistency(ctx, caller, c)
 	if err != nil {
 		return View{}, err
 	}
-	if view, err := n.view(c, confirmedAt); err != nil { // Report errors before the wait.
+	if view, err := n.view(caller, c, confirmedAt); err != nil { // Report errors before the wait.
 		return view, err
 	}
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
+	ctx, release := n.untilRevoked(ctx, caller)
+	defer release()
 	if n.waitForChange(ctx, p) != nil && ctx.Err() != nil {
 		return View{}, context.Cause(ctx)
 	}
-	return n.view(c, confirmedAt)
+	return n.view(caller, c, confirmedAt)
 }
 
 // waitForChange returns an error only after the timeout of the poll, or if ctx ends.

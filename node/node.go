@@ -8,8 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
+	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
@@ -26,6 +29,9 @@ type Config struct {
 	Peers   Peers
 	Admin   Admin
 
+	// Access closes the node. Nil means that every caller may do everything.
+	Access *Access
+
 	// Observer is notified of all changes of the state. It may be nil.
 	Observer fsm.Observer
 
@@ -40,6 +46,9 @@ type Config struct {
 
 // Node answers the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are meant
 // for the caller. A front end logs other errors, and does not show them.
+//
+// Each method with a [Caller] checks the caller's rights. It may return [api.ErrUnauthorized] and [api.ErrForbidden] besides the
+// errors that it names.
 type Node struct {
 	config  Config
 	machine *fsm.Machine
@@ -52,6 +61,11 @@ type Node struct {
 	drainer    *drain.Drainer
 	traffic    *traffic.Monitor
 	calls      nodeCalls
+
+	revocations *revocations
+	catchUps    singleflight.Group // see [Node.catchUp]
+	refusalLog  *slog.Logger
+	operatorLog *slog.Logger // has a rate of its own, so that refusals can't hide its lines
 
 	restoring sync.Mutex // held while this node restores a snapshot
 
@@ -80,8 +94,10 @@ func New(c Config) *Node {
 	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
 
 	n.calls = newNodeCalls(n)
+	n.revocations = &revocations{machine: c.Machine, valid: map[string]tokenValidity{}}
+	n.refusalLog, n.operatorLog = ratelog.New(c.Logger), ratelog.New(c.Logger)
 
-	for _, o := range []fsm.Observer{lessor, c.Observer} {
+	for _, o := range []fsm.Observer{lessor, n.revocations, c.Observer} {
 		if o != nil {
 			o.Replaced(n.state())
 			c.Machine.Observe(o)

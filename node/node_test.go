@@ -62,12 +62,12 @@ func TestReadsOfAFollowerThatIsBehind(t *testing.T) {
 			c.follower.Pause()
 			write(t, c.follower, 0, registration("a"))
 			time.Sleep(time.Second)
-			if view := read(t, c.follower, node.Consistency{}); view.Len() != 0 || view.Age != time.Second {
-				t.Errorf("a local read has %d instances and the age %s, want 0 and 1s", view.Len(), view.Age)
+			if view := read(t, c.follower, node.Consistency{}); len(view.Summaries(registry.Query{})) != 0 || view.Age != time.Second {
+				t.Errorf("a local read has %d services and the age %s, want 0 and 1s", len(view.Summaries(registry.Query{})), view.Age)
 			}
 			time.AfterFunc(time.Second, c.follower.Resume)
-			if view := read(t, c.follower, consistency); view.Len() != 1 {
-				t.Errorf("a read with %+v has %d instances, want 1", consistency, view.Len())
+			if view := read(t, c.follower, consistency); len(view.Summaries(registry.Query{})) != 1 {
+				t.Errorf("a read with %+v has %d services, want 1", consistency, len(view.Summaries(registry.Query{})))
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func TestViewHasNoLaterTransitions(t *testing.T) {
 	view := read(t, c.leader, node.Consistency{})
 	write(t, c.leader, 0, operation.Deregister{Service: "web", ID: "a"})
 	got, err := view.History("web", "a")
-	if all := view.Transitions(history.Query{}).Transitions; err != nil || len(got) != 1 || len(all) != 1 {
+	if all, _ := view.Transitions(history.Query{}); err != nil || len(got) != 1 || len(all.Transitions) != 1 {
 		t.Errorf("got %+v and %+v, %v, want only the registration", got, all, err)
 	}
 }
@@ -149,7 +149,7 @@ func TestLeaseLastsWhileHeartbeatsArriveAtAnyLeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i := view.Service("web").Get("a"); !i.Expired || time.Since(last) < ttl {
+		if i, _ := view.Instance("web", "a"); !i.Expired || time.Since(last) < ttl {
 			t.Errorf("expired = %t after %s without a heartbeat, want the expiry after %s", i.Expired, time.Since(last), ttl)
 		}
 	})

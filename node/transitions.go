@@ -17,22 +17,30 @@ const defaultTransitions = 1_000
 // History returns the transitions of an instance, the newest first. They are kept for some time after the instance was removed.
 // After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
 func (v View) History(service, id string) ([]api.Transition, error) {
-	transitions := v.machine.History(service, id, v.Index())
-	if _, err := v.Instance(service, id); err != nil && len(transitions) == 0 {
+	if err := v.authorize(service); err != nil {
+		return nil, err
+	}
+	transitions := v.node.machine.History(service, id, v.Index())
+	if _, err := v.state.Instance(service, id); err != nil && len(transitions) == 0 {
 		return nil, err
 	}
 	return apiTransitions(transitions), nil
 }
 
 // Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
-func (v View) Transitions(q history.Query) api.TransitionList {
-	q.UpTo, q.Limit = v.Index(), cmp.Or(q.Limit, defaultTransitions)
-	found := v.machine.Transitions(q)
+func (v View) Transitions(q history.Query) (api.TransitionList, error) {
+	if q.Service != "" {
+		if err := v.authorize(q.Service); err != nil {
+			return api.TransitionList{}, err
+		}
+	}
+	q.UpTo, q.Limit, q.Visible = v.Index(), cmp.Or(q.Limit, defaultTransitions), v.mayRead
+	found := v.node.machine.Transitions(q)
 	list := api.TransitionList{Index: v.Index(), Transitions: apiTransitions(found.Transitions), More: found.More}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	return list
+	return list, nil
 }
 
 func apiTransitions(transitions []*history.Transition) []api.Transition {
@@ -53,7 +61,7 @@ func apiTransitions(transitions []*history.Transition) []api.Transition {
 			},
 		}
 		if by := t.Cause.By; by != (codec.Client{}) {
-			list[n].Cause.By = &api.Origin{Address: by.Address, UserAgent: by.UserAgent}
+			list[n].Cause.By = &api.Origin{Address: by.Address, UserAgent: by.UserAgent, Identity: by.Identity}
 		}
 	}
 	return list

@@ -2,23 +2,64 @@ package node
 
 import (
 	"cmp"
+	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// View is the result of a read: one immutable state of the registry.
+// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit other services.
+// A method for one of them returns a refusal, whether the service exists or not.
 type View struct {
-	*catalog.State
 	Age time.Duration // how old the state may be
 
-	machine *fsm.Machine
+	state  *catalog.State
+	node   *Node
+	caller Caller
 }
+
+// Index returns the index of the state.
+func (v View) Index() uint64 { return v.state.Index() }
+
+// Service returns a service, or [registry.ErrServiceNotFound].
+func (v View) Service(name string) (*catalog.Service, error) {
+	if err := v.authorize(name); err != nil {
+		return nil, err
+	}
+	service := v.state.Service(name)
+	if service == nil {
+		return nil, fmt.Errorf("%w: no instance of %q is registered", registry.ErrServiceNotFound, name)
+	}
+	return service, nil
+}
+
+// Instance returns an instance in any status, or [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+func (v View) Instance(service, id string) (*registry.Instance, error) {
+	if err := v.authorize(service); err != nil {
+		return nil, err
+	}
+	return v.state.Instance(service, id)
+}
+
+// Services yields the services, sorted by name.
+func (v View) Services() iter.Seq[*catalog.Service] {
+	return func(yield func(*catalog.Service) bool) {
+		for s := range v.state.Services() {
+			if v.mayRead(s.Name()) && !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+func (v View) mayRead(service string) bool    { return v.node.allows(v.caller, auth.Read, service) }
+func (v View) authorize(service string) error { return v.node.authorize(v.caller, auth.Read, service) }
 
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not
 // change the tags and zones in the result.
@@ -100,8 +141,8 @@ func (v View) Maintenances() []api.MaintenanceEntry {
 		}
 	}
 	now := registry.TimeOf(time.Now())
-	for _, m := range v.Retained() {
-		if now < m.Until {
+	for _, m := range v.state.Retained() {
+		if now < m.Until && v.mayRead(m.Service) {
 			all = append(all, api.MaintenanceEntry{Service: m.Service, ID: m.ID, Reason: m.Reason, Until: m.Until})
 		}
 	}

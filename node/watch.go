@@ -12,8 +12,10 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
@@ -45,7 +47,7 @@ type WatchRequest struct {
 	Resume bool
 	Index  uint64 // after which to resume
 
-	Ack     string // the name of an acknowledging watch, which drains wait for; "" for other watches
+	Ack     string // the name of an acknowledging watch, which drains wait for; "" for other watches. See [Node.Watch].
 	Program string // for [Node.Watchers]; the default is Ack, or else the program in the user agent
 }
 
@@ -74,6 +76,7 @@ type Watch struct {
 	Age   time.Duration // of that state
 
 	node    *Node
+	caller  Caller
 	request WatchRequest
 	changes *catalog.Subscription
 	cursor  *watch.Cursor
@@ -81,9 +84,15 @@ type Watch struct {
 	unlist  func()       // removes the watch from [Node.Watchers]
 }
 
-// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid].
+// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the caller may not
+// read a service that it names, the error is an [operation.Error] with the position of that service.
+//
+// In a closed cluster, the watch of an anonymous caller does not acknowledge: strangers must not delay drains.
 func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch, error) {
-	if err := cmp.Or(r.validate(), n.MissesWrites()); err != nil {
+	if n.config.Access != nil && caller.isAnonymous() {
+		r.Ack = ""
+	}
+	if err := cmp.Or(r.validate(), n.authorizeWatch(caller, r), n.MissesWrites()); err != nil {
 		return nil, err
 	}
 	if n.ShuttingDown() {
@@ -93,13 +102,13 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	if err != nil {
 		return nil, err
 	}
-	r.Services = slices.Sorted(slices.Values(r.Services))
-	w := &Watch{Index: view.Index(), Age: view.Age, node: n, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
+	r.Services, r.Visible = slices.Sorted(slices.Values(r.Services)), n.readable(caller)
+	w := &Watch{Index: view.Index(), Age: view.Age, node: n, caller: caller, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
 	if r.Resume {
 		w.cursor = watch.Resume(r.Selection, r.Index)
 	}
 	if r.Ack != "" {
-		if w.ack, err = n.watchers.Add(r.Ack, r.Services...); err != nil {
+		if w.ack, err = n.watchers.Add(caller.owner(), r.Ack, r.Services...); err != nil {
 			return nil, err
 		}
 	}
@@ -115,6 +124,18 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	return w, nil
 }
 
+func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
+	if r.All && r.Ack != "" { // The drains of all services would wait for it.
+		return n.authorize(caller, auth.Read, auth.AllServices)
+	}
+	for position, service := range r.Services {
+		if err := n.authorize(caller, auth.Read, service); err != nil {
+			return &operation.Error{Position: position, Err: err}
+		}
+	}
+	return nil
+}
+
 // Close closes the watch. Drains still wait for an acknowledging watch for some time; see [Node.EndWatch].
 func (w *Watch) Close() {
 	w.unlist()
@@ -128,11 +149,13 @@ func (w *Watch) Close() {
 // that the watch is open.
 type Send func(events ...watch.Event) error
 
-// Run sends events until send fails, ctx ends, the node shuts down or it misses writes. It returns the reason. The caller can
-// then resume on any node.
+// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or misses writes.
+// It returns the reason. The caller can then resume on any node.
 func (w *Watch) Run(ctx context.Context, send Send) error {
 	ctx, cancel := w.node.untilShutdown(ctx)
 	defer cancel()
+	ctx, release := w.node.untilRevoked(ctx, w.caller)
+	defer release()
 	if err := w.start(ctx, send); err != nil {
 		return err
 	}
@@ -191,6 +214,9 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 func (w *Watch) sendState(send Send, bookmark bool) error {
 	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
 	state := w.node.state()
+	if err := w.node.checkCredentials(w.caller); err != nil {
+		return err
+	}
 	position, synced := w.cursor.Position(), w.cursor.Synced()
 	events := w.cursor.Advance(state, age)
 	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
@@ -212,7 +238,7 @@ func (w *Watch) sendState(send Send, bookmark bool) error {
 // that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch.Event {
 	list := w.node.machine.Transitions(history.Query{
-		Services: w.request.Services, After: after, UpTo: upTo, Limit: defaultTransitions,
+		Services: w.request.Services, Visible: w.request.Visible, After: after, UpTo: upTo, Limit: defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {
 		return events
@@ -228,15 +254,15 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch
 
 // Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error
 // is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and [fault.ErrTimeout] if the
-// node of the watch does not answer.
-func (n *Node) Acknowledge(ctx context.Context, _ Caller, watchID string, index uint64) error {
-	return n.updateWatch(ctx, watchID, watchUpdate{Index: index})
+// node of the watch does not answer. Only the owner of the watch may do this.
+func (n *Node) Acknowledge(ctx context.Context, caller Caller, watchID string, index uint64) error {
+	return n.updateWatch(ctx, caller, watchID, watchUpdate{Index: index})
 }
 
 // EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. It has the
 // errors of [Node.Acknowledge].
-func (n *Node) EndWatch(ctx context.Context, _ Caller, watchID string) error {
-	return n.updateWatch(ctx, watchID, watchUpdate{End: true})
+func (n *Node) EndWatch(ctx context.Context, caller Caller, watchID string) error {
+	return n.updateWatch(ctx, caller, watchID, watchUpdate{End: true})
 }
 
 // watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its node, and the Raft ID of the node.
@@ -245,28 +271,39 @@ const watchIDSeparator = "."
 // watchUpdate is what the caller of an acknowledging watch tells the node of the watch.
 type watchUpdate struct {
 	ID    string `json:"id"` // on that node
+	Owner string `json:"owner"`
 	Index uint64 `json:"index"`
 	End   bool   `json:"end"`
 }
 
-func (n *Node) updateWatch(ctx context.Context, watchID string, update watchUpdate) error {
+func (n *Node) updateWatch(ctx context.Context, caller Caller, watchID string, update watchUpdate) error {
+	if err := n.authorizeAny(caller); err != nil {
+		return err
+	}
 	var raftID string
+	update.Owner = caller.owner()
 	update.ID, raftID, _ = strings.Cut(watchID, watchIDSeparator)
 	_, err := n.calls.watch.on(ctx, raftID, update)
 	if errors.Is(err, fault.ErrNodeNotFound) {
 		return fmt.Errorf("%w: its id names no node of this cluster; resume the watch, and use its new id", api.ErrWatchNotFound)
 	}
-	return err
+	return n.refuse(caller, err)
 }
 
 func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, error) {
 	if update.End {
-		return struct{}{}, n.watchers.Remove(update.ID)
+		return struct{}{}, n.watchers.Remove(update.Owner, update.ID)
 	}
-	return struct{}{}, n.watchers.Acknowledge(update.ID, update.Index)
+	return struct{}{}, n.watchers.Acknowledge(update.Owner, update.ID, update.Index)
 }
 
-// Watchers returns the open watches of a service on all nodes. The service may have no instances.
-func (n *Node) Watchers(ctx context.Context, _ Caller, service string) api.WatcherList {
-	return n.traffic.Watchers(ctx, service)
+// Watchers returns the open watches of a service on all nodes. The service may have no instances. A program is usually named after
+// its service, so the list has only names that the caller may read.
+func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
+	if err := n.authorize(caller, auth.Read, service); err != nil {
+		return api.WatcherList{}, err
+	}
+	list := n.traffic.Watchers(ctx, service)
+	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool { return !n.allows(caller, auth.Read, w.Name) })
+	return list, nil
 }

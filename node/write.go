@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
@@ -22,7 +23,8 @@ const writeTimeout = 15 * time.Second
 type WriteRequest struct {
 	Operations []operation.Operation // 1 to [api.MaxOperations], each on another instance
 
-	// Key is an idempotency key, or "". A write with a key that was used before is not applied again, and gets the same result.
+	// Key is an idempotency key, or "". A write with a key that the caller has used before is not applied again, and gets the same
+	// result.
 	Key string
 
 	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the change. It
@@ -47,7 +49,14 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	for i, op := range r.Operations {
 		write.Operations[i] = operation.Normalize(op)
 	}
-	if err := cmp.Or(r.validate(), write.Validate(), catalog.ValidateTargets(write.Operations), n.usable()); err != nil {
+	if owner := caller.owner(); r.Key != "" && owner != "" {
+		write.Key += " of " + owner // A key has no spaces, so no other caller can send this one.
+	}
+	err := cmp.Or(n.authorizeWrite(caller, write.Operations), r.validate(), write.Validate(), catalog.ValidateTargets(write.Operations))
+	if err := cmp.Or(err, n.usable()); err != nil {
+		return WriteResult{}, err
+	}
+	if err := n.confirmToken(ctx, caller); err != nil {
 		return WriteResult{}, err
 	}
 	committed, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, write) })
@@ -66,6 +75,21 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
 	}
 	return result, nil
+}
+
+// authorizeWrite checks the rights for each operation.
+func (n *Node) authorizeWrite(caller Caller, ops []operation.Operation) error {
+	for position, op := range ops {
+		service, _ := op.Target()
+		err := n.authorize(caller, auth.Write, service)
+		if register, ok := op.(operation.Register); err == nil && ok && len(register.Instance.Checks) > 0 {
+			err = n.authorize(caller, auth.Checks, "")
+		}
+		if err != nil {
+			return operation.ErrorAt(position, ops, err)
+		}
+	}
+	return nil
 }
 
 // validate checks the limits of a request. The operations have rules of their own.

@@ -62,9 +62,9 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 		awaitEvent(t, lost, "became_voter n4")
 
 		testutil.Eventually(t, testTimeout, func() error {
-			want := first.node.Self(t.Context(), node.Caller{})
+			want := first.node.Self()
 			for _, n := range nodes {
-				if got := n.node.Self(t.Context(), node.Caller{}); got.AppliedIndex != want.AppliedIndex {
+				if got := n.node.Self(); got.AppliedIndex != want.AppliedIndex {
 					return fmt.Errorf("%s has applied %d, not %d", n.conf.ID, got.AppliedIndex, want.AppliedIndex)
 				} else if got.StateHash != want.StateHash {
 					t.Fatalf("%s has another state, want that of %s", n.conf.ID, first.conf.ID)
@@ -88,7 +88,7 @@ func TestClusterEventsSurviveElectionsAndSnapshots(t *testing.T) {
 			t.Errorf("in term %d, there are leaders of the terms %v, want at least 3 different ones up to this term",
 				first.member.Term(), terms)
 		}
-		if c := first.node.Cluster(t.Context(), node.Caller{}); c.Elections != uint64(len(terms)) {
+		if c, _ := first.node.Cluster(t.Context(), node.Caller{}); c.Elections != uint64(len(terms)) {
 			t.Errorf("the cluster counts %d elections, want %d", c.Elections, len(terms))
 		}
 	})
@@ -102,7 +102,7 @@ func TestClusterTellsFailureTolerance(t *testing.T) {
 		check := func(asked *testNode, tolerance int, health string) {
 			t.Helper()
 			testutil.Eventually(t, testTimeout, func() error {
-				c := asked.node.Cluster(t.Context(), node.Caller{})
+				c, _ := asked.node.Cluster(t.Context(), node.Caller{})
 				i := slices.IndexFunc(c.Nodes, func(n api.Node) bool { return n.ID == followers[0].conf.ID })
 				if n := c.Nodes[i]; c.FailureTolerance != tolerance || n.Health != health || n.HealthSince.IsZero() != (health == "healthy") {
 					return fmt.Errorf("the failure tolerance is %d, and %s is %s since %s", c.FailureTolerance, n.ID, n.Health, n.HealthSince)
@@ -141,7 +141,8 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 }
 
 func (n *testNode) events() []api.ClusterEvent {
-	return n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0)
+	events, _ := n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0) // The node is open.
+	return events
 }
 
 func TestClusterShowsStateHashesAndElections(t *testing.T) {
@@ -149,11 +150,11 @@ func TestClusterShowsStateHashesAndElections(t *testing.T) {
 	simulate(t, func(t *testing.T, network *testNetwork) {
 		n := network.startCluster()[0]
 		testutil.Eventually(t, testTimeout, func() error {
-			c := n.node.Cluster(t.Context(), node.Caller{})
+			c, _ := n.node.Cluster(t.Context(), node.Caller{})
 			if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 || c.StateCheck.Time.IsZero() {
 				return fmt.Errorf("the state check is %+v", c.StateCheck)
 			}
-			self, won := n.node.Self(t.Context(), node.Caller{}), 0
+			self, won := n.node.Self(), 0
 			for _, node := range c.Nodes {
 				won += node.Elections
 				if node.StateHash != self.StateHash || node.StateHashIndex != self.AppliedIndex {

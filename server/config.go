@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 )
 
@@ -27,6 +28,12 @@ type Config struct {
 	AdvertiseHTTP   string
 	AdvertisePeer   string
 	AdvertiseGossip string
+
+	// TLSDir closes the node: it is the folder with its certificates and gossip keys. The node then has HTTPS, mutual TLS between
+	// nodes, encrypted gossip and tokens. Without it, the node must listen on the loopback interface, unless Insecure is set.
+	TLSDir   string
+	Insecure bool
+	Public   auth.Patterns // the services that callers without a token may read on a closed node
 
 	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never

@@ -70,7 +70,7 @@ func (c Config) Validate() error {
 	if c.RaftMultiplier < 0 || c.RaftMultiplier > 20 {
 		return fmt.Errorf("--raft-multiplier must be 1 to 20, not %d", c.RaftMultiplier)
 	}
-	return nil
+	return c.validateAccess()
 }
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)

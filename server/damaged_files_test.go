@@ -17,7 +17,6 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil"
-	"github.com/musterhq/muster/node"
 )
 
 func (n *testNode) path(names ...string) string {
@@ -454,7 +453,7 @@ func TestRandomCorruptionInCluster(t *testing.T) {
 			nodes[random.IntN(2)].register(fmt.Sprintf("p%03d", 150+trial))
 			c := testutil.CorruptFile(t, random, n.conf.DataDir)
 			check := func() error {
-				self, other := n.node.Self(t.Context(), node.Caller{}), nodes[0].node.Self(t.Context(), node.Caller{})
+				self, other := n.node.Self(), nodes[0].node.Self()
 				if self.AppliedIndex != other.AppliedIndex {
 					return fmt.Errorf("the node is at index %d, and the others at %d", self.AppliedIndex, other.AppliedIndex)
 				}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -84,7 +85,7 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return float64(count(s.checker.Stats())) }))
 	}
 	var errs []error
-	for _, m := range append(metrics, s.node.Metrics()...) {
+	for _, m := range slices.Concat(metrics, s.certificateMetrics(), s.node.Metrics()) {
 		errs = append(errs, s.config.Metrics.Register(m))
 	}
 	return errors.Join(errs...)

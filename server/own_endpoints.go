@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -14,13 +13,7 @@ import (
 // onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
 // checks of loopback addresses give them no access that they do not have already.
 func (s *Server) onlyLocal() bool {
-	for _, address := range []string{s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr} {
-		host, _, _ := net.SplitHostPort(address) // The configuration is valid.
-		if ip, err := netip.ParseAddr(host); err != nil && host != "localhost" || err == nil && !ip.IsLoopback() {
-			return false
-		}
-	}
-	return true
+	return isLoopback(s.listener.Addr().String()) && isLoopback(s.config.PeerAddr) && isLoopback(s.config.GossipAddr)
 }
 
 const (

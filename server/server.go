@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
@@ -30,6 +31,7 @@ type Server struct {
 	run    cluster.Run // this process
 
 	// The parts, in the order in which they start.
+	tls          *auth.NodeDir // nil if the node is open
 	dataDir      *datadir.Dir
 	disk         *diskspace.Monitor
 	listener     net.Listener
@@ -79,6 +81,9 @@ func start(ctx context.Context, c Config, sockets sockets) (*Server, error) {
 
 // start starts all parts. [Server.close] stops them in the reverse order.
 func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
+	if err := s.openTLS(); err != nil {
+		return err
+	}
 	// The data directory and the port are locked before anything is changed.
 	if s.dataDir, err = openDataDir(s.config); err != nil {
 		return err
@@ -119,7 +124,8 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	log := RaftLog{s.member}
 	s.node = node.New(node.Config{
 		Name: s.config.ID, Version: s.config.Version, Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
-		Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart, Logger: s.config.Logger,
+		Access: s.access(), Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart,
+		Logger: s.config.Logger,
 	})
 	s.createEvaluator()
 	if err := s.registerMetrics(); err != nil {
@@ -138,9 +144,9 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures, s.recordRun,
 		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
 	)
-	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run,
+	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.reloadTLS,
 		func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) },
-		func(context.Context) { s.fail("serve HTTP", s.http.Serve(s.listener)) },
+		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
 	)
 	return nil
 }
@@ -239,7 +245,7 @@ func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transpor
 		Join: c.Join, BootstrapExpect: c.BootstrapExpect, BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin,
 		NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
 		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
-		Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, Unfit: s.unfit, Log: c.Logger,
+		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, Unfit: s.unfit, Log: c.Logger,
 		Events: s.machine, Run: s.run, Disk: s.disk.Latest, StateHash: s.stateHash,
 	}
 }

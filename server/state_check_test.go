@@ -92,7 +92,7 @@ func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
 		corrupted.conf.Join, corrupted.conf.BootstrapExpect = nil, 0
 		corrupted.mustStart()
 		testutil.Eventually(t, testTimeout, func() error {
-			self, other := corrupted.node.Self(t.Context(), node.Caller{}), others[0].node.Self(t.Context(), node.Caller{})
+			self, other := corrupted.node.Self(), others[0].node.Self()
 			if self.AppliedIndex != other.AppliedIndex || self.StateHash != other.StateHash {
 				return fmt.Errorf("the node has %+v, and the others have %+v", self, other)
 			}

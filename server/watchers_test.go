@@ -173,11 +173,12 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 			{Name: "w0", Count: 1, Node: nodes[0].conf.ID}, {Name: "w1", Count: 1, Node: nodes[1].conf.ID},
 		}}
 		testutil.Eventually(t, testTimeout, func() error {
-			got := nodes[0].node.Calls(t.Context(), node.Caller{}, "")
+			got, _ := nodes[0].node.Calls(t.Context(), node.Caller{}, "")
 			if len(got.Calls) != 1 || got.Calls[0].Failed != 0.25 || !cmp.Equal(got.MissingNodes, missing) {
 				return fmt.Errorf("the calls are %+v", got)
 			}
-			if diff := cmp.Diff(want, nodes[0].node.Watchers(t.Context(), node.Caller{}, "payments")); diff != "" {
+			watchers, _ := nodes[0].node.Watchers(t.Context(), node.Caller{}, "payments")
+			if diff := cmp.Diff(want, watchers); diff != "" {
 				return fmt.Errorf("watchers (-want +got):\n%s", diff)
 			}
 			return nil

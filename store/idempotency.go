@@ -125,7 +125,6 @@ func ErrorCodeOf(err error) ErrorCode {
 func (c ErrorCode) Err() error { return codedErrors[c] }
 
 func (r *IdempotencyRecord) fields(c *codec.Coder) {
-	// Field 1 is reserved for the identity of the client.
 	codec.Text(c, 2, "key", &r.Key)
 	codec.Array(c, 3, "request", r.Request[:])
 	codec.Number(c, 4, "index", &r.Index)

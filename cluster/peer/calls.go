@@ -184,6 +184,9 @@ func (p *Port) startHandler() bool {
 // answer answers one call: a POST with the name of the call in the path and the request in the body. The status 421
 // (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
 func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
+	if isUntrusted(r.Context()) {
+		w.Header().Set("Connection", "close") // The caller opens a new connection, with its present certificate.
+	}
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
 	if theirs != "" && own != "" && theirs != own {

@@ -12,11 +12,15 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/ratelog"
 )
 
-// Config is the configuration of a [Port]. All fields but Advertise are required. The functions are called concurrently.
+// Config is the configuration of a [Port]. All fields but Advertise and TLS are required. The functions are called concurrently.
 type Config struct {
 	Network   Network
+	TLS       *auth.NodeDir // the certificates for mutual TLS; nil means no TLS
 	Listen    string        // host:port; port 0 takes a free port
 	Advertise string        // host:port at which other nodes reach the port; default: the address that it listens on
 	RaftID    string        // of this node
@@ -63,6 +67,7 @@ type Port struct {
 	raft, calls *connQueue // accepted connections
 	accepting   sync.WaitGroup
 	senders     raftSenders
+	refusals    *slog.Logger
 
 	client   *http.Client // has one connection to each node
 	server   *http.Server
@@ -83,7 +88,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		return nil, fmt.Errorf("open the peer port: %w", err)
 	}
 	p := &Port{
-		config: c, connections: newConnections(c.Network), listener: listener,
+		config: c, connections: newConnections(c.Network, c.TLS), listener: listener, refusals: ratelog.New(c.Log),
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
 		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
 		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
@@ -97,6 +102,9 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		ReadHeaderTimeout: 5 * time.Second,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
 		ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
+		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, conn)
+		},
 	}
 	p.client = &http.Client{Transport: &http.Transport{
 		Protocols: protocols,
@@ -185,6 +193,7 @@ const dialTimeout = 3 * time.Second
 // net/http would leave some of them behind.
 type connections struct {
 	network Network
+	tls     *auth.NodeDir   // nil means no TLS
 	ctx     context.Context // ends when the connections are closed
 	cancel  context.CancelFunc
 
@@ -192,8 +201,8 @@ type connections struct {
 	open map[*trackedConn]struct{}
 }
 
-func newConnections(network Network) *connections {
-	c := &connections{network: network, open: map[*trackedConn]struct{}{}}
+func newConnections(network Network, tls *auth.NodeDir) *connections {
+	c := &connections{network: network, tls: tls, open: map[*trackedConn]struct{}{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -206,6 +215,9 @@ func (c *connections) dial(ctx context.Context, address string) (net.Conn, error
 	conn, err := c.network.Dial(ctx, address)
 	if err == nil {
 		conn, err = c.track(conn)
+	}
+	if err == nil && c.tls != nil {
+		conn, err = dialTLS(ctx, conn, c.tls)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, err)

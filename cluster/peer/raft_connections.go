@@ -28,6 +28,13 @@ const (
 // both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose votes and
 // entries are lost. The preamble also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn) {
+	if p.config.TLS != nil {
+		secured := p.acceptTLS(conn)
+		if secured == nil {
+			return
+		}
+		conn = secured
+	}
 	_ = conn.SetReadDeadline(time.Now().Add(preambleTimeout))
 	var first [1]byte
 	if _, err := io.ReadFull(conn, first[:]); err != nil {

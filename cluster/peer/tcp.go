@@ -10,14 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Network connects the peer ports of the nodes. An implementation with TLS needs no change elsewhere. Its methods are called
-// concurrently.
+// Network connects the peer ports of the nodes, below TLS. Its methods are called concurrently.
 type Network interface {
 	Listen(ctx context.Context, address string) (net.Listener, error)
 	Dial(ctx context.Context, address string) (net.Conn, error)
 }
 
-// TCP is the [Network] without encryption.
+// TCP is the [Network] of the operating system.
 type TCP struct{}
 
 // Listen opens a port.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
 )
@@ -19,22 +20,31 @@ type connectionFlags struct {
 	format  choice
 	curl    bool
 	timeout time.Duration
+
+	credentials api.Credentials
 }
 
-var connectionFlagNames = []string{"addr", "format", "curl", "timeout"}
+var connectionFlagNames = []string{"addr", "format", "curl", "timeout", "token-file", "ca-file", "tls-dir"}
+
+const defaultAddr = "127.0.0.1:7300"
 
 func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	c.format = choice{value: formatTable, allowed: []string{formatTable, formatJSON, formatYAML}}
-	flags.StringSliceVar(&c.addr, "addr", []string{"http://127.0.0.1:7300"}, "addresses of nodes or load balancers, tried in this order")
+	flags.StringSliceVar(&c.addr, "addr", []string{defaultAddr},
+		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
 	flags.VarP(&c.format, "format", "o", "output format")
 	flags.BoolVar(&c.curl, "curl", false, "print the equivalent curl command instead of sending the request")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
+	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a closed cluster; or set "+api.EnvToken)
+	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "ca.crt of a closed cluster")
+	flags.StringVar(&c.credentials.TLSDir, "tls-dir", "", "folder with the certificate of an operator, and ca.crt")
 }
 
-// disableConnectionFlags hides the connection flags in the help of a command that runs a node, and refuses them.
+// disableConnectionFlags hides the connection flags in the help of a command that uses no cluster, and refuses them. It leaves
+// flags of the command itself that have the same name.
 func (p *program) disableConnectionFlags(cmd *cobra.Command, except ...string) {
 	disabled := slices.DeleteFunc(slices.Clone(connectionFlagNames), func(name string) bool {
-		return slices.Contains(except, name)
+		return slices.Contains(except, name) || cmd.Flags().Lookup(name) != nil
 	})
 	help := cmd.HelpFunc()
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
@@ -55,20 +65,40 @@ func (p *program) disableConnectionFlags(cmd *cobra.Command, except ...string) {
 
 // client returns a client for single requests.
 func (c *connectionFlags) client() (*api.Client, error) {
-	client, err := api.New(c.addr...)
+	client, err := api.NewWith(api.Options{Addresses: c.addr, Credentials: c.credentials})
 	if err != nil {
-		return nil, usagef("--addr: %w", err)
+		return nil, c.explain(err)
 	}
 	return client, nil
 }
 
 // sdkClient returns a client that can keep an instance registered.
 func (c *connectionFlags) sdkClient() (*client.Client, error) {
-	sdk, err := client.New(client.Config{Addrs: c.addr, InOrder: true})
+	sdk, err := client.New(client.Config{
+		Addrs: c.addr, InOrder: true,
+		Token: string(c.credentials.Token), TokenFile: c.credentials.TokenFile, CAFile: c.credentials.CAFile, TLSDir: c.credentials.TLSDir,
+	})
 	if err != nil {
-		return nil, usagef("--addr: %w", err)
+		return nil, c.explain(err)
 	}
 	return sdk, nil
+}
+
+// explain returns the error for settings that a client has refused.
+func (c *connectionFlags) explain(err error) error {
+	for _, address := range c.addr {
+		if _, err := api.ParseAddress(address); err != nil {
+			return usagef("--addr: %w", err)
+		}
+	}
+	return &usageError{err}
+}
+
+// loadToken takes the token from the environment, unless there is a token file. It has no flag, which the process list would show.
+func (p *program) loadToken() {
+	if p.connection.credentials.TokenFile == "" {
+		p.connection.credentials.Token = auth.Secret(p.getenv(api.EnvToken))
+	}
 }
 
 // showFunc formats a response for people, as text or as a table.

@@ -106,7 +106,7 @@ func runDemo(
 		return err
 	}
 	defer func() { err = errors.Join(err, cluster.Close()) }()
-	samples, err := demo.StartSamples(startCtx, urlsOf(nodes))
+	samples, err := demo.StartSamples(startCtx, demo.Registry{URLs: urlsOf(nodes)})
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/server"
@@ -36,7 +37,10 @@ type devCommand struct {
 	httpPort int
 	dataDir  string
 	demo     bool
+	secure   bool
 	log      logFlags
+
+	tls devTLSDir // "" unless secure is set
 }
 
 func (p *program) dev() *cobra.Command {
@@ -61,6 +65,7 @@ node uses three consecutive ports, for HTTP, Raft and gossip. The ports of the n
 	flags.StringVar(&d.dataDir, "data-dir", "",
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
+	flags.BoolVar(&d.secure, "secure", false, "run a closed cluster, with TLS and tokens")
 	d.log.addTo(flags, "error")
 	return cmd
 }
@@ -92,6 +97,12 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err := datadir.BecomeOwner(dir); err != nil {
 		return err
 	}
+	if d.secure {
+		d.tls = devTLSDir(filepath.Join(dir, "pki"))
+		if err := d.tls.issue(d.nodes); err != nil {
+			return err
+		}
+	}
 	log := d.log.newLogger(p.stderr)
 	defer limitMemory(log).start()()
 	start := time.Now()
@@ -99,9 +110,12 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err == nil {
 		err = waitUntilReady(ctx, nodes)
 	}
+	if err == nil && d.secure {
+		err = d.tls.createToken(ctx, nodes[0].URL())
+	}
 	var samples *demo.Samples
 	if err == nil && d.demo {
-		samples, err = startDevSamples(ctx, nodes)
+		samples, err = d.startSamples(ctx, nodes)
 	}
 	if err == nil {
 		err = d.printBanner(p.stdout, nodes, time.Since(start), dirInfo)
@@ -119,14 +133,21 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	return errors.Join(ignoreIfDone(ctx, err), closeNodes(ctx, nodes))
 }
 
-func startDevSamples(ctx context.Context, nodes []*devNode) (*demo.Samples, error) {
+func (d *devCommand) startSamples(ctx context.Context, nodes []*devNode) (*demo.Samples, error) {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	var addresses []string
+	var registry demo.Registry
 	for _, n := range nodes {
-		addresses = append(addresses, n.HTTPAddr())
+		registry.URLs = append(registry.URLs, n.URL())
 	}
-	return demo.StartSamples(ctx, addresses)
+	if d.secure {
+		authorities, err := auth.OpenAuthorities(d.tls.file(auth.AuthorityFile))
+		if err != nil {
+			return nil, err
+		}
+		registry.TokenFile, registry.Authorities = d.tls.tokenFile(), authorities.Get()
+	}
+	return demo.StartSamples(ctx, registry)
 }
 
 func nodeName(i int) string { return "n" + strconv.Itoa(i+1) }
@@ -175,6 +196,9 @@ func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			Logger:          log.With("node", nodeName(i)),
 		}
 		c.HTTPAddr, c.PeerAddr, c.GossipAddr = d.addresses(i)
+		if d.secure {
+			c.TLSDir = d.tls.file(c.ID)
+		}
 		n, err := p.startNode(ctx, c)
 		if err != nil {
 			return nodes, fmt.Errorf("node %s: %w", c.ID, err)
@@ -258,37 +282,45 @@ func closeNodes(ctx context.Context, nodes []*devNode) error {
 
 // printBanner prints the addresses of the nodes and commands to try.
 func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Duration, dataDir string) error {
-	first, last := nodes[0].HTTPAddr(), nodes[len(nodes)-1].HTTPAddr()
-	addrFlag := func(address string) string {
-		if address == "127.0.0.1:7300" {
-			return "" // the default
-		}
-		return " --addr http://" + address
-	}
+	first, last := nodes[0].URL(), nodes[len(nodes)-1].URL()
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nMuster is ready: %s, started in %s\n\n",
 		countOf(len(nodes), "node"), duration.Round(10*time.Millisecond))
 	for i, n := range nodes {
-		fmt.Fprintf(&b, "  %-4s http://%s\n", nodeName(i), n.HTTPAddr())
+		fmt.Fprintf(&b, "  %-4s %s\n", nodeName(i), n.URL())
 	}
-	fmt.Fprintf(&b, "\nThe dashboard is at http://%s/ui/\n", first)
+	fmt.Fprintf(&b, "\nThe dashboard is at %s/ui/\n", first)
 	if d.demo {
 		b.WriteString("Sample services are running: storefront calls orders, and orders calls payments.\n")
 	}
-	fmt.Fprintf(&b, `
+	if d.secure {
+		b.WriteString(d.tls.firstSteps(first, last))
+	} else {
+		b.WriteString(firstSteps(first, last))
+	}
+	fmt.Fprintf(&b, "\nThe data is in %s. Press Ctrl-C to stop.\n", dataDir)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// firstSteps returns commands to try on the nodes with two base URLs.
+func firstSteps(first, last string) string {
+	addrFlag := func(url string) string {
+		if url == "http://"+defaultAddr {
+			return ""
+		}
+		return " --addr " + url
+	}
+	return fmt.Sprintf(`
 Register an instance on the first node, and discover it on the last:
 
-  curl -X PUT http://%s/v1/services/hello/instances/h1 \
+  curl -X PUT %s/v1/services/hello/instances/h1 \
        -H 'Content-Type: application/json' -d '{"address":"127.0.0.1","port":8080}'
-  curl http://%s/v1/services/hello
+  curl %s/v1/services/hello
 
 Or use this program:
 
   muster register hello --address 127.0.0.1 --port 8081%s
   muster discover hello%s
-
-The data is in %s. Press Ctrl-C to stop.
-`, first, last, addrFlag(first), addrFlag(last), dataDir)
-	_, err := io.WriteString(w, b.String())
-	return err
+`, first, last, addrFlag(first), addrFlag(last))
 }

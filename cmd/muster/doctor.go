@@ -15,8 +15,9 @@ func (p *program) doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
-		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, clocks, free disk
-space and disk sync time. The address of one node or of a load balancer is enough, and the cluster needs no leader.
+		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, certificates,
+clocks, free disk space and disk sync time. The address of one node or of a load balancer is enough, and the cluster needs no leader.
+In a closed cluster, it needs the rights of an operator.
 
 The exit status is 1 if a check fails, and 4 if no node answers. Warnings do not change it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300
@@ -30,14 +31,14 @@ func (p *program) runDoctor(ctx context.Context) error {
 	if p.connection.curl {
 		return usagef("--curl is not available for 'muster doctor', because it sends several requests to each node")
 	}
-	client, err := p.connection.client() // Only to validate --addr.
+	client, err := p.connection.client()
 	if err != nil {
 		return err
 	}
-	client.Close()
+	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
 	defer cancel()
-	report, err := doctor.Run(ctx, p.connection.addr)
+	report, err := doctor.Run(ctx, client, p.connection.addr)
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("the checks did not finish within %s; raise --timeout: %w", p.connection.timeout, err)

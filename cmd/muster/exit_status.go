@@ -47,7 +47,7 @@ func exitStatus(err error) int {
 		{exitUsage, []error{registry.ErrInvalid}},
 		{exitNotFound, []error{
 			registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound, fault.ErrNodeNotFound,
-			api.ErrPathNotFound, api.ErrWatchNotFound,
+			api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
 		}},
 		{exitNoLeader, []error{fault.ErrNoLeader}},
 		{exitConflict, []error{fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded}},
@@ -68,7 +68,8 @@ func errorMessage(err error) string {
 	if problem, ok := errors.AsType[*api.Problem](err); ok && problem.Code != "" && problem.Detail != "" {
 		return problem.Detail
 	}
-	if _, ok := errors.AsType[*api.UnreachableError](err); ok {
+	_, runs := errors.AsType[*api.TLSError](err)
+	if _, ok := errors.AsType[*api.UnreachableError](err); ok && !runs {
 		return err.Error() + ": start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
 	}
 	return strings.TrimSpace(err.Error())

@@ -284,6 +284,7 @@ type stubServer struct {
 
 func newStubServer() *stubServer { return &stubServer{failed: make(chan error, 1)} }
 
+func (n *stubServer) URL() string          { return "http://127.0.0.1:7300" }
 func (n *stubServer) HTTPAddr() string     { return "127.0.0.1:7300" }
 func (n *stubServer) GossipAddr() string   { return "127.0.0.1:7302" }
 func (n *stubServer) Ready() error         { return nil }

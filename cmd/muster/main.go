@@ -112,20 +112,41 @@ Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no node reachab
 		&cobra.Group{ID: groupServer, Title: "Run nodes:"},
 		&cobra.Group{ID: groupClient, Title: "Use a cluster:"},
 	)
-	for _, cmd := range []*cobra.Command{p.dev(), p.server(), p.recover()} {
+	for _, cmd := range []*cobra.Command{p.dev(), p.server(), p.recover(), p.tls()} {
 		cmd.GroupID = groupServer
 		p.disableConnectionFlags(cmd)
 		root.AddCommand(cmd)
 	}
 	for _, cmd := range []*cobra.Command{
 		p.register(), p.runCommand(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(), p.why(),
-		p.cluster(), p.doctor(), p.snapshot(),
+		p.cluster(), p.doctor(), p.snapshot(), p.token(),
 	} {
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)
 	}
 	root.AddCommand(p.demo(), p.version())
 	return root
+}
+
+// commandGroup returns a command that only has subcommands.
+func commandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Command {
+	var names []string
+	for _, sub := range subcommands {
+		names = append(names, sub.Name())
+	}
+	cmd := &cobra.Command{
+		Use:   name,
+		Short: short,
+		Args:  cobra.ArbitraryArgs,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return usagef("the subcommand is missing: %s", joinOr(names))
+			}
+			return usagef("unknown subcommand %q: use %s", args[0], joinOr(names))
+		},
+	}
+	cmd.AddCommand(subcommands...)
+	return cmd
 }
 
 // exactArgs requires exactly these arguments. Those called SERVICE and ID must be valid names.

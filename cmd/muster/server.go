@@ -31,6 +31,7 @@ const bootstrapDelay = 2 * time.Second
 // runningServer is a node that was started. *server.Server implements it.
 type runningServer interface {
 	HTTPAddr() string
+	URL() string
 	GossipAddr() string
 	Ready() error
 	Failed() <-chan error
@@ -76,11 +77,15 @@ func (p *program) server() *cobra.Command {
 A second SIGINT or SIGTERM ends the process at once, without loss of acknowledged writes.
 
 If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
-its user.`,
+its user.
+
+With --tls-dir, the node is closed: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it, the node
+listens only on the loopback interface, unless --insecure is set.`,
 		Example: `  muster server --data-dir /var/lib/muster
 
-  # on each of three machines, with its own address
-  muster server --data-dir /var/lib/muster --bootstrap-expect 3 --join 10.0.0.1:7302,10.0.0.2:7302,10.0.0.3:7302 \
+  # on each of three machines, with its own address and its folder from 'muster tls init'
+  muster server --data-dir /var/lib/muster --tls-dir /etc/muster/tls \
+      --bootstrap-expect 3 --join 10.0.0.1:7302,10.0.0.2:7302,10.0.0.3:7302 \
       --http-addr 10.0.0.1:7300 --peer-addr 10.0.0.1:7301 --gossip-addr 10.0.0.1:7302`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -143,6 +148,10 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
 	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address that others use instead of --peer-addr")
 	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address that others use instead of --gossip-addr")
+	flags.StringVar(&c.TLSDir, "tls-dir", "", "close the node with the certificates and gossip keys in this folder")
+	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
+	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
+		"`service` that callers without a token may read, or a prefix with *; can be repeated")
 	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that answers there")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster when this many voters have found each other (default 1 without --join)")

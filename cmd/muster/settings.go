@@ -44,6 +44,7 @@ func (p *program) loadSettings(cmd *cobra.Command) error {
 			err = usagef("%s: %w", source, setErr)
 		}
 	})
+	p.loadToken()
 	return err
 }
 
@@ -53,7 +54,9 @@ func isSetting(cmd *cobra.Command, name string) bool {
 	case configFlag, "help", "version":
 		return false
 	}
-	return cmd.Flags().Lookup(name) != nil && (cmd.GroupID != groupServer || !slices.Contains(connectionFlagNames, name))
+	// A server has a --tls-dir of its own.
+	f := cmd.Flags().Lookup(name)
+	return f != nil && (cmd.GroupID != groupServer || f != cmd.Root().PersistentFlags().Lookup(name))
 }
 
 // isMeantFor reports whether the value of a flag's variable applies to a command. It does not if it is empty, if the container

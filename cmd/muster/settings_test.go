@@ -211,7 +211,7 @@ func TestServerFlags(t *testing.T) {
 		}
 	}
 	for _, name := range connectionFlagNames {
-		if strings.Contains(help, "--"+name+" ") {
+		if name != "tls-dir" && strings.Contains(help, "--"+name+" ") {
 			t.Errorf("--%s has no effect on a server, but is in the help", name)
 		}
 	}

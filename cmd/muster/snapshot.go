@@ -21,19 +21,8 @@ import (
 )
 
 func (p *program) snapshot() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "snapshot",
-		Short: "Save, restore and inspect snapshots of the registry",
-		Args:  cobra.ArbitraryArgs,
-		RunE: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return usagef("the subcommand is missing: save, restore, inspect or verify")
-			}
-			return usagef("unknown subcommand %q: use save, restore, inspect or verify", args[0])
-		},
-	}
-	cmd.AddCommand(p.snapshotSave(), p.snapshotRestore(), p.snapshotInspect(), p.snapshotVerify())
-	return cmd
+	return commandGroup("snapshot", "Save, restore and inspect snapshots of the registry",
+		p.snapshotSave(), p.snapshotRestore(), p.snapshotInspect(), p.snapshotVerify())
 }
 
 func (p *program) snapshotSave() *cobra.Command {
@@ -168,27 +157,34 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 }
 
 func (p *program) snapshotRestore() *cobra.Command {
-	return &cobra.Command{
+	tokens := choice{allowed: []string{api.KeepTokens, api.RestoreTokens}}
+	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Replace the state of the registry with a snapshot",
 		Long: `Replace the state of the registry with a snapshot, which can also come from another cluster.
 
 All nodes change to the new state at the same index, and watches receive the difference. The command does not ask for
 confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot is verified
-before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may make no progress.`,
+before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may make no progress.
+
+The cluster keeps its tokens. If it has none and the snapshot has some, choose with --tokens: those of the snapshot may have been
+revoked since.`,
 		Example: `  muster snapshot save before.snapshot
   muster snapshot restore backup.snapshot
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return p.transferSnapshot(args[0], api.CurlRestoreSnapshot, func(c *api.Client) error {
-				return p.restoreSnapshot(cmd, c, args[0])
+			curl := func(c *api.Client, path string) string { return api.CurlRestoreSnapshot(c, tokens.value, path) }
+			return p.transferSnapshot(args[0], curl, func(c *api.Client) error {
+				return p.restoreSnapshot(cmd, c, tokens.value, args[0])
 			})
 		},
 	}
+	cmd.Flags().Var(&tokens, "tokens", "for a cluster without tokens: stay without, or restore those of the snapshot")
+	return cmd
 }
 
-func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, path string) error {
+func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, tokens, path string) error {
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err
@@ -214,7 +210,7 @@ func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, path s
 	if seekErr != nil {
 		snapshot = bytes.NewReader(kept.Bytes())
 	}
-	response, err := api.RestoreSnapshot(cmd.Context(), client, p.connection.timeout, snapshot, summary.Bytes)
+	response, err := api.RestoreSnapshot(cmd.Context(), client, tokens, p.connection.timeout, snapshot, summary.Bytes)
 	if err != nil {
 		return err
 	}
@@ -316,6 +312,7 @@ func showSummary(s fsm.Summary) string {
 		{"term", strconv.FormatUint(s.Term, 10)},
 		{"instances", strconv.Itoa(s.Instances)},
 		{"services", strconv.Itoa(len(s.Services))},
+		{"tokens", strconv.Itoa(s.Tokens)},
 		{"size", humanize.IBytes(uint64(s.Bytes))},
 		{"state hash", s.StateHash},
 		{"SHA-256", s.SHA256.String()},

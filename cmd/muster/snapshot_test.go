@@ -92,7 +92,7 @@ func TestSnapshotInspectAndVerify(t *testing.T) {
 	run(t, addr, "snapshot verify "+path).want(exitOK, path+" is valid: "+describePayments(content)+"\n")
 	table := run(t, addr, "snapshot inspect "+path).wantSuccess().stdout
 	for _, lines := range []string{
-		"format      1\ncluster     C1\nindex       3\nterm        1\ninstances   3\nservices    2\nsize        " + size + " B\n",
+		"format      1\ncluster     C1\nindex       3\nterm        1\ninstances   3\nservices    2\ntokens      0\nsize        " + size + " B\n",
 		"SERVICE   INSTANCES  INDEX\norders    1          3\npayments  2          2\n",
 	} {
 		if !strings.Contains(table, lines) {

@@ -93,7 +93,7 @@ func showTransitions(transitions []api.Transition) string {
 	for _, t := range transitions {
 		by := strings.Join(t.Cause.SeenBy, ",")
 		if client := t.Cause.By; client != nil {
-			by = strings.TrimSpace(client.UserAgent + " " + client.Address)
+			by = strings.TrimSpace(client.Identity + " " + client.UserAgent + " " + client.Address)
 		}
 		why := t.Cause.Rule
 		if t.Cause.Evidence != "" {

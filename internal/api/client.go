@@ -6,8 +6,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -20,26 +20,23 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode"
-)
 
-const (
-	dialTimeout     = 2 * time.Second
-	continueTimeout = 2 * time.Second // for the response to Expect: 100-continue
-	idleConnTimeout = 90 * time.Second
+	"github.com/musterhq/muster/auth"
 )
 
 // Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks nodes that failed
 // last. It is safe for concurrent use.
 type Client struct {
-	endpoints endpoints
-	refresher refresher
-	session   session
-	token     string
-	userAgent string
-	timeout   time.Duration
-	overlap   bool
-	http      *http.Client
-	closed    atomic.Bool
+	endpoints   endpoints
+	refresher   refresher
+	session     session
+	credentials *credentials
+	userAgent   string
+	timeout     time.Duration
+	overlap     bool
+	http        *http.Client
+	base        *http.Transport // what http sends with, or copies for TLS; nil if the user has given another kind of transport
+	closed      atomic.Bool
 
 	localLatency, leaderLatency atomic.Int64 // see [Client.latencyOf]
 }
@@ -50,17 +47,38 @@ type Options struct {
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Session   bool              // reads never show older data than the client has already seen, on any node
 	Overlap   bool              // calls that are safe to repeat also ask the next node while one is silent
-	Token     string            // bearer token
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
+
+	Credentials Credentials
+	Logger      *slog.Logger // gets refusals of the credentials, and changes of their files; may be nil
 }
 
 // New returns a client for the nodes at these addresses, which it asks in this order. An address is a base URL such as
 // http://127.0.0.1:7300, or a host and a port for HTTP. It may be that of a load balancer, and end with a path prefix.
 func New(addresses ...string) (*Client, error) { return NewWith(Options{Addresses: addresses}) }
 
-// NewPinned returns a client for questions about one node. Other clients turn to the leader if their nodes fail.
+// NewWith returns a client with options. If they name an authority, an address without a scheme is for HTTPS.
+func NewWith(o Options) (*Client, error) {
+	credentials, err := loadCredentials(o.Credentials, cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	if err != nil {
+		return nil, err
+	}
+	return newClient(o, credentials, nil)
+}
+
+// Pin returns a client for questions about the node at one address, with the [Credentials] of c. Other clients turn to the leader if
+// their nodes fail. The address counts as a learned one unless c was configured with it.
+func (c *Client) Pin(address string) (*Client, error) {
+	pinned, err := newClient(Options{Addresses: []string{address}}, c.credentials, c.endpoints.configuredURLs())
+	if err == nil {
+		pinned.endpoints.pinned = true
+	}
+	return pinned, err
+}
+
+// NewPinned is like [Client.Pin] for an open cluster.
 func NewPinned(address string) (*Client, error) {
 	c, err := New(address)
 	if err == nil {
@@ -69,39 +87,28 @@ func NewPinned(address string) (*Client, error) {
 	return c, err
 }
 
-// NewWith returns a client with options.
-func NewWith(o Options) (*Client, error) {
+// newClient returns a client. The addresses that the user has configured are those of the options, unless others are given.
+func newClient(o Options, credentials *credentials, configured []*url.URL) (*Client, error) {
 	c := &Client{
-		refresher: refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
-		session:   session{ordered: o.Session},
-		overlap:   o.Overlap,
-		token:     o.Token,
-		userAgent: userAgent(),
-		timeout:   cmp.Or(o.Timeout, defaultTimeout),
+		endpoints:   endpoints{check: credentials.checkAddress},
+		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
+		session:     session{ordered: o.Session},
+		overlap:     o.Overlap,
+		credentials: credentials,
+		userAgent:   userAgent(),
+		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{
 			Transport: o.Transport,
 			// Nodes never redirect. A redirect comes from a proxy, and following it would turn a write into a read.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
-	if o.Transport == nil {
-		// The transport uses only HTTP/1, where a request that times out closes its connection. So it needs no pings. A TLS
-		// configuration that another transport has used may offer HTTP/2.
-		secure := o.TLS.Clone()
-		if secure != nil {
-			secure.NextProtos = nil
-		}
-		c.http.Transport = &http.Transport{
-			Proxy:                 http.ProxyFromEnvironment,
-			DialContext:           (&net.Dialer{Timeout: dialTimeout}).DialContext,
-			TLSClientConfig:       secure,
-			ExpectContinueTimeout: continueTimeout,
-			IdleConnTimeout:       idleConnTimeout,
-		}
-	}
 	nodes := &c.endpoints.configured
 	for _, address := range o.Addresses {
-		node, err := ParseAddress(address)
+		node, err := parseAddress(address, credentials.scheme())
+		if err == nil {
+			err = credentials.checkAddress(node)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -114,6 +121,18 @@ func NewWith(o Options) (*Client, error) {
 	}
 	if o.Scatter {
 		rand.Shuffle(len(*nodes), func(i, j int) { (*nodes)[i], (*nodes)[j] = (*nodes)[j], (*nodes)[i] })
+	}
+	if configured == nil {
+		configured = c.endpoints.configuredURLs()
+	}
+	if o.Transport != nil {
+		c.base, _ = o.Transport.(*http.Transport)
+		return c, nil
+	}
+	c.base = newTransport(o.TLS)
+	c.http.Transport = c.base
+	if slices.ContainsFunc(*nodes, func(n *endpoint) bool { return n.url.Scheme == "https" }) {
+		c.http.Transport = &tlsTransport{base: c.base, credentials: credentials, configured: configured}
 	}
 	return c, nil
 }
@@ -142,10 +161,12 @@ func (c *Client) Close() {
 var bracketedIPv4 = regexp.MustCompile(`\[([0-9.]+)\]`)
 
 // ParseAddress returns the base URL of a node, or an error if [New] would not accept the address.
-func ParseAddress(address string) (*url.URL, error) {
+func ParseAddress(address string) (*url.URL, error) { return parseAddress(address, "http") }
+
+func parseAddress(address, defaultScheme string) (*url.URL, error) {
 	text := bracketedIPv4.ReplaceAllString(strings.TrimSpace(address), "$1")
 	if !strings.Contains(text, "://") {
-		text = "http://" + text
+		text = defaultScheme + "://" + text
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
@@ -167,13 +188,24 @@ func ParseAddress(address string) (*url.URL, error) {
 func (c *Client) roundTrip(
 	ctx context.Context, node *url.URL, call request, read func(*http.Response) error,
 ) (http.Header, error) {
+	sent := c.credentials.current()
+	header, err := c.roundTripWith(ctx, sent.token, node, call, read)
+	if errors.Is(err, ErrUnauthorized) && c.credentials.changedAfterRefusal(sent, err) && call.snapshot == nil {
+		return c.roundTripWith(ctx, c.credentials.current().token, node, call, read)
+	}
+	return header, err
+}
+
+func (c *Client) roundTripWith(
+	ctx context.Context, token auth.Secret, node *url.URL, call request, read func(*http.Response) error,
+) (http.Header, error) {
 	r, err := call.httpRequest(ctx, node)
 	if err != nil {
 		return nil, err
 	}
 	r.Header.Set("User-Agent", c.userAgent)
-	if c.token != "" {
-		r.Header.Set("Authorization", "Bearer "+c.token)
+	if token != "" {
+		r.Header.Set("Authorization", "Bearer "+string(token))
 	}
 	required := c.session.prepare(r, call)
 	var connected atomic.Bool

@@ -59,7 +59,7 @@ func TestTokenIsSent(t *testing.T) {
 		token = r.Header.Get("Authorization")
 		answering(w, r)
 	})
-	c := clientWith(t, Options{Addresses: []string{node.url}, Token: "secret"})
+	c := clientWith(t, Options{Addresses: []string{node.url}, Credentials: Credentials{Token: "secret"}})
 	do(t, c, ListServices(Query{}))
 	if token != "Bearer secret" {
 		t.Errorf("got %q, want %q", token, "Bearer secret")

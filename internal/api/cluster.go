@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -133,6 +134,8 @@ type Diagnosis struct {
 	DiskSync    registry.Duration `json:"disk_sync"`            // median time to write and sync 4 KiB
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes
+
+	Certificates *auth.Expiry `json:"certificates_expire,omitempty"` // nil in an open cluster
 }
 
 // Link tells whether the answering node reaches the ports of another. The error of a port is empty if it does.
@@ -142,19 +145,6 @@ type Link struct {
 	PeerError      string `json:"peer_error,omitempty"`
 	GossipTCPError string `json:"gossip_tcp_error,omitempty"`
 	GossipUDPError string `json:"gossip_udp_error,omitempty"`
-}
-
-// Me answers GET /v1/me.
-type Me struct {
-	Name   string `json:"name"`
-	Rights Rights `json:"rights"`
-}
-
-// Rights tells what a client may do.
-type Rights struct {
-	Read     []string `json:"read"`     // names of services; "*" stands for all
-	Write    []string `json:"write"`    // like Read
-	Operator bool     `json:"operator"` // the client may change the cluster
 }
 
 // InitClusterRequest is the body of POST /v1/cluster.

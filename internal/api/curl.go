@@ -1,20 +1,23 @@
 package api
 
 import (
+	"fmt"
 	"net/http"
-	"net/url"
+	"path/filepath"
 	"strings"
+
+	"github.com/musterhq/muster/auth"
 )
 
 // Curl returns a curl command for a POSIX shell that sends the call to the first node of the client. The command
-// contains no token.
+// contains no token, but reads it from where the client does.
 func Curl[T any](c *Client, call Call[T]) (string, error) {
 	node := c.endpoints.first()
 	payload, err := call.encodeBody()
 	if err != nil {
 		return "", err
 	}
-	words := curl(node)
+	words := c.curl()
 	if call.method != http.MethodGet {
 		words = append(words, "-X", call.method)
 	}
@@ -27,7 +30,7 @@ func Curl[T any](c *Client, call Call[T]) (string, error) {
 
 // CurlSaveSnapshot returns the curl command for [SaveSnapshot] to a file, or to the standard output if file is "-".
 func CurlSaveSnapshot(c *Client, stale bool, file string) string {
-	words := append(curl(c.endpoints.first()), "--fail-with-body")
+	words := append(c.curl(), "--fail-with-body")
 	if file != "-" {
 		words = append(words, "-o", quote(file))
 	}
@@ -35,22 +38,37 @@ func CurlSaveSnapshot(c *Client, stale bool, file string) string {
 }
 
 // CurlRestoreSnapshot returns the curl command for [RestoreSnapshot] from a file.
-func CurlRestoreSnapshot(c *Client, file string) string {
-	node := c.endpoints.first()
-	return strings.Join(append(curl(node), "--fail-with-body", "-T", quote(file), quote(node.String()+PathSnapshot)), " ")
+func CurlRestoreSnapshot(c *Client, tokens, file string) string {
+	target := restoreRequest(tokens).url(c.endpoints.first())
+	return strings.Join(append(c.curl(), "--fail-with-body", "-T", quote(file), quote(target)), " ")
 }
 
 // CurlWatch returns the curl command for a watch from the start.
 func CurlWatch(c *Client, w WatchRequest) string {
 	node, call := c.endpoints.first(), w.request(Position{})
-	return strings.Join(append(curl(node), "-N", "-H", quote("Accept: "+call.accept), quote(call.url(node))), " ")
+	return strings.Join(append(c.curl(), "-N", "-H", quote("Accept: "+call.accept), quote(call.url(node))), " ")
 }
 
-func curl(node *url.URL) []string {
-	if strings.Contains(node.Host, "[") {
-		return []string{"curl", "--globoff"} // Otherwise curl takes the brackets of an IPv6 address for a pattern.
+// curl returns the start of a command, with the credentials.
+func (c *Client) curl() []string {
+	words, source := []string{"curl"}, c.credentials.source
+	// The shell's printf is no process, so the process list does not show the token.
+	const withToken = `printf 'Authorization: Bearer %%s' "%s" | curl -H @-`
+	if source.TokenFile != "" {
+		words[0] = fmt.Sprintf(withToken, "$(cat "+quote(source.TokenFile)+")")
+	} else if source.Token != "" {
+		words[0] = fmt.Sprintf(withToken, "$"+EnvToken)
 	}
-	return []string{"curl"}
+	if path := source.AuthorityFile(); path != "" {
+		words = append(words, "--cacert", quote(path))
+	}
+	if dir := source.TLSDir; dir != "" {
+		words = append(words, "--cert", quote(filepath.Join(dir, auth.CertificateFile)), "--key", quote(filepath.Join(dir, auth.KeyFile)))
+	}
+	if strings.Contains(c.endpoints.first().Host, "[") {
+		words = append(words, "--globoff") // Otherwise curl takes the brackets of an IPv6 address for a pattern.
+	}
+	return words
 }
 
 // quote quotes a word for the shell if necessary.

@@ -38,7 +38,8 @@ func (e *endpoint) is(u *url.URL) bool { return strings.EqualFold(e.url.String()
 
 // endpoints holds the nodes that a client knows. It is safe for concurrent use.
 type endpoints struct {
-	pinned bool // no endpoints are discovered
+	pinned bool                 // no endpoints are discovered
+	check  func(*url.URL) error // returns why a discovered address must not be used
 
 	mu         sync.Mutex
 	configured []*endpoint // never removed
@@ -139,7 +140,7 @@ func (e *endpoints) add(address string) *endpoint {
 			return n
 		}
 	}
-	if e.pinned {
+	if e.pinned || e.check(u) != nil {
 		return nil
 	}
 	n := &endpoint{url: u, unproven: true}
@@ -161,6 +162,13 @@ func (e *endpoints) setDiscovered(addresses []string) {
 }
 
 func (e *endpoints) first() *url.URL { return e.configured[0].url }
+
+func (e *endpoints) configuredURLs() (urls []*url.URL) {
+	for _, n := range e.configured {
+		urls = append(urls, n.url)
+	}
+	return urls
+}
 
 func (e *endpoints) count() int {
 	e.mu.Lock()

@@ -28,6 +28,7 @@ const (
 	CodeCheckNotFound        Code = "check_not_found"
 	CodeNodeNotFound         Code = "node_not_found"
 	CodeWatchNotFound        Code = "watch_not_found"
+	CodeTokenNotFound        Code = "token_not_found"
 	CodeMethodNotAllowed     Code = "method_not_allowed"
 	CodeConflict             Code = "conflict"
 	CodeSuperseded           Code = "superseded"
@@ -52,6 +53,7 @@ var (
 	ErrForbidden            = errors.New("forbidden")
 	ErrPathNotFound         = errors.New("path not found")
 	ErrWatchNotFound        = errors.New("watch not found")
+	ErrTokenNotFound        = errors.New("token not found")
 	ErrMethodNotAllowed     = errors.New("method not allowed")
 	ErrTooLarge             = errors.New("too large")
 	ErrUnsupportedMediaType = errors.New("unsupported media type")
@@ -81,6 +83,7 @@ var codes = []codeInfo{
 	{CodeCheckNotFound, http.StatusNotFound, "Check not found", registry.ErrCheckNotFound, false},
 	{CodeNodeNotFound, http.StatusNotFound, "Node not found", fault.ErrNodeNotFound, false},
 	{CodeWatchNotFound, http.StatusNotFound, "Watch not found", ErrWatchNotFound, false},
+	{CodeTokenNotFound, http.StatusNotFound, "Token not found", ErrTokenNotFound, false},
 	{CodeMethodNotAllowed, http.StatusMethodNotAllowed, "Method not allowed", ErrMethodNotAllowed, false},
 	{CodeConflict, http.StatusConflict, "Conflict", fault.ErrConflict, false},
 	{CodeSuperseded, http.StatusConflict, "Superseded", registry.ErrSuperseded, false},
@@ -155,7 +158,8 @@ type Problem struct {
 	Code     Code    `json:"code"`
 	Detail   string  `json:"detail,omitempty"`
 	Outcome  Outcome `json:"outcome,omitempty"`
-	Position *int    `json:"position,omitempty"` // index of the operation for which a batch failed
+	Position *int    `json:"position,omitempty"` // of the operation of a batch, the heartbeat or the service of a watch that failed
+	Needs    string  `json:"needs,omitempty"`    // the right that the caller lacks, such as "read on service payments"
 }
 
 // NewProblem returns a problem with a code and details.

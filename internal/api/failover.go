@@ -185,6 +185,8 @@ func canTryNext(call request, err error) bool {
 	switch {
 	case !ok || problem.Code == "":
 		return call.isRepeatable()
+	case problem.Code == CodeUnauthorized:
+		return true // A node without a leader may lack a new token.
 	case !problem.Code.Retryable():
 		return false
 	default:
@@ -294,7 +296,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
 			err = fault.Unknown(err)
 		}
-		if _, ok := errors.AsType[*UnreachableError](err); !ok && !canTryNext(call.request, err) {
+		if _, ok := errors.AsType[*UnreachableError](err); !ok && !canTryNext(call.request, err) || errors.Is(err, ErrUnauthorized) {
 			return response, err
 		}
 		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {

@@ -88,7 +88,7 @@ func clientWith(t *testing.T, o Options) *Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.http.Transport.(*http.Transport).DialContext = network.DialContext
+	c.base.DialContext = network.DialContext
 	t.Cleanup(c.Close)
 	return c
 }

@@ -22,6 +22,7 @@ const (
 	PathEvents      = "/v1/cluster/events"
 	PathSnapshot    = "/v1/cluster/snapshot"
 	PathMe          = "/v1/me"
+	PathTokens      = "/v1/tokens"
 	PathHealthz     = "/healthz"
 	PathReadyz      = "/readyz"
 	PathMetrics     = "/metrics"
@@ -126,6 +127,7 @@ const (
 	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
+	ParamTokens      = "tokens"      // of a restore: [KeepTokens] or [RestoreTokens]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
 	ParamAgain          = "again"           // of a registration or a batch: the process has registered the instances before
@@ -133,6 +135,12 @@ const (
 
 // Linearizable is the only value of [ParamConsistency].
 const Linearizable = "linearizable"
+
+// The values of [ParamTokens].
+const (
+	KeepTokens    = "keep"    // those of the cluster
+	RestoreTokens = "restore" // those of the snapshot
+)
 
 // Encode returns v as JSON on one line, without HTML escapes and without a trailing newline.
 func Encode(v any) ([]byte, error) {

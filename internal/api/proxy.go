@@ -9,11 +9,10 @@ import (
 // nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from the
 // environment, so the user may not know of it and would look for the fault at the node.
 func (c *Client) nameProxy(r *http.Request, err error) error {
-	transport, ok := c.http.Transport.(*http.Transport)
-	if problem, _ := errors.AsType[*Problem](err); !ok || transport.Proxy == nil || problem != nil && problem.Code != "" {
+	if problem, _ := errors.AsType[*Problem](err); c.base == nil || c.base.Proxy == nil || problem != nil && problem.Code != "" {
 		return err
 	}
-	proxy, _ := transport.Proxy(r)
+	proxy, _ := c.base.Proxy(r)
 	if proxy == nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func TestErrorsNameTheProxy(t *testing.T) {
 		} {
 			proxy := &url.URL{Scheme: "http", Host: strings.TrimPrefix(test.proxy, "http://"), User: url.UserPassword("u", "secret")}
 			c := client(t, test.node)
-			c.http.Transport.(*http.Transport).Proxy = http.ProxyURL(proxy)
+			c.base.Proxy = http.ProxyURL(proxy)
 			_, err := Do(t.Context(), c, ListServices(Query{}))
 			if err == nil || strings.Contains(err.Error(), "proxy "+proxy.Host) != test.named || strings.Contains(err.Error(), "secret") {
 				t.Errorf("%s: got %v, want an error without the password that names the proxy: %t", name, err, test.named)

@@ -156,6 +156,7 @@ type Cause struct {
 type Origin struct {
 	Address   string `json:"address"`              // IP address
 	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
+	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; empty in an open cluster
 }
 
 // GetHistory returns the status history of an instance. Only the consistency in the query applies.

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -233,6 +234,9 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	if call.isRead() {
 		problem.Outcome = ""
 	}
+	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") { // from net/http, before it has read the request
+		return &notSentError{errPlainHTTP}
+	}
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:
 		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
@@ -285,7 +289,7 @@ func rootCause(ctx context.Context, err error) error {
 		return errors.New(dns.Err)
 	}
 	if transport, ok := errors.AsType[*url.Error](err); ok {
-		return transport.Err
+		return explainTLS(transport.Err)
 	}
 	return err
 }

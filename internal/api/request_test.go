@@ -95,7 +95,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 				http.Redirect(w, r, elsewhere.url+r.URL.Path, status)
 			})
 			node := serve(t, answering)
-			alone := clientWith(t, Options{Addresses: []string{proxy.url}, Token: "secret"})
+			alone := clientWith(t, Options{Addresses: []string{proxy.url}, Credentials: Credentials{Token: "secret"}})
 			instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
 			errs := map[string]error{}
 			_, errs["read"] = Do(t.Context(), alone, ListServices(Query{}))

@@ -49,11 +49,12 @@ func saveRequest(stale bool) request {
 }
 
 // RestoreSnapshot replaces the state of the cluster with a snapshot of the given size. An upload without progress for
-// idleTimeout fails.
+// idleTimeout fails. For tokens, see [ParamTokens]; it may be empty.
 func RestoreSnapshot(
-	ctx context.Context, c *Client, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
+	ctx context.Context, c *Client, tokens string, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
 ) (Response[RestoreResponse], error) {
-	call := request{method: http.MethodPut, path: PathSnapshot, snapshotSize: size, timeout: restoreTimeout}
+	call := restoreRequest(tokens)
+	call.snapshotSize = size
 	return tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[RestoreResponse], error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
@@ -68,6 +69,10 @@ func RestoreSnapshot(
 		})
 		return exchange[RestoreResponse](ctx, c, node.url, call)
 	})
+}
+
+func restoreRequest(tokens string) request {
+	return request{method: http.MethodPut, path: PathSnapshot, query: queryOf(map[string]string{ParamTokens: tokens}), timeout: restoreTimeout}
 }
 
 // idleTimer cancels a context after a time without progress, with [fault.ErrTimeout] as the cause.

@@ -31,7 +31,7 @@ func save(t *testing.T, stall time.Duration, nodes ...string) (string, error) {
 func restore(t *testing.T, nodes ...string) (Response[RestoreResponse], error) {
 	t.Helper()
 	snapshot := bytes.Repeat([]byte("snapshot"), 1<<17)
-	return RestoreSnapshot(t.Context(), client(t, nodes...), stall, bytes.NewReader(snapshot), int64(len(snapshot)))
+	return RestoreSnapshot(t.Context(), client(t, nodes...), "", stall, bytes.NewReader(snapshot), int64(len(snapshot)))
 }
 
 func sending(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "the snapshot") }
@@ -147,7 +147,7 @@ func TestRefusedRestoreSendsNoBody(t *testing.T) {
 		refusing := serve(t, failing(CodeConflict, NotApplied))
 		sent := 0
 		size := int64(64 << 20)
-		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), stall, readerAt(func(b []byte) { sent += len(b) }), size)
+		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), "", stall, readerAt(func(b []byte) { sent += len(b) }), size)
 		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
 			t.Errorf("error %v, want a conflict, not applied", err)
 		}
@@ -186,7 +186,7 @@ func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
 		})
 		defer close(given)
 		snapshot := make([]byte, 1<<20) // more than the buffers of client and server hold
-		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), stall, bytes.NewReader(snapshot), int64(len(snapshot)))
+		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), "", stall, bytes.NewReader(snapshot), int64(len(snapshot)))
 		if !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
 			t.Errorf("error %v, want a timeout with an unknown outcome", err)
 		}
@@ -198,7 +198,7 @@ func TestCurlForSnapshots(t *testing.T) {
 	for got, want := range map[string]string{
 		CurlSaveSnapshot(c, false, "my file"): "curl --globoff --fail-with-body -o 'my file' 'http://[::1]:7300/v1/cluster/snapshot'",
 		CurlSaveSnapshot(c, true, "-"):        "curl --globoff --fail-with-body 'http://[::1]:7300/v1/cluster/snapshot?stale=true'",
-		CurlRestoreSnapshot(c, "f"):           "curl --globoff --fail-with-body -T f 'http://[::1]:7300/v1/cluster/snapshot'",
+		CurlRestoreSnapshot(c, "", "f"):       "curl --globoff --fail-with-body -T f 'http://[::1]:7300/v1/cluster/snapshot'",
 	} {
 		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -181,6 +181,9 @@ func (w *Watcher) AllFailed() bool { return w.failures >= w.client.endpoints.cou
 
 // IsPermanent reports whether the watch would fail with the same error on every node.
 func (w *Watcher) IsPermanent(err error) bool {
+	if errors.Is(err, ErrUnauthorized) {
+		return w.AllFailed()
+	}
 	return !canTryNext(w.Request.request(w.At), err) || errors.Is(err, bufio.ErrTooLong)
 }
 

@@ -49,8 +49,8 @@ func Text[T ~string](c *Coder, number protowire.Number, name string, text *T) {
 	}
 }
 
-// texts describes a list with a field for each text.
-func texts(c *Coder, number protowire.Number, name string, list *[]string) {
+// Texts describes a list with a field for each text.
+func Texts(c *Coder, number protowire.Number, name string, list *[]string) {
 	if !c.decoding {
 		for _, text := range *list {
 			writeBytes(c, number, text)

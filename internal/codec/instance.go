@@ -36,7 +36,7 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	Number(c, 18, "lease_index", &i.LeaseIndex)
 	Number(c, 19, "status_since", &i.StatusSince)
 	Text(c, 20, "registration_id", &i.RegistrationID)
-	texts(c, 21, "superseded", &i.Superseded)
+	Texts(c, 21, "superseded", &i.Superseded)
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time of the expiry are not a part
@@ -48,7 +48,7 @@ func documentFields(c *Coder, i *registry.Instance, withResults bool) {
 	Number(c, 4, "port", &i.Port)
 	Text(c, 5, "zone", &i.Zone)
 	Number(c, 6, "weight", &i.Weight)
-	texts(c, 7, "tags", &i.Tags)
+	Texts(c, 7, "tags", &i.Tags)
 	pairs(c, 8, "metadata", &i.Metadata)
 	optional(c, 9, "lease", &i.Lease, func(l *registry.Lease) {
 		Number(c, 1, "ttl", &l.TTL)

@@ -3,6 +3,7 @@ package codec
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -114,7 +115,7 @@ func ResultFields(c *Coder, r *operation.Result) {
 func Cause(c *Coder, number protowire.Number, name string, cause *operation.Cause) {
 	message(c, number, name, func() {
 		Text(c, 1, "evidence", &cause.Evidence)
-		texts(c, 2, "seen_by", &cause.SeenBy)
+		Texts(c, 2, "seen_by", &cause.SeenBy)
 	})
 }
 
@@ -122,6 +123,12 @@ func Cause(c *Coder, number protowire.Number, name string, cause *operation.Caus
 type Client struct {
 	Address   string // the IP address
 	UserAgent string // what the client says about itself
+	Identity  string // its token or certificate, such as "token shop (5d41402abc4b2a76)"; "" in an open cluster
+}
+
+// String describes the client for people.
+func (c Client) String() string {
+	return strings.TrimSpace(c.Identity + " " + c.UserAgent + " " + c.Address)
 }
 
 // Sender describes a field with the client that requested an operation.
@@ -130,5 +137,6 @@ func Sender(c *Coder, number protowire.Number, name string, client *Client) {
 		c.ShareTexts()
 		Text(c, 1, "address", &client.Address)
 		Text(c, 2, "user_agent", &client.UserAgent)
+		Text(c, 3, "identity", &client.Identity)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -188,7 +189,7 @@ func result(nodes map[string]*nodeStatus) api.DrainResult {
 			unsure[NodePrefix+s.name] = true
 		}
 		for _, name := range slices.Concat(s.progress.Pending, s.progress.Lost) {
-			clients[name] = true
+			clients[name[strings.LastIndex(name, ownerSeparator)+1:]] = true
 		}
 	}
 	unconfirmed := append([]string{}, slices.Sorted(maps.Keys(clients))...)

@@ -31,6 +31,9 @@ const (
 	// cleanInterval is how often expired entries are removed.
 	cleanInterval = time.Second
 
+	// ownerSeparator ends the owner at the start of a watch's name. So a client can't acknowledge for another by using its name.
+	ownerSeparator = "\n"
+
 	// allServices stands for a watch of all services. No service has this name.
 	allServices = ""
 )
@@ -61,10 +64,11 @@ type lostWatch struct {
 
 // Watch is an acknowledging watch. All methods are safe for concurrent use.
 type Watch struct {
-	id, name string
-	services []string
-	watchers *Watchers
-	notify   chan struct{}
+	id, owner string
+	name      string // with the owner, if there is one
+	services  []string
+	watchers  *Watchers
+	notify    chan struct{}
 
 	// Guarded by watchers.mu.
 	sent, acknowledged uint64
@@ -80,16 +84,19 @@ func NewWatchers(started time.Time) *Watchers {
 
 // Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
 // before reading the first state for the client, so that no drain misses the watch. The error is a [registry.InvalidError]
-// for a bad name, or [fault.ErrOverloaded].
-func (ws *Watchers) Add(name string, services ...string) (*Watch, error) {
+// for a bad name, or [fault.ErrOverloaded]. Only the owner can acknowledge or remove the watch; it is "" in an open cluster.
+func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
+	}
+	if owner != "" {
+		name = owner + ownerSeparator + name
 	}
 	if len(services) == 0 {
 		services = []string{allServices}
 	}
 	services = slices.Compact(slices.Sorted(slices.Values(services)))
-	w := &Watch{id: rand.Text(), name: name, services: services, watchers: ws, notify: make(chan struct{}, 1)}
+	w := &Watch{id: rand.Text(), owner: owner, name: name, services: services, watchers: ws, notify: make(chan struct{}, 1)}
 
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -130,11 +137,11 @@ func validateName(name string) error {
 }
 
 // Acknowledge records that the client of a watch has applied everything up to an index. Late and repeated calls do no harm.
-// The error is [api.ErrWatchNotFound], or [fault.ErrConflict] if the client was not sent this index.
-func (ws *Watchers) Acknowledge(id string, index uint64) error {
+// The error is [api.ErrWatchNotFound], [api.ErrForbidden], or [fault.ErrConflict] if the client was not sent this index.
+func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w, err := ws.find(id)
+	w, err := ws.find(owner, id)
 	if err != nil {
 		return fmt.Errorf("%w; resume the watch on any node, and acknowledge with its new id", err)
 	}
@@ -149,11 +156,11 @@ func (ws *Watchers) Acknowledge(id string, index uint64) error {
 }
 
 // Remove ends a watch at the request of its client, which does not use the data any more. No drain waits for it, or for lost
-// watches with its name on this node. The error is [api.ErrWatchNotFound].
-func (ws *Watchers) Remove(id string) error {
+// watches with its name on this node. The error is [api.ErrWatchNotFound] or [api.ErrForbidden].
+func (ws *Watchers) Remove(owner, id string) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	w, err := ws.find(id)
+	w, err := ws.find(owner, id)
 	if err != nil {
 		return err
 	}
@@ -167,10 +174,13 @@ func (ws *Watchers) Remove(id string) error {
 	return nil
 }
 
-func (ws *Watchers) find(id string) (*Watch, error) {
+func (ws *Watchers) find(owner, id string) (*Watch, error) {
 	w := ws.watches[id]
 	if w == nil {
 		return nil, fmt.Errorf("%w: it has ended, or the id is wrong", api.ErrWatchNotFound)
+	}
+	if w.owner != owner {
+		return nil, fmt.Errorf("%w: only a token with the name of the one that has opened a watch may acknowledge or end it", api.ErrForbidden)
 	}
 	return w, nil
 }

@@ -22,7 +22,7 @@ func oldWatchers() *Watchers { return NewWatchers(time.Now().Add(-Retention)) }
 
 func add(t *testing.T, ws *Watchers, name string, services ...string) *Watch {
 	t.Helper()
-	w, err := ws.Add(name, services...)
+	w, err := ws.Add("", name, services...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func add(t *testing.T, ws *Watchers, name string, services ...string) *Watch {
 func acknowledge(t *testing.T, w *Watch, index uint64) {
 	t.Helper()
 	w.Sent(max(w.sent, index))
-	if err := w.watchers.Acknowledge(w.ID(), index); err != nil {
+	if err := w.watchers.Acknowledge("", w.ID(), index); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -160,21 +160,21 @@ func TestNodeThatJustStarted(t *testing.T) {
 func TestInvalidAcknowledgements(t *testing.T) {
 	ws := oldWatchers()
 	w := add(t, ws, "a", "payments")
-	if err := ws.Acknowledge(w.ID(), 1); !errors.Is(err, fault.ErrConflict) {
+	if err := ws.Acknowledge("", w.ID(), 1); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("nothing was sent: %v; want a conflict", err)
 	}
 	w.Sent(7)
-	if err := ws.Acknowledge(w.ID(), 8); !errors.Is(err, fault.ErrConflict) {
+	if err := ws.Acknowledge("", w.ID(), 8); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("an index that was not sent: %v; want a conflict", err)
 	}
-	if err := ws.Acknowledge(w.ID()+"x", 7); !errors.Is(err, api.ErrWatchNotFound) {
+	if err := ws.Acknowledge("", w.ID()+"x", 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("an unknown ID: %v; want that the watch is not found", err)
 	}
 	w.Close()
-	if err := ws.Acknowledge(w.ID(), 7); !errors.Is(err, api.ErrWatchNotFound) {
+	if err := ws.Acknowledge("", w.ID(), 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("a watch that has ended: %v; want that the watch is not found", err)
 	}
-	if err := ws.Remove(w.ID()); !errors.Is(err, api.ErrWatchNotFound) {
+	if err := ws.Remove("", w.ID()); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("removal of a watch that has ended: %v; want that the watch is not found", err)
 	}
 	wantProgress(t, ws, 7, Progress{Lost: []string{"a"}})
@@ -183,7 +183,7 @@ func TestInvalidAcknowledgements(t *testing.T) {
 func TestWatchNames(t *testing.T) {
 	ws := oldWatchers()
 	for _, name := range []string{"", strings.Repeat("x", 129), "a\nb", "a\x00", "\u202ea", "a\xff", "node:n1"} {
-		if _, err := ws.Add(name, "payments"); !errors.Is(err, registry.ErrInvalid) {
+		if _, err := ws.Add("", name, "payments"); !errors.Is(err, registry.ErrInvalid) {
 			t.Errorf("%q: %v; want an invalid name", name, err)
 		}
 	}
@@ -203,13 +203,13 @@ func TestEntriesAreLimited(t *testing.T) {
 		for i := range maxEntries / len(services) {
 			watches = append(watches, add(t, ws, fmt.Sprint("w", i), services...))
 		}
-		if _, err := ws.Add("more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
+		if _, err := ws.Add("", "more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
 			t.Fatalf("one more: %v; want ErrOverloaded", err)
 		}
 		for _, w := range watches {
 			w.Close()
 		}
-		if _, err := ws.Add("more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
+		if _, err := ws.Add("", "more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
 			t.Fatalf("before the lost watches are forgotten: %v; want ErrOverloaded", err)
 		}
 		time.Sleep(Retention)
@@ -229,7 +229,7 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 		a := add(t, ws, "a", "payments", "orders")
 		acknowledge(t, add(t, ws, "b", "payments"), 7)
 		result := startProgress(t.Context(), ws, 7)
-		if err := ws.Remove(a.ID()); err != nil {
+		if err := ws.Remove("", a.ID()); err != nil {
 			t.Fatal(err)
 		}
 		if p, _ := result(); p.Acknowledged != 1 || !p.complete() {
@@ -321,7 +321,7 @@ func TestConcurrentAcknowledgements(t *testing.T) {
 		clients.Go(func() {
 			for index := range uint64(20) {
 				w.Sent(index + 1)
-				if err := ws.Acknowledge(w.ID(), index+1); err != nil {
+				if err := ws.Acknowledge("", w.ID(), index+1); err != nil {
 					t.Error(err)
 				}
 			}

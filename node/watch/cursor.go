@@ -18,6 +18,9 @@ type Selection struct {
 	All      bool           // all services, including future ones
 	Services []string       // unless All is set; they may not exist yet
 	Query    registry.Query // selects instances; an empty status means [registry.StatusAny]
+
+	// Visible reports whether All includes a service. Nil means that it includes each.
+	Visible func(service string) bool
 }
 
 // Event is one event of a watch stream.
@@ -52,6 +55,7 @@ func bookmark(index uint64, age time.Duration) Event {
 // Cursor is the position of one client. It must not be used concurrently.
 type Cursor struct {
 	all      bool
+	visible  func(service string) bool
 	services []string
 	query    registry.Query
 	key      string // the query in a canonical form
@@ -65,8 +69,11 @@ type Cursor struct {
 // New returns the cursor of a client that has no data yet.
 func New(s Selection) *Cursor {
 	s.Query.Status = cmp.Or(s.Query.Status, registry.StatusAny)
+	if s.Visible == nil {
+		s.Visible = func(string) bool { return true }
+	}
 	return &Cursor{
-		all: s.All, services: slices.Compact(slices.Sorted(slices.Values(s.Services))),
+		all: s.All, visible: s.Visible, services: slices.Compact(slices.Sorted(slices.Values(s.Services))),
 		query: s.Query, key: canonical(s.Query), reset: s.All,
 	}
 }
@@ -130,12 +137,15 @@ func (c *Cursor) events(state *catalog.State) (events []Event) {
 		}
 	case reset:
 		for s := range state.Services() {
-			if c.matchesAny(s) {
+			if c.visible(s.Name()) && c.matchesAny(s) {
 				events = append(events, c.snapshot(s))
 			}
 		}
 	default:
 		for _, s := range state.ChangedSince(c.position) {
+			if !c.visible(s.Name()) {
+				continue
+			}
 			if e, ok := c.changes(s); ok {
 				events = append(events, e)
 			}

@@ -139,13 +139,15 @@ type Query struct {
 	Since, Until time.Time // zero for no limit
 	After, UpTo  uint64    // the indexes of the log entries: after the first one, and up to the other
 	Limit        int
+
+	Visible func(service string) bool // false hides a service; nil hides none
 }
 
 func (q *Query) includes(service, id string) bool {
 	if _, found := slices.BinarySearch(q.Services, service); !found && len(q.Services) > 0 {
 		return false
 	}
-	return (q.Service == "" || q.Service == service) && (q.ID == "" || q.ID == id)
+	return (q.Service == "" || q.Service == service) && (q.ID == "" || q.ID == id) && (q.Visible == nil || q.Visible(service))
 }
 
 // List is the result of a [Query].

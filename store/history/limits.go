@@ -49,7 +49,8 @@ func maxRecords() int {
 
 // sizeOf estimates the memory of a transition; see package budget.
 func sizeOf(t *Transition, c *Cause) int {
-	size := transitionBytes + len(t.Service) + len(t.ID) + len(c.By.Address) + len(c.By.UserAgent) + len(c.Check) + len(c.Evidence)
+	size := transitionBytes + len(t.Service) + len(t.ID) + len(c.By.Address) + len(c.By.UserAgent) + len(c.By.Identity)
+	size += len(c.Check) + len(c.Evidence)
 	for _, node := range c.SeenBy {
 		size += 16 + len(node)
 	}

@@ -28,6 +28,7 @@ var layers = [][]string{
 	{"cluster", "fsm", "health", "client"},
 	{"store", "lb"},
 	{"internal"},
+	{"auth"},
 	{"registry", "breaker"},
 }
 

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -145,8 +146,8 @@ func (c *clients) readService(p *process, number int, service string) error {
 	if err != nil {
 		return err
 	}
-	s := state.Service(service)
-	if s == nil {
+	s, err := state.Service(service)
+	if errors.Is(err, registry.ErrServiceNotFound) {
 		c.history.RecordRead(number, start, service, nil)
 		return nil
 	}

@@ -187,9 +187,9 @@ func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Result, error) {
 }
 
 // read returns the state for a linearizable read.
-func (p *process) read(ctx context.Context) (*catalog.State, error) {
+func (p *process) read(ctx context.Context) (musternode.View, error) {
 	view, err := p.node.Read(ctx, musternode.Caller{}, musternode.Consistency{Linearizable: true})
-	return view.State, p.checkKilled(err)
+	return view, p.checkKilled(err)
 }
 
 func (p *process) heartbeat(ctx context.Context, service, id string) (api.HeartbeatResponse, error) {

@@ -157,7 +157,7 @@ func (c *NamespaceCluster) Prepare(flags ...string) *Process {
 func (c *NamespaceCluster) newNode(logs, data string, number int, flags []string) *Process {
 	c.t.Helper()
 	c.addNamespace(number)
-	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), flags)
+	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), append([]string{"--insecure"}, flags...))
 	// Not "ip netns exec": it would keep file systems mounted that a test unmounts.
 	p.prefix = []string{"nsenter", "--net=/run/netns/" + p.Name}
 	c.numbers[p] = number

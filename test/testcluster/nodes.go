@@ -96,7 +96,7 @@ func (c *Cluster) AwaitReady() {
 }
 
 // URL returns the base URL of a node's API.
-func (c *Cluster) URL(i int) string { return "http://" + c.Nodes[i].HTTPAddr() }
+func (c *Cluster) URL(i int) string { return c.Nodes[i].URL() }
 
 // URLs returns the base URLs of all nodes.
 func (c *Cluster) URLs() (urls []string) {
@@ -113,7 +113,7 @@ func (c *Cluster) Leader() int {
 	pollOrFail(c.t, func(ctx context.Context) error {
 		for i, n := range c.Nodes {
 			_, err := n.Node().Read(ctx, node.Caller{}, node.Consistency{Linearizable: true})
-			if err == nil && n.Node().Self(ctx, node.Caller{}).State == "leader" {
+			if err == nil && n.Node().Self().State == "leader" {
 				leader = i
 				return nil
 			}

@@ -13,7 +13,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
@@ -77,7 +76,7 @@ func (l *commitLog) backup(t *rapid.T) []byte {
 
 // restore restores a backup.
 func (l *commitLog) restore(t *rapid.T, backup []byte) {
-	if _, err := fsm.Restore(context.Background(), l.propose, codec.Client{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
+	if _, err := fsm.Restore(context.Background(), l.propose, fsm.RestoreOptions{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 }

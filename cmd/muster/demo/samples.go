@@ -3,6 +3,8 @@ package demo
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -58,9 +60,18 @@ type call struct {
 	duration time.Duration
 }
 
-// StartSamples registers the instances at the nodes with these addresses. It returns when all are healthy and the calls have
+// Registry is the cluster in which the samples register.
+type Registry struct {
+	URLs []string // of the nodes
+
+	// Only for a closed cluster.
+	TokenFile   string
+	Authorities *x509.CertPool
+}
+
+// StartSamples registers the instances. It returns when all are healthy and the calls have
 // begun. The context limits only the start. Call [Samples.Close] to end them.
-func StartSamples(ctx context.Context, nodes []string) (*Samples, error) {
+func StartSamples(ctx context.Context, nodes Registry) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Samples{stopCalls: stopCalls}
 	if err := s.startInstances(ctx, nodes); err != nil {
@@ -72,7 +83,7 @@ func StartSamples(ctx context.Context, nodes []string) (*Samples, error) {
 	return s, nil
 }
 
-func (s *Samples) startInstances(ctx context.Context, nodes []string) error {
+func (s *Samples) startInstances(ctx context.Context, nodes Registry) error {
 	for _, service := range []sample{
 		{"storefront", "orders", 0, []string{"5.0.2", "5.0.2"}},
 		{"orders", "payments", time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
@@ -226,13 +237,14 @@ type instance struct {
 // zone returns the zone of the node or the instance with a number.
 func zone(n int) string { return fmt.Sprintf("zone-%c", 'a'+n%3) }
 
-func startInstance(ctx context.Context, nodes []string, service sample, n int) (*instance, error) {
+func startInstance(ctx context.Context, nodes Registry, service sample, n int) (*instance, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	i := &instance{service: service, id: fmt.Sprintf("%s-%d", service.name, n+1)}
-	if i.client, err = client.New(client.Config{Addrs: nodes, Name: i.id, Transport: i}); err != nil {
+	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.Authorities}
+	if i.client, err = client.New(client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i}); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
 	// A call to a paused instance succeeds through its hedge. Callers of the caller hedge too, which the default budget does

@@ -18,6 +18,8 @@ const (
 	maxClockDifference = time.Second
 	slowSync           = 100 * time.Millisecond // causes a warning
 	maxSync            = 500 * time.Millisecond
+
+	expiryWarning = 30 * 24 * time.Hour // before a certificate expires
 )
 
 // Status is the outcome of a check.
@@ -87,6 +89,7 @@ func (s *survey) report() Report {
 		{"cluster", "version", s.checkVersions, true},
 		{"network", "peer_port", s.checkPeerPorts, true},
 		{"network", "gossip_port", s.checkGossipPorts, true},
+		{"network", "certificates", s.checkCertificates, true},
 		{"machines", "clock", s.checkClocks, true},
 		{"machines", "disk_space", s.checkDiskSpace, true},
 		{"machines", "disk_sync", s.checkDiskSync, true},
@@ -282,6 +285,33 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 			blocked[from] = slices.DeleteFunc(blocked[from], func(n *node) bool { return n == to })
 		}
 	}
+}
+
+// checkCertificates reports the certificates that expire soon: those of the nodes, their authorities, and that of this command.
+func (s *survey) checkCertificates() (f findings) {
+	var expiries []time.Time
+	check := func(expiry time.Time, node, what, advice string) {
+		expiries = append(expiries, expiry)
+		switch left, date := time.Until(expiry), expiry.Local().Format(time.DateTime); {
+		case left < 0:
+			f.add(Failed, node, what+" has expired at "+date, advice)
+		case left < expiryWarning:
+			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
+		}
+	}
+	for _, n := range s.diagnosed() {
+		if expiry := n.diagnosis.Certificates; expiry != nil {
+			check(expiry.Node, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
+			check(expiry.Authority, n.ID, "the authority of "+n.ID, "Rotate the authority, as docs/security.md describes.")
+		}
+	}
+	if len(expiries) == 0 {
+		return f.orOK("none: the cluster is open, without TLS and tokens")
+	}
+	if own := s.client.CertificateExpiry(); !own.IsZero() {
+		check(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
+	}
+	return f.orOK("the first one expires on %s", slices.MinFunc(expiries, time.Time.Compare).Local().Format(time.DateOnly))
 }
 
 // checkClocks compares each clock with the median. The clock of this machine only decides between two medians.

@@ -30,9 +30,10 @@ const (
 
 // Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster
 // needs no leader. If a check fails, Run checks everything again and returns the second report, so that an election or a lost
-// packet is not reported. It returns an error if no address answers or ctx ends.
-func Run(ctx context.Context, addresses []string) (Report, error) {
-	s, err := takeSurvey(ctx, addresses)
+// packet is not reported. It returns an error if no address answers, the credentials of the client are not those of an operator,
+// or ctx ends. The client must have been configured with the addresses.
+func Run(ctx context.Context, client *api.Client, addresses []string) (Report, error) {
+	s, err := takeSurvey(ctx, client, addresses)
 	if err != nil {
 		return Report{}, err
 	}
@@ -40,7 +41,7 @@ func Run(ctx context.Context, addresses []string) (Report, error) {
 		return report, nil
 	}
 	pause.For(ctx, confirmDelay)
-	if s, err = takeSurvey(ctx, addresses); err != nil {
+	if s, err = takeSurvey(ctx, client, addresses); err != nil {
 		return Report{}, err
 	}
 	return s.report(), nil
@@ -48,6 +49,7 @@ func Run(ctx context.Context, addresses []string) (Report, error) {
 
 // survey is what the nodes have reported.
 type survey struct {
+	client  *api.Client // has the credentials
 	seeds   []seed
 	cluster api.Cluster // the most recent view of a seed
 	nodes   []*node     // the members in that view
@@ -77,15 +79,15 @@ type node struct {
 // running reports whether the node answers this machine or another node.
 func (n *node) running() bool { return n.err == nil || n.State != api.StateUnknown }
 
-func takeSurvey(ctx context.Context, addresses []string) (*survey, error) {
-	s := &survey{seeds: make([]seed, len(addresses))}
+func takeSurvey(ctx context.Context, client *api.Client, addresses []string) (*survey, error) {
+	s := &survey{client: client, seeds: make([]seed, len(addresses))}
 	var requests sync.WaitGroup
 	for i, address := range addresses {
 		s.seeds[i].address = address
 		requests.Go(func() {
 			seed := &s.seeds[i]
-			if seed.err = seed.ask(ctx); seed.err != nil && len(addresses) == 1 {
-				seed.err = seed.ask(ctx) // A load balancer may have chosen a node that hangs.
+			if seed.err = seed.ask(ctx, client); seed.err != nil && len(addresses) == 1 {
+				seed.err = seed.ask(ctx, client) // A load balancer may have chosen a node that hangs.
 			}
 		})
 	}
@@ -99,6 +101,11 @@ func takeSurvey(ctx context.Context, addresses []string) (*survey, error) {
 		requests.Go(func() { n.err = s.askNode(ctx, n) })
 	}
 	requests.Wait()
+	for _, n := range s.nodes {
+		if errors.Is(n.diagnosisErr, api.ErrForbidden) {
+			return nil, n.diagnosisErr
+		}
+	}
 	return s, ctx.Err()
 }
 
@@ -108,13 +115,13 @@ func (s *survey) askNode(ctx context.Context, n *node) error {
 	if s.sharesAddress() {
 		forward = n.RaftID
 	}
-	if n.directErr = n.ask(ctx, n.HTTP, forward, s.cluster.CommitIndex); n.directErr == nil {
+	if n.directErr = n.ask(ctx, s.client, n.HTTP, forward, s.cluster.CommitIndex); n.directErr == nil {
 		return nil
 	}
 	for _, seed := range s.seeds {
 		// Do not wait for a node again that the others can't reach either.
 		mayAnswer := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
-		if seed.err == nil && mayAnswer && n.ask(ctx, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
+		if seed.err == nil && mayAnswer && n.ask(ctx, s.client, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
 			return nil
 		}
 	}
@@ -140,14 +147,19 @@ func (s *survey) chooseView() error {
 			s.cluster = seed.view
 		}
 	}
-	if len(unreachable.Attempts) == len(s.seeds) {
-		return &unreachable
+	if len(unreachable.Attempts) < len(s.seeds) {
+		return nil
 	}
-	return nil
+	for _, seed := range s.seeds {
+		if errors.Is(seed.err, api.ErrUnauthorized) {
+			return seed.err
+		}
+	}
+	return &unreachable
 }
 
-func (s *seed) ask(ctx context.Context) error {
-	client, err := api.NewPinned(s.address)
+func (s *seed) ask(ctx context.Context, user *api.Client) error {
+	client, err := user.Pin(s.address)
 	if err != nil {
 		return err
 	}
@@ -161,11 +173,11 @@ func (s *seed) ask(ctx context.Context) error {
 
 // ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
 // forward is empty, the node itself must answer at the address. Otherwise it is the Raft id of the node.
-func (n *node) ask(ctx context.Context, address, forward string, commitIndex uint64) error {
+func (n *node) ask(ctx context.Context, user *api.Client, address, forward string, commitIndex uint64) error {
 	if address == "" {
 		return errors.New("gossip has not found its address")
 	}
-	client, err := api.NewPinned(address)
+	client, err := user.Pin(address)
 	if err != nil {
 		return err
 	}

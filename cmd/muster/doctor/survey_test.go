@@ -24,7 +24,11 @@ func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
 	}))
 	defer follower.Close()
 	n := node{Node: api.Node{RaftID: "n2", HTTP: follower.URL}}
-	if err := n.ask(t.Context(), n.HTTP, "", 0); err != nil || n.diagnosisErr == nil {
+	client, err := api.New(n.HTTP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.ask(t.Context(), client, n.HTTP, "", 0); err != nil || n.diagnosisErr == nil {
 		t.Errorf("got the errors %v and %v, want only one of the diagnosis", err, n.diagnosisErr)
 	}
 }

@@ -1,0 +1,285 @@
+package auth
+
+import (
+	"cmp"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// AuthorityKeyFile is the key of the authority, beside its [AuthorityFile].
+const AuthorityKeyFile = "ca.key"
+
+// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with authorities of their
+// own can all have this name.
+const DefaultCluster = "muster"
+
+// How long certificates last by default.
+const (
+	OperatorValidity  = 90 * 24 * time.Hour
+	NodeValidity      = 365 * 24 * time.Hour
+	authorityValidity = 10 * NodeValidity
+
+	// backdate is how long a certificate is valid before it is issued, for machines whose clocks are behind.
+	backdate = time.Hour
+)
+
+// roleAuthority is the role in the authority's own certificate, which keeps the name of the cluster. It has no rights.
+const roleAuthority Role = "authority"
+
+const (
+	publicMode = 0o644
+	keyMode    = 0o600
+)
+
+// Holder is a node or an operator who gets a folder with a certificate.
+type Holder struct {
+	Role Role
+	Name string // also that of the folder
+
+	// Hosts are the DNS names and IP addresses under which clients reach a node. The default is those of the node's previous
+	// certificate, or else the loopback interface.
+	Hosts []string
+
+	Validity time.Duration // 0 means the default of the role
+}
+
+var (
+	validHolderName  = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}$`)
+	validClusterName = regexp.MustCompile(`^[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63}){0,5}$`)
+	validHostName    = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`)
+)
+
+// Validate returns an error if no certificate can be issued to the holder.
+func (h Holder) Validate() error {
+	if !validHolderName.MatchString(h.Name) || slices.Contains([]string{AuthorityFile, AuthorityKeyFile, GossipKeysFile}, h.Name) {
+		return fmt.Errorf("%q can't be the name of a folder: use 1 to 63 letters, digits, dots, dashes or underscores", h.Name)
+	}
+	for _, host := range h.Hosts {
+		if net.ParseIP(host) == nil && !validHostName.MatchString(host) {
+			return fmt.Errorf("%q is neither an IP address nor a DNS name; give it without a scheme and a port", host)
+		}
+	}
+	return nil
+}
+
+// ValidateCluster returns an error unless a name can stand for a cluster in certificates.
+func ValidateCluster(name string) error {
+	if !validClusterName.MatchString(name) {
+		return fmt.Errorf("%q can't be the name of a cluster: use lowercase letters, digits, dashes and dots, as in a DNS name", name)
+	}
+	return nil
+}
+
+// Authority issues certificates. Its folder has its certificate and key, the gossip keys for new nodes, and a folder for each holder.
+type Authority struct {
+	dir         string
+	cluster     string
+	certificate *x509.Certificate
+	key         crypto.Signer
+}
+
+// Init creates an authority for a cluster in a folder, and issues a certificate to each holder. The holders and the name must be
+// valid; "" means [DefaultCluster]. If one of its files exists, Init changes nothing and returns an [fs.ErrExist].
+func Init(dir, cluster string, holders ...Holder) error {
+	names := []string{AuthorityFile, AuthorityKeyFile, GossipKeysFile}
+	for _, h := range holders {
+		names = append(names, h.Name)
+	}
+	for _, name := range names {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			return fmt.Errorf("%s: %w", filepath.Join(dir, name), fs.ErrExist)
+		}
+	}
+	a := new(Authority)
+	certificate, key, err := a.sign(&x509.Certificate{
+		Subject:  pkix.Name{CommonName: "Muster authority " + rand.Text()[:8]}, // People must tell two apart during a rotation.
+		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleAuthority}.uri()},
+		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
+	}, authorityValidity)
+	if err != nil {
+		return err
+	}
+	err = writeFiles(dir,
+		file{AuthorityKeyFile, key, keyMode}, file{AuthorityFile, certificate, publicMode}, file{GossipKeysFile, newGossipKey(), keyMode})
+	if err != nil {
+		return err
+	}
+	if a, err = OpenAuthority(dir, cluster); err != nil {
+		return err
+	}
+	for _, h := range holders {
+		if _, err := a.Issue(h); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OpenAuthority opens the authority in a folder to issue certificates for a cluster; "" means the one that it was created for.
+func OpenAuthority(dir, cluster string) (*Authority, error) {
+	certificatePath, keyPath := filepath.Join(dir, AuthorityFile), filepath.Join(dir, AuthorityKeyFile)
+	authorities, err := readCertificates(certificatePath)
+	if err != nil {
+		return nil, err
+	}
+	key, err := readKey(keyPath)
+	if err != nil {
+		return nil, err
+	}
+	n := slices.IndexFunc(authorities, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
+	if n < 0 {
+		return nil, fmt.Errorf("%s is not the key of an authority in %s", keyPath, certificatePath)
+	}
+	identity, _ := IdentityOf(authorities[n]) // An authority of another program has none.
+	cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
+	return &Authority{dir: dir, cluster: cluster, certificate: authorities[n], key: key}, nil
+}
+
+// Issue writes a new key and certificate to the folder of a valid holder, and returns the certificate. A new folder also gets
+// copies of the authority's certificate and, for a node, of the gossip keys. An existing folder keeps its own, which may be in a
+// rotation.
+func (a *Authority) Issue(h Holder) (*x509.Certificate, error) {
+	dir := filepath.Join(a.dir, h.Name)
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: h.Name}, URIs: []*url.URL{Identity{Cluster: a.cluster, Role: h.Role, Name: h.Name}.uri()},
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	if previous, err := readCertificates(filepath.Join(dir, CertificateFile)); err == nil {
+		if identity, _ := IdentityOf(previous[0]); identity.Role != h.Role {
+			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, identity.Role)
+		}
+		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
+	}
+	validity, copies := OperatorValidity, []file{{name: AuthorityFile, mode: publicMode}}
+	if h.Role == RoleNode {
+		validity, copies = NodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
+		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
+		setHosts(template, h.Hosts)
+	}
+	certificate, key, err := a.sign(template, cmp.Or(h.Validity, validity))
+	if err != nil {
+		return nil, err
+	}
+	files := []file{{KeyFile, key, keyMode}, {CertificateFile, certificate, publicMode}}
+	for _, f := range copies {
+		if _, err := os.Stat(filepath.Join(dir, f.name)); err == nil {
+			continue
+		}
+		if f.content, err = os.ReadFile(filepath.Join(a.dir, f.name)); err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	return template, writeFiles(dir, files...)
+}
+
+// setHosts sets the names and addresses of a node's certificate; see [Holder.Hosts].
+func setHosts(c *x509.Certificate, hosts []string) {
+	if len(hosts) == 0 && len(c.DNSNames)+len(c.IPAddresses) > 0 {
+		return
+	}
+	if len(hosts) == 0 {
+		hosts = []string{"localhost", "127.0.0.1", "::1"}
+	}
+	c.DNSNames, c.IPAddresses = nil, nil
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			c.IPAddresses = append(c.IPAddresses, ip)
+		} else {
+			c.DNSNames = append(c.DNSNames, strings.ToLower(host))
+		}
+	}
+}
+
+// sign completes a template, and returns its certificate and a new key in the PEM format. An authority that has no certificate yet
+// signs its own. The keys use P-256, because browsers do not accept Ed25519.
+func (a *Authority) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	now := time.Now().Truncate(time.Second)
+	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-backdate), now.Add(validity), true
+	issuer, issuerKey := a.certificate, a.key
+	if issuer == nil {
+		issuer, issuerKey = template, key
+	}
+	if template.NotAfter.After(issuer.NotAfter) {
+		template.NotAfter = issuer.NotAfter // It would not be accepted any longer.
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), issuerKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	encodedKey, err := x509.MarshalPKCS8PrivateKey(key)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey}), err
+}
+
+func readCertificates(path string) ([]*x509.Certificate, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	certificates, err := parseCertificates(text)
+	return certificates, inFile(path, err)
+}
+
+func readKey(path string) (*ecdsa.PrivateKey, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if block, _ := pem.Decode(text); block != nil {
+		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
+		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
+			return key, nil
+		}
+	}
+	return nil, fmt.Errorf("%s is not a key that 'muster tls init' has written", path)
+}
+
+type file struct {
+	name    string
+	content []byte
+	mode    fs.FileMode
+}
+
+// writeFiles creates a folder if necessary, and replaces files in it. It writes all of them before it renames the first, so a full
+// disk does not leave a new key beside an old certificate.
+func writeFiles(dir string, files ...file) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	staging, err := os.MkdirTemp(dir, ".new")
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err == nil {
+			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)
+		}
+	}
+	for _, f := range files {
+		if err == nil {
+			err = os.Rename(filepath.Join(staging, f.name), filepath.Join(dir, f.name))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(staging))
+}

@@ -1,0 +1,149 @@
+package auth
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The files of a node's or an operator's folder. The first three have the names that a Kubernetes Secret uses.
+const (
+	AuthorityFile   = "ca.crt" // one or more authorities
+	CertificateFile = "tls.crt"
+	KeyFile         = "tls.key"
+	GossipKeysFile  = "gossip.keys" // only for nodes
+)
+
+// Role is what the holder of a certificate is.
+type Role string
+
+// The roles.
+const (
+	RoleNode     Role = "node"     // opens the peer port, and has no rights in the API
+	RoleOperator Role = "operator" // has all rights in the API
+)
+
+// uriScheme is that of the URI SAN with the identity. It is not spiffe, so that no certificate for another system matches by chance.
+const uriScheme = "muster"
+
+// Identity is what a certificate says about its holder, in the URI SAN muster://CLUSTER/ROLE/NAME.
+type Identity struct {
+	Cluster string // a name that the operator has chosen; not the ID of the cluster
+	Role    Role
+	Name    string // only for logs and the history; the default is the common name
+}
+
+func (i Identity) uri() *url.URL {
+	return &url.URL{Scheme: uriScheme, Host: i.Cluster, Path: "/" + string(i.Role) + "/" + i.Name}
+}
+
+// IdentityOf returns the identity in a certificate. It does not verify the certificate.
+func IdentityOf(certificate *x509.Certificate) (Identity, error) {
+	uris := slices.DeleteFunc(slices.Clone(certificate.URIs), func(u *url.URL) bool { return u.Scheme != uriScheme })
+	if len(uris) == 1 {
+		role, name, _ := strings.Cut(strings.TrimPrefix(uris[0].Path, "/"), "/")
+		if uris[0].Host != "" && role != "" {
+			return Identity{Cluster: uris[0].Host, Role: Role(role), Name: cmp.Or(name, certificate.Subject.CommonName)}, nil
+		}
+	}
+	return Identity{}, errors.New("the certificate needs exactly one URI SAN of the form muster://CLUSTER/ROLE/NAME")
+}
+
+// requireIdentity returns the identity in a certificate, or an error unless it has this role in this cluster.
+func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (Identity, error) {
+	identity, err := IdentityOf(certificate)
+	switch {
+	case err != nil:
+		return Identity{}, err
+	case identity.Cluster != cluster:
+		return Identity{}, fmt.Errorf("the certificate is for the cluster %q, not for %q", identity.Cluster, cluster)
+	case identity.Role != role:
+		return Identity{}, fmt.Errorf("the certificate has the role %q, not %q", identity.Role, role)
+	}
+	return identity, nil
+}
+
+// VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It does not compare addresses. Nil
+// roots mean those of the system.
+func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) error {
+	if _, err := verify(sent, roots, x509.ExtKeyUsageServerAuth); err != nil {
+		return err
+	}
+	_, err := requireIdentity(sent[0], cluster, RoleNode)
+	return err
+}
+
+// verify returns the chains from a certificate to an authority. The certificate is the first of the list; intermediates follow.
+func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+	return certificates[0].Verify(x509.VerifyOptions{
+		Roots: roots, Intermediates: poolOf(certificates[1:]), KeyUsages: []x509.ExtKeyUsage{usage},
+	})
+}
+
+func poolOf(certificates []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, certificate := range certificates {
+		pool.AddCert(certificate)
+	}
+	return pool
+}
+
+// expiryOf returns when the first of some certificates expires.
+func expiryOf(chain []*x509.Certificate) time.Time {
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+}
+
+// parseCertificates returns all certificates in a PEM file. Package pem skips damaged blocks, but a file with one is an error here:
+// it may be half written, and a node that lost an authority would refuse the others.
+func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("block %d is not a certificate: %w", len(certificates)+1, err)
+		}
+		certificates = append(certificates, certificate)
+	}
+	if len(certificates) == 0 || len(certificates) != bytes.Count(text, []byte("-----BEGIN")) {
+		return nil, errors.New("the file must contain complete certificates in the PEM format")
+	}
+	return certificates, nil
+}
+
+// OpenAuthorities reads a file with the certificates of one or more authorities.
+func OpenAuthorities(path string) (*Files[x509.CertPool], error) {
+	return openFiles(func(contents [][]byte) (*x509.CertPool, error) {
+		authorities, err := parseCertificates(contents[0])
+		return poolOf(authorities), inFile(path, err)
+	}, path)
+}
+
+// OpenKeyPair reads the certificate and the key in a folder.
+func OpenKeyPair(dir string) (*Files[tls.Certificate], error) {
+	return openFiles(func(contents [][]byte) (*tls.Certificate, error) {
+		pair, _, err := parseKeyPair(dir, contents[0], contents[1])
+		return pair, err
+	}, filepath.Join(dir, CertificateFile), filepath.Join(dir, KeyFile))
+}
+
+// parseKeyPair returns the key pair in a folder, and its certificate with the intermediates.
+func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x509.Certificate, error) {
+	path := filepath.Join(dir, CertificateFile)
+	chain, err := parseCertificates(certificate)
+	if err != nil {
+		return nil, nil, inFile(path, err)
+	}
+	if expiry := expiryOf(chain); time.Now().After(expiry) {
+		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'", path, expiry.Format(time.RFC3339))
+	}
+	pair, err := tls.X509KeyPair(certificate, key)
+	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
+}

@@ -1,0 +1,99 @@
+package auth
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ReloadInterval is how often nodes and clients read their files again.
+const ReloadInterval = time.Second
+
+// Files holds a value that was read from files. It compares their content and not their times, so it also notices a swap of
+// symbolic links. Its methods are safe for concurrent use.
+type Files[T any] struct {
+	paths   []string
+	parse   func(contents [][]byte) (*T, error)
+	current atomic.Pointer[T]
+
+	mu       sync.Mutex
+	contents [][]byte // of the current value
+	failure  string   // of the last reload; "" if it has succeeded
+}
+
+// openFiles reads the files. The function parse gets their contents in the order of the paths.
+func openFiles[T any](parse func(contents [][]byte) (*T, error), paths ...string) (*Files[T], error) {
+	f := &Files[T]{paths: paths, parse: parse}
+	if _, err := f.load(); err != nil {
+		return nil, err
+	}
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+			f.paths = nil // A pipe can be read only once.
+		}
+	}
+	return f, nil
+}
+
+// Get returns the current value, which must not be changed. It is another pointer after each change of the files. If f is nil, the
+// value is nil.
+func (f *Files[T]) Get() *T {
+	if f == nil {
+		return nil
+	}
+	return f.current.Load()
+}
+
+// Reload reads the files again, and reports whether the value has changed. If they are broken, it logs that once and keeps the
+// value. It does nothing if f is nil.
+func (f *Files[T]) Reload(log *slog.Logger) (changed bool) {
+	if f == nil || f.paths == nil {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	changed, err := f.load()
+	if err != nil {
+		if err.Error() != f.failure {
+			log.Warn("a changed file can't be used, so its old content stays in use", "error", err)
+		}
+		f.failure = err.Error()
+		return false
+	}
+	if f.failure = ""; changed {
+		log.Info("changed files were loaded", "files", f.paths)
+	}
+	return changed
+}
+
+func (f *Files[T]) load() (changed bool, err error) {
+	contents := make([][]byte, len(f.paths))
+	for n, path := range f.paths {
+		if contents[n], err = os.ReadFile(path); err != nil {
+			return false, err
+		}
+	}
+	if slices.EqualFunc(contents, f.contents, bytes.Equal) {
+		return false, nil
+	}
+	value, err := f.parse(contents)
+	if err != nil {
+		return false, err
+	}
+	f.contents = contents
+	f.current.Store(value)
+	return true, nil
+}
+
+// inFile adds the path of a file to an error about its content. It returns nil for nil.
+func inFile(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", path, err)
+}

@@ -1,0 +1,175 @@
+package auth
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// NodeDir is the folder with the certificates and the gossip keys of a node. Its methods are safe for concurrent use.
+type NodeDir struct {
+	path         string
+	cluster      string // the name in the first certificate; later ones must have it too
+	certificates *Files[nodeCertificates]
+	gossipKeys   *Files[[][]byte]
+}
+
+// nodeCertificates is one version of the files ca.crt, tls.crt and tls.key. They are replaced together, so a node never uses an
+// authority that refuses its own certificate.
+type nodeCertificates struct {
+	authorities []*x509.Certificate
+	expiry      Expiry
+	api, peer   *tls.Config
+}
+
+// Expiry tells when the certificates of a node expire.
+type Expiry struct {
+	Node      time.Time `json:"node"`
+	Authority time.Time `json:"authority"` // that has issued the node's certificate; of several, the first to expire
+}
+
+// OpenNodeDir reads the folder of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
+// logged.
+func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
+	d = &NodeDir{path: path}
+	d.certificates, err = openFiles(d.parseCertificates, d.file(AuthorityFile), d.file(CertificateFile), d.file(KeyFile))
+	if err == nil {
+		d.gossipKeys, err = openFiles(d.parseGossipKeys, d.file(GossipKeysFile))
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		err = fmt.Errorf("%w; use the folder of one node that 'muster tls init' has made, such as pki/n1", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{KeyFile, GossipKeysFile} {
+		if info, err := os.Stat(d.file(name)); err == nil && info.Mode().Perm()&0o004 != 0 {
+			log.Warn("all users of this machine may read a key: set its mode to 0600 or 0640", "file", d.file(name))
+		}
+	}
+	if _, err := os.Stat(d.file(AuthorityKeyFile)); err == nil {
+		log.Warn("a node does not need the key of the authority: keep it on another machine", "file", d.file(AuthorityKeyFile))
+	}
+	return d, nil
+}
+
+func (d *NodeDir) file(name string) string { return filepath.Join(d.path, name) }
+
+// Reload reads the files again; see [Files.Reload]. New connections use the new certificates.
+func (d *NodeDir) Reload(log *slog.Logger) (gossipKeysChanged bool) {
+	d.certificates.Reload(log)
+	return d.gossipKeys.Reload(log)
+}
+
+func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error) {
+	authorities, err := parseCertificates(contents[0])
+	if err != nil {
+		return nil, inFile(d.file(AuthorityFile), err)
+	}
+	pair, own, err := parseKeyPair(d.path, contents[1], contents[2])
+	if err != nil {
+		return nil, err
+	}
+	roots := poolOf(authorities)
+	chain, err := d.verifyOwn(own, roots)
+	if err != nil {
+		return nil, inFile(d.file(CertificateFile), err)
+	}
+
+	// Without session tickets, each connection is verified with the present authorities.
+	api := &tls.Config{
+		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}, NextProtos: []string{"http/1.1"},
+		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+	}
+	peer := api.Clone()
+	peer.MinVersion, peer.NextProtos, peer.ClientAuth = tls.VersionTLS13, nil, tls.RequireAndVerifyClientCert
+	peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
+	peer.VerifyConnection = func(s tls.ConnectionState) error { return VerifyNode(s.PeerCertificates, roots, d.cluster) }
+	expiry := Expiry{Node: chain[0].NotAfter, Authority: expiryOf(chain[min(1, len(chain)-1):])}
+	return &nodeCertificates{authorities: authorities, expiry: expiry, api: api, peer: peer}, nil
+}
+
+// verifyOwn checks the certificate of this node as other nodes will. It returns the chain to an authority.
+func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x509.Certificate, error) {
+	if d.certificates == nil {
+		identity, _ := IdentityOf(own[0]) // requireIdentity returns the error.
+		d.cluster = identity.Cluster
+	}
+	if _, err := requireIdentity(own[0], d.cluster, RoleNode); err != nil {
+		return nil, err
+	}
+	chains, err := verify(own, roots, x509.ExtKeyUsageServerAuth)
+	if err == nil {
+		_, err = verify(own, roots, x509.ExtKeyUsageClientAuth)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; an authority in %s must have issued it for server and client authentication", err, AuthorityFile)
+	}
+	return chains[0], nil
+}
+
+// APIConfig returns the configuration of the API's port. It follows the files. A client may send a certificate; see
+// [NodeDir.Identify].
+func (d *NodeDir) APIConfig() *tls.Config {
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return d.certificates.Get().api, nil }}
+}
+
+// PeerConfig returns the configuration for either side of one connection between nodes. It accepts only nodes of this cluster.
+func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
+
+// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The chains are those that
+// the handshake has verified. A connection can last long, so Identify checks again that the certificate has not expired and that
+// its authority is still trusted.
+func (d *NodeDir) Identify(chains [][]*x509.Certificate, role Role) (Identity, error) {
+	for _, chain := range chains {
+		trusted := slices.ContainsFunc(d.certificates.Get().authorities, chain[len(chain)-1].Equal)
+		if trusted && !time.Now().After(expiryOf(chain)) {
+			return requireIdentity(chain[0], d.cluster, role)
+		}
+	}
+	return Identity{}, errors.New("the certificate has expired, or its authority is no longer trusted")
+}
+
+// Expiry returns when the present certificates expire.
+func (d *NodeDir) Expiry() Expiry { return d.certificates.Get().expiry }
+
+// GossipKeys returns the present keys, which must not be changed. The first encrypts, and all decrypt.
+func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }
+
+// gossipKeySize selects AES-256.
+const gossipKeySize = 32
+
+// newGossipKey returns a line for the file of gossip keys.
+func newGossipKey() []byte {
+	key := make([]byte, gossipKeySize)
+	_, _ = rand.Read(key) // never returns an error
+	return append(base64.StdEncoding.AppendEncode(nil, key), '\n')
+}
+
+func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
+	const advice = "'openssl rand -base64 32' prints a key"
+	var keys [][]byte
+	for n, line := range strings.Split(string(contents[0]), "\n") {
+		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
+		switch {
+		case err == nil && len(key) == 0:
+		case err == nil && len(key) == gossipKeySize:
+			keys = append(keys, key)
+		default:
+			return nil, fmt.Errorf("%s: line %d is not %d bytes in Base64; %s", d.file(GossipKeysFile), n+1, gossipKeySize, advice)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("%s has no key; %s", d.file(GossipKeysFile), advice)
+	}
+	return &keys, nil
+}

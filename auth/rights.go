@@ -1,0 +1,104 @@
+package auth
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// Right is what an operation requires of its caller.
+type Right string
+
+// The rights. Read and Write apply to a service.
+const (
+	Read     Right = "read"
+	Write    Right = "write"
+	Checks   Right = "checks"  // register instances with health checks, which makes the nodes connect to an address
+	Metrics  Right = "metrics" // read the metrics and the events of the cluster
+	Operator Right = "operator"
+)
+
+// On describes the right for messages, such as "read on service payments". The service is "" for rights without one.
+func (r Right) On(service string) string {
+	switch service {
+	case "":
+		return string(r)
+	case AllServices:
+		return string(r) + " on all services"
+	default:
+		return string(r) + " on service " + service
+	}
+}
+
+// Rights are what a token grants.
+type Rights struct {
+	Read     Patterns `json:"read"`
+	Write    Patterns `json:"write"` // includes Read
+	Checks   bool     `json:"checks"`
+	Metrics  bool     `json:"metrics"`
+	Operator bool     `json:"operator"` // includes all other rights
+}
+
+// Allows reports whether the rights include one. Only [Read] and [Write] use the service, which may be [AllServices].
+func (r *Rights) Allows(right Right, service string) bool {
+	switch {
+	case r.Operator:
+		return true
+	case right == Read:
+		return r.Read.Match(service) || r.Write.Match(service)
+	case right == Write:
+		return r.Write.Match(service)
+	default:
+		return right == Checks && r.Checks || right == Metrics && r.Metrics
+	}
+}
+
+// Validate returns nil or a [registry.InvalidError].
+func (r *Rights) Validate() error {
+	if len(r.Read)+len(r.Write) == 0 && !r.Metrics && !r.Operator {
+		return &registry.InvalidError{Field: "rights", Reason: "must include one of read, write, metrics and operator"}
+	}
+	if err := r.Read.Validate("rights.read"); err != nil {
+		return err
+	}
+	return r.Write.Validate("rights.write")
+}
+
+// AllServices is the pattern that matches every service. As the name of a service, only this pattern matches it.
+const AllServices = "*"
+
+// maxPatterns limits a list of patterns. Each request searches it.
+const maxPatterns = 256
+
+// Patterns select services. Each is the name of a service, or a prefix of names followed by *.
+type Patterns []string
+
+// Match reports whether a pattern selects the service.
+func (p Patterns) Match(service string) bool {
+	for _, pattern := range p {
+		prefix, isPrefix := strings.CutSuffix(pattern, "*")
+		if pattern == service || isPrefix && strings.HasPrefix(service, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// Validate returns nil or a [registry.InvalidError] for a field.
+func (p Patterns) Validate(field string) error {
+	if len(p) > maxPatterns {
+		return &registry.InvalidError{Field: field, Reason: fmt.Sprintf("has %d patterns, and the limit is %d", len(p), maxPatterns)}
+	}
+	for _, pattern := range p {
+		name := pattern
+		if prefix, isPrefix := strings.CutSuffix(pattern, "*"); isPrefix {
+			name = prefix + "x" // A prefix is valid if it begins a valid name.
+		}
+		if !registry.ValidName(name) {
+			reason := fmt.Sprintf("has %q, which is neither the name of a service nor a prefix such as pay*", pattern)
+			return &registry.InvalidError{Field: field, Reason: reason}
+		}
+	}
+	return nil
+}

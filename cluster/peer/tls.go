@@ -1,0 +1,94 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/pause"
+)
+
+// tlsConn is a connection between nodes with mutual TLS.
+type tlsConn struct {
+	net.Conn          // a [tls.Conn]
+	raw      net.Conn // below it
+
+	// Only for connections that the port has accepted.
+	stopWatching context.CancelFunc
+	untrusted    atomic.Bool // the connection will soon be closed; see [tlsConn.closeWhenUntrusted]
+}
+
+// Close sends no TLS alert, because that can block for seconds. Raft and HTTP/2 notice a truncated message themselves.
+func (c *tlsConn) Close() error {
+	c.stopWatching()
+	return c.raw.Close()
+}
+
+// dialTLS starts TLS on a connection to another node. After an error, the connection is closed.
+func dialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
+	conn := tls.Client(raw, dir.PeerConfig())
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return &tlsConn{Conn: conn, raw: raw, stopWatching: func() {}}, nil
+}
+
+// acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side is not a node
+// of this cluster.
+func (p *Port) acceptTLS(raw net.Conn) *tlsConn {
+	ctx, cancel := context.WithTimeout(p.connections.ctx, preambleTimeout)
+	defer cancel()
+	conn := tls.Server(raw, p.config.TLS.PeerConfig())
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		// Port scans, health checks and nodes that stop just end the connection.
+		if _, lost := errors.AsType[*net.OpError](err); !lost && !errors.Is(err, io.EOF) && ctx.Err() == nil {
+			p.refusals.Warn("the peer port refused a connection without a certificate of a node of this cluster",
+				"from", raw.RemoteAddr(), "error", err)
+		}
+		return nil
+	}
+	watching, stop := context.WithCancel(p.connections.ctx)
+	c := &tlsConn{Conn: conn, raw: raw, stopWatching: stop}
+	p.accepting.Go(func() {
+		c.closeWhenUntrusted(watching, func() bool {
+			_, err := p.config.TLS.Identify(conn.ConnectionState().VerifiedChains, auth.RoleNode)
+			return err == nil
+		})
+	})
+	return c
+}
+
+// trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
+const trustInterval = time.Second
+
+// closeWhenUntrusted closes the connection 1 to 4 s after its certificate has expired or its authority was removed. Otherwise the
+// thief of a key could use an open connection for ever.
+//
+// Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
+// random, so that a leader does not lose all Raft connections at the same moment.
+func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
+	for pause.For(ctx, trustInterval+rand.N(trustInterval)) {
+		if c.untrusted.Load() {
+			_ = c.Close()
+			return
+		}
+		c.untrusted.Store(!trusted())
+	}
+}
+
+// connKey is the key of the connection in the context of a call.
+type connKey struct{}
+
+// isUntrusted reports whether a call has come over a connection that will soon be closed.
+func isUntrusted(ctx context.Context) bool {
+	conn, ok := ctx.Value(connKey{}).(*replayConn).Conn.(*tlsConn)
+	return ok && conn.untrusted.Load()
+}

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+)
+
+// devTLSDir is the folder of the authority of 'muster dev --secure'. It has what 'muster tls init' writes.
+type devTLSDir string
+
+func (d devTLSDir) file(name string) string { return filepath.Join(string(d), name) }
+func (d devTLSDir) operator() string        { return d.file("operator") }
+func (d devTLSDir) tokenFile() string       { return d.file("dev.token") }
+
+// issue creates the authority unless an earlier run has, and issues new certificates.
+func (d devTLSDir) issue(nodes int) error {
+	if err := auth.Init(string(d), ""); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	authority, err := auth.OpenAuthority(string(d), "")
+	if err != nil {
+		return err
+	}
+	_, err = authority.Issue(auth.Holder{Role: auth.RoleOperator, Name: "operator"})
+	for i := 0; i < nodes && err == nil; i++ {
+		_, err = authority.Issue(auth.Holder{Role: auth.RoleNode, Name: nodeName(i)})
+	}
+	return err
+}
+
+// createToken writes a token for all services to the token file, unless an earlier run has.
+func (d devTLSDir) createToken(ctx context.Context, node string) error {
+	if _, err := os.Stat(d.tokenFile()); err == nil {
+		return nil
+	}
+	client, err := api.NewWith(api.Options{Addresses: []string{node}, Credentials: api.Credentials{TLSDir: d.operator()}})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	rights := auth.Rights{Write: auth.Patterns{auth.AllServices}, Checks: true, Metrics: true}
+	created, err := api.Retry(ctx, client, api.CreateToken(api.CreateTokenRequest{Name: "dev", Rights: rights}))
+	if err != nil {
+		return fmt.Errorf("create a token: %w", err)
+	}
+	return os.WriteFile(d.tokenFile(), []byte(created.Body.Secret+"\n"), 0o600)
+}
+
+// firstSteps returns commands to try on the closed cluster.
+func (d devTLSDir) firstSteps(first, last string) string {
+	return fmt.Sprintf(`
+The cluster is closed. This token may change all services, and signs you in to the dashboard:
+
+  export MUSTER_ADDR=%[1]s MUSTER_CA_FILE=%[3]s MUSTER_TOKEN_FILE=%[4]s
+  muster register hello --address 127.0.0.1 --port 8081
+  muster discover hello
+
+A call without a token is refused:
+
+  curl --cacert %[3]s %[2]s/v1/services/hello
+
+In another terminal, the operator's certificate creates tokens with fewer rights:
+
+  muster token create reader --read hello --addr %[1]s --tls-dir %[5]s
+`, first, last, d.file(auth.AuthorityFile), d.tokenFile(), d.operator())
+}

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/auth"
+)
+
+func (p *program) tls() *cobra.Command {
+	cmd := commandGroup("tls", "Make the certificates and keys of a closed cluster", p.tlsInit(), p.tlsIssue())
+	for _, sub := range cmd.Commands() {
+		p.disableConnectionFlags(sub)
+	}
+	return cmd
+}
+
+// tlsFlags are the flags of the commands that issue certificates.
+type tlsFlags struct {
+	dir, cluster     string
+	nodes, operators []string
+	expires          time.Duration
+}
+
+func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&f.dir, "dir", "pki", "folder of the authority")
+	flags.StringArrayVar(&f.nodes, "node", nil,
+		"a node and the names under which clients reach it, as `NAME=HOST,...`; can be repeated")
+	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
+	flags.DurationVar(&f.expires, "expires", 0, "how long the certificates last (default 8760h for nodes, 2160h for operators)")
+}
+
+// holders validates the flags, and returns who gets a certificate.
+func (f *tlsFlags) holders() (holders []auth.Holder, _ error) {
+	if f.cluster != "" {
+		if err := auth.ValidateCluster(f.cluster); err != nil {
+			return nil, usagef("--cluster: %w", err)
+		}
+	}
+	if f.expires < 0 {
+		return nil, usagef("--expires must be positive, not %s", f.expires)
+	}
+	for _, node := range f.nodes {
+		name, hosts, hasHosts := strings.Cut(node, "=")
+		h := auth.Holder{Role: auth.RoleNode, Name: name, Validity: f.expires}
+		if hasHosts {
+			h.Hosts = strings.Split(hosts, ",")
+		}
+		holders = append(holders, h)
+	}
+	for _, name := range f.operators {
+		holders = append(holders, auth.Holder{Role: auth.RoleOperator, Name: name, Validity: f.expires})
+	}
+	for n, h := range holders {
+		if err := h.Validate(); err != nil {
+			return nil, usagef("--%s: %w", h.Role, err)
+		}
+		if slices.ContainsFunc(holders[:n], func(other auth.Holder) bool { return other.Name == h.Name }) {
+			return nil, usagef("two certificates would have the folder %s: choose another name", h.Name)
+		}
+	}
+	return holders, nil
+}
+
+func (p *program) tlsInit() *cobra.Command {
+	f := tlsFlags{operators: []string{"operator"}}
+	cmd := &cobra.Command{
+		Use:   "init --node NAME=HOST,... [--node ...]",
+		Short: "Make an authority, and a folder for each node and for the operator",
+		Long: `Make a certificate authority, a folder for each node, and one for the operator. It overwrites nothing.
+
+Copy each node's folder to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
+nodes: whoever has it can make certificates. A node without hosts gets a certificate for the loopback interface.`,
+		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
+		Args:    exactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			if len(f.nodes) == 0 {
+				return usagef("--node is missing: give each node with its address, such as --node n1=10.0.0.1")
+			}
+			holders, err := f.holders()
+			if err != nil {
+				return err
+			}
+			err = auth.Init(f.dir, f.cluster, holders...)
+			if errors.Is(err, fs.ErrExist) {
+				return fmt.Errorf("%w; nothing was changed: use 'muster tls issue' for more certificates, or another --dir", err)
+			}
+			if err != nil {
+				return err
+			}
+			return p.print(nil, describeFolders(f.dir, holders))
+		},
+	}
+	f.addTo(cmd, auth.DefaultCluster)
+	return cmd
+}
+
+// describeFolders says what 'muster tls init' has written, and what to do with it.
+func describeFolders(dir string, holders []auth.Holder) string {
+	rows := [][]string{
+		{filepath.Join(dir, auth.AuthorityFile), "for all clients: --ca-file"},
+		{filepath.Join(dir, auth.AuthorityKeyFile), "only for 'muster tls issue'; keep it away from the nodes"},
+	}
+	for _, h := range holders {
+		use := "has all rights: muster token create --tls-dir"
+		if h.Role == auth.RoleNode {
+			use = "for node " + h.Name + ": muster server --tls-dir"
+		}
+		rows = append(rows, []string{filepath.Join(dir, h.Name) + "/", use})
+	}
+	return table([]string{"WRITTEN", "USE"}, rows)
+}
+
+func (p *program) tlsIssue() *cobra.Command {
+	var f tlsFlags
+	cmd := &cobra.Command{
+		Use:   "issue (--node NAME[=HOST,...] | --operator NAME)",
+		Short: "Issue a further certificate, or renew one",
+		Long: `Issue a certificate with a new key, in the folder with the name of the node or the operator.
+
+If the folder exists, only tls.crt and tls.key are replaced, and a node without hosts keeps those that it had. A running node uses
+the new files within a second. The old certificate stays valid until it expires.`,
+		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
+  muster tls issue --dir pki --node n1 --node n2 --node n3
+  muster tls issue --dir pki --operator anna --expires 24h`,
+		Args: exactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			holders, err := f.holders()
+			if err != nil {
+				return err
+			}
+			if len(holders) == 0 {
+				return usagef("--node or --operator is missing")
+			}
+			authority, err := auth.OpenAuthority(f.dir, f.cluster)
+			if err != nil {
+				return fmt.Errorf("%w; --dir must be a folder that 'muster tls init' has made", err)
+			}
+			for _, h := range holders {
+				certificate, err := authority.Issue(h)
+				if err != nil {
+					return err
+				}
+				fmt.Fprintf(p.stdout, "issued %s, valid until %s\n",
+					filepath.Join(f.dir, h.Name, auth.CertificateFile), localTime(certificate.NotAfter))
+			}
+			return nil
+		},
+	}
+	f.addTo(cmd, "that of the authority")
+	cmd.Flags().StringArrayVar(&f.operators, "operator", nil, "`NAME` of an operator; can be repeated")
+	return cmd
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+)
+
+func (p *program) token() *cobra.Command {
+	return commandGroup("token", "Create, list and revoke the tokens of a closed cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
+}
+
+func (p *program) tokenCreate() *cobra.Command {
+	var r api.CreateTokenRequest
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a token, and print its secret once",
+		Long: `Create a token, and print its id and its secret. The cluster keeps only a hash, so the secret can't be shown again.
+
+NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it to the token
+file of the client, and revoke the old one.`,
+		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json | jq -r .secret > shop.token
+  muster token create prometheus --metrics --expires 720h --tls-dir pki/operator`,
+		Args: exactArgs("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.Name = args[0]
+			return send(cmd.Context(), p, api.CreateToken(r), func(response api.Response[api.CreatedToken]) string {
+				t := response.Body
+				p.hintf("keep the secret now: it can't be shown again")
+				return fmt.Sprintf("id       %s\nname     %s\nrights   %s\nexpires  %s\nsecret   %s\n",
+					t.ID, t.Name, showRights(t.Rights), showExpiry(t.ExpiresAt), t.Secret)
+			})
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringSliceVar((*[]string)(&r.Rights.Read), "read", nil, "`service` that it may read, or a prefix with *; can be repeated")
+	flags.StringSliceVar((*[]string)(&r.Rights.Write), "write", nil, "`service` that it may read and change, like --read")
+	flags.BoolVar(&r.Rights.Checks, "checks", false, "it may register instances with health checks")
+	flags.BoolVar(&r.Rights.Metrics, "metrics", false, "it may read the metrics and the events of the cluster")
+	flags.BoolVar(&r.Rights.Operator, "operator", false, "it has all rights")
+	flags.DurationVar((*time.Duration)(&r.ExpiresIn), "expires", 0, "how long it lasts, such as 720h (default until it is revoked)")
+	return cmd
+}
+
+func (p *program) tokenList() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the tokens with their rights",
+		Args:  exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return send(cmd.Context(), p, api.ListTokens(), func(response api.Response[api.TokenList]) string {
+				var rows [][]string
+				for _, t := range response.Body.Tokens {
+					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), showRights(t.Rights)})
+				}
+				return table([]string{"ID", "NAME", "CREATED", "EXPIRES", "RIGHTS"}, rows)
+			})
+		},
+	}
+}
+
+func (p *program) tokenRevoke() *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke ID",
+		Short: "Revoke a token, and end its watches",
+		Long: `Revoke a token. Each node that reaches the leader refuses it within a second, and ends its watches and blocking queries.
+Its instances stay registered until their leases expire.`,
+		Args: exactArgs("ID"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !auth.ValidID(args[0]) { // It may be the secret, which must not appear in a URL or an error.
+				return usagef("ID must be the 16 hexadecimal digits that 'muster token list' shows")
+			}
+			return send(cmd.Context(), p, api.RevokeToken(args[0]), func(response api.Response[api.Token]) string {
+				return fmt.Sprintf("revoked the token %s of %s\n", response.Body.ID, response.Body.Name)
+			})
+		},
+	}
+}
+
+func showRights(r auth.Rights) string {
+	var rights []string
+	add := func(granted bool, right auth.Right, patterns auth.Patterns) {
+		if granted {
+			rights = append(rights, strings.TrimSpace(string(right)+" "+strings.Join(patterns, ",")))
+		}
+	}
+	add(r.Operator, auth.Operator, nil)
+	add(len(r.Write) > 0, auth.Write, r.Write)
+	add(len(r.Read) > 0, auth.Read, r.Read)
+	add(r.Checks, auth.Checks, nil)
+	add(r.Metrics, auth.Metrics, nil)
+	return strings.Join(rights, "; ")
+}
+
+func showExpiry(at time.Time) string {
+	switch {
+	case at.IsZero():
+		return "never"
+	case time.Now().After(at):
+		return "expired"
+	default:
+		return localTime(at)
+	}
+}

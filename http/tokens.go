@@ -1,0 +1,48 @@
+package http
+
+import (
+	"cmp"
+	"net"
+	nethttp "net/http"
+	"strings"
+
+	"github.com/gorilla/mux"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+)
+
+// authenticate tells who sent a request.
+func (h *handler) authenticate(r *nethttp.Request, route string) (node.Caller, error) {
+	var sent node.Credentials
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		sent.Token = auth.Secret(strings.TrimSpace(token))
+	}
+	if r.TLS != nil {
+		sent.Chains = r.TLS.VerifiedChains
+	}
+	address, _, _ := net.SplitHostPort(r.RemoteAddr)
+	return h.node.Authenticate(r.Context(), node.Caller{Address: address, UserAgent: r.UserAgent(), Call: route}, sent, !isWrite(r))
+}
+
+// createToken creates a token, and answers with its secret.
+func (h *handler) createToken(w *response, r *nethttp.Request) error {
+	var body api.CreateTokenRequest
+	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), decodeBody(r, &body)); err != nil {
+		return err
+	}
+	created, err := h.node.CreateToken(r.Context(), w.caller, body)
+	if err != nil {
+		return err
+	}
+	return w.writeJSON(nethttp.StatusCreated, created)
+}
+
+// revokeToken removes the token in the path.
+func (h *handler) revokeToken(w *response, r *nethttp.Request) error {
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
+		return err
+	}
+	return w.answer(h.node.RevokeToken(r.Context(), w.caller, mux.Vars(r)["id"]))
+}

@@ -1,0 +1,156 @@
+package api
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/auth"
+)
+
+// The environment variables from which the SDK and the command line take [Credentials].
+const (
+	EnvToken     = "MUSTER_TOKEN"
+	EnvTokenFile = "MUSTER_TOKEN_FILE"
+	EnvCAFile    = "MUSTER_CA_FILE"
+	EnvTLSDir    = "MUSTER_TLS_DIR"
+)
+
+// Credentials say who a client is, and which nodes it trusts. The zero value is for an open cluster. A client reads the files again
+// when they change.
+type Credentials struct {
+	Token     auth.Secret
+	TokenFile string // takes precedence over Token
+	CAFile    string // the authorities; the default is the ca.crt in TLSDir, or else those of the system
+	TLSDir    string // the folder of an operator
+}
+
+// AuthorityFile returns the file with the authorities, or "" if there is none.
+func (c Credentials) AuthorityFile() string {
+	if c.CAFile == "" && c.TLSDir != "" {
+		return filepath.Join(c.TLSDir, auth.AuthorityFile)
+	}
+	return c.CAFile
+}
+
+// credentials are the contents of [Credentials]. The methods are safe for concurrent use.
+type credentials struct {
+	source Credentials
+	log    *slog.Logger
+
+	// Each is nil if it is not configured.
+	tokenFile   *auth.Files[auth.Secret]
+	authorities *auth.Files[x509.CertPool]
+	keyPair     *auth.Files[tls.Certificate]
+
+	// clusterName is the name in the certificate of the last node that has answered at a configured address.
+	clusterName atomic.Pointer[string]
+
+	reloading, warning rate.Sometimes
+}
+
+// refusalWarningInterval is how often a client logs that its credentials are refused.
+const refusalWarningInterval = time.Minute
+
+func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err error) {
+	c := &credentials{
+		source: source, log: log,
+		reloading: rate.Sometimes{Interval: auth.ReloadInterval}, warning: rate.Sometimes{Interval: refusalWarningInterval},
+	}
+	if source.TokenFile != "" {
+		c.tokenFile, err = auth.OpenTokenFile(source.TokenFile)
+	} else if source.Token != "" {
+		c.source.Token, err = auth.ParseSecret(string(source.Token))
+	}
+	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
+		err = errors.New("the name of the token file looks like a secret; give the name of a file that contains it")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the token: %w", err)
+	}
+	if path := source.AuthorityFile(); path != "" {
+		if c.authorities, err = auth.OpenAuthorities(path); err != nil {
+			return nil, fmt.Errorf("read the authority: %w", err)
+		}
+	}
+	if source.TLSDir != "" {
+		if c.keyPair, err = auth.OpenKeyPair(source.TLSDir); err != nil {
+			return nil, fmt.Errorf("read the operator's certificate: %w", err)
+		}
+	}
+	return c, nil
+}
+
+// credentialsVersion is the content of the files at one time. Two versions are equal unless a file has changed.
+type credentialsVersion struct {
+	token auth.Secret // "" if there is none
+	tlsFiles
+}
+
+type tlsFiles struct {
+	authorities *x509.CertPool
+	keyPair     *tls.Certificate
+}
+
+// current returns the credentials for a request. It reads the files again if they have not been read for a second.
+func (c *credentials) current() credentialsVersion {
+	c.reloading.Do(c.reload)
+	v := credentialsVersion{c.source.Token, tlsFiles{c.authorities.Get(), c.keyPair.Get()}}
+	if token := c.tokenFile.Get(); token != nil {
+		v.token = *token
+	}
+	return v
+}
+
+func (c *credentials) reload() {
+	c.tokenFile.Reload(c.log)
+	c.authorities.Reload(c.log)
+	c.keyPair.Reload(c.log)
+}
+
+// changedAfterRefusal reports whether the files have other credentials than those that a node has refused. So an old token can be
+// revoked as soon as the file has the new one. Otherwise it logs the refusal.
+func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal error) bool {
+	if c.reload(); c.current() != refused {
+		return true
+	}
+	c.warning.Do(func() { c.log.Warn("a node does not accept the credentials of this client", "error", refusal) })
+	return false
+}
+
+// scheme returns the scheme of addresses that have none.
+func (c *credentials) scheme() string {
+	if c.authorities != nil {
+		return "https"
+	}
+	return "http"
+}
+
+// checkAddress returns an error if the token would leave this machine without encryption.
+func (c *credentials) checkAddress(node *url.URL) error {
+	ip, _ := netip.ParseAddr(node.Hostname())
+	if cmp.Or(c.source.TokenFile, string(c.source.Token)) == "" ||
+		node.Scheme == "https" || ip.IsLoopback() || strings.EqualFold(node.Hostname(), "localhost") {
+		return nil
+	}
+	return fmt.Errorf("the token would be sent to %s without encryption: use https://, or no token if the cluster is open", node)
+}
+
+// CertificateExpiry returns when the client's own certificate expires, or the zero time if it has none.
+func (c *Client) CertificateExpiry() time.Time {
+	if pair := c.credentials.keyPair.Get(); pair != nil {
+		return pair.Leaf.NotAfter
+	}
+	return time.Time{}
+}

@@ -1,0 +1,59 @@
+package api
+
+import (
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registry"
+)
+
+// Me answers GET /v1/me.
+type Me struct {
+	Name     string      `json:"name"`
+	Identity string      `json:"identity,omitempty"` // see [Origin]
+	Rights   auth.Rights `json:"rights"`
+}
+
+// Token describes a token, without its secret.
+type Token struct {
+	ID        string      `json:"id"`
+	Name      string      `json:"name"`
+	Rights    auth.Rights `json:"rights"`
+	CreatedAt time.Time   `json:"created_at"`
+	ExpiresAt time.Time   `json:"expires_at,omitzero"`
+}
+
+// CreateTokenRequest is the body of POST /v1/tokens.
+type CreateTokenRequest struct {
+	Name      string            `json:"name"`
+	Rights    auth.Rights       `json:"rights"`
+	ExpiresIn registry.Duration `json:"expires_in,omitempty"` // 0 means never
+}
+
+// CreatedToken answers a [CreateTokenRequest]. No other response has the secret.
+type CreatedToken struct {
+	Token
+	Secret string `json:"secret"`
+}
+
+// TokenList answers GET /v1/tokens.
+type TokenList struct {
+	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
+}
+
+// CreateToken creates a token. If the outcome is unknown, the list may have a token whose secret nobody knows.
+func CreateToken(r CreateTokenRequest) Call[CreatedToken] {
+	return validated(command(http.MethodPost, PathTokens, r), func(t CreatedToken) bool { return t.Secret != "" })
+}
+
+// ListTokens returns all tokens.
+func ListTokens() Call[TokenList] {
+	return Call[TokenList]{request{method: http.MethodGet, path: PathTokens, timeout: localTimeout}}
+}
+
+// RevokeToken removes the token with an id.
+func RevokeToken(id string) Call[Token] {
+	return validated(command(http.MethodDelete, PathTokens+"/"+url.PathEscape(id), nil), func(t Token) bool { return t.ID == id })
+}

@@ -1,0 +1,119 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+)
+
+// Access closes a node: callers need a token or the certificate of an operator.
+type Access struct {
+	// Public selects the services that every caller may read, also an anonymous one.
+	Public auth.Patterns
+
+	// Identify is [auth.NodeDir.Identify].
+	Identify func(chains [][]*x509.Certificate, role auth.Role) (auth.Identity, error)
+}
+
+// allows reports whether a caller has a right. It does not check that the caller's credentials are still valid.
+func (n *Node) allows(c Caller, right auth.Right, service string) bool {
+	access := n.config.Access
+	return access == nil || c.chains != nil ||
+		c.token != nil && c.token.Rights.Allows(right, service) ||
+		right == auth.Read && access.Public.Match(service)
+}
+
+// readable returns a function that reports whether a caller may read a service. Lists show no other services.
+func (n *Node) readable(c Caller) func(service string) bool {
+	return func(service string) bool { return n.allows(c, auth.Read, service) }
+}
+
+// authorize returns nil if a caller has a right. The service is "" for rights without one. Otherwise the error names the right. It
+// is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid credentials.
+func (n *Node) authorize(c Caller, right auth.Right, service string) error {
+	if err := n.checkCredentials(c); err != nil {
+		return n.refuse(c, err)
+	}
+	if n.allows(c, right, service) {
+		if right == auth.Operator && n.config.Access != nil {
+			n.operatorLog.Info("an operator has made a call", "call", c.Call, "by", c.identity(), "from", c.Address)
+		}
+		return nil
+	}
+	needs := right.On(printable(service)) // The name has not been validated yet.
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the right: %s", c.identity(), needs))
+	if c.isAnonymous() {
+		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the right: "+needs)
+	}
+	refusal.Needs = needs
+	return n.refuse(c, refusal)
+}
+
+// authorizeAny is like [Node.authorize] for what every token may do, such as finding the nodes.
+func (n *Node) authorizeAny(c Caller) error {
+	if n.config.Access != nil && c.isAnonymous() {
+		return n.refuse(c, errNoCredentials)
+	}
+	return n.refuse(c, n.checkCredentials(c))
+}
+
+// AuthorizeMetrics returns an error unless a caller may read the metrics, which the front end has.
+func (n *Node) AuthorizeMetrics(c Caller) error { return n.authorize(c, auth.Metrics, "") }
+
+// authorizeOperator is [Node.authorize] for changes that only operators may make.
+func (n *Node) authorizeOperator(ctx context.Context, c Caller) error {
+	if err := n.authorize(c, auth.Operator, ""); err != nil {
+		return err
+	}
+	return n.confirmToken(ctx, c)
+}
+
+// maxTokenAge is how old the state of a node may be when it lets a token change something.
+const maxTokenAge = time.Second
+
+// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again. Otherwise a
+// node that was down or cut off would pass the writes of a revoked token on to the leader.
+func (n *Node) confirmToken(ctx context.Context, c Caller) error {
+	if c.token == nil {
+		return nil
+	}
+	if age, known := n.log.Age(); known && age <= maxTokenAge {
+		return nil
+	}
+	if err := n.waitForReadIndex(ctx); err != nil {
+		return err
+	}
+	return n.refuse(c, n.checkCredentials(c))
+}
+
+// refuse logs an error if it is a refusal, and returns it. The error may be nil.
+func (n *Node) refuse(c Caller, err error) error {
+	if errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden) {
+		n.refusalLog.Warn("a call was refused", "call", c.Call, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address, "reason", err)
+	}
+	return err
+}
+
+// Me tells a caller its name and what it may do, including what other rights imply. In an open cluster, every caller may do
+// everything.
+func (n *Node) Me(_ context.Context, c Caller) (api.Me, error) {
+	if err := n.authorizeAny(c); err != nil {
+		return api.Me{}, err
+	}
+	all := auth.Patterns{auth.AllServices}
+	rights := auth.Rights{Read: all, Write: all, Checks: true, Metrics: true, Operator: true}
+	if !n.allows(c, auth.Operator, "") {
+		rights = apiToken(c.token).Rights
+		rights.Read = append(rights.Read, slices.Concat(rights.Write, n.config.Access.Public)...)
+		slices.Sort(rights.Read)
+		rights.Read = slices.Compact(rights.Read)
+	}
+	return api.Me{Name: c.name(), Identity: c.identity(), Rights: rights}, nil
+}

@@ -1,0 +1,102 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/metric"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/node"
+)
+
+// validateAccess returns an error unless the node is closed, listens only on the loopback interface, or is open on purpose.
+func (c Config) validateAccess() error {
+	switch {
+	case c.TLSDir != "" && c.Insecure:
+		return errors.New("--tls-dir and --insecure exclude each other: a node is either closed or open")
+	case c.TLSDir != "":
+		return c.Public.Validate("--public")
+	case len(c.Public) > 0:
+		return errors.New("--public needs --tls-dir: without it, everybody may read and change all services")
+	}
+	for _, b := range [][2]string{{"--http-addr", c.HTTPAddr}, {"--peer-addr", c.PeerAddr}, {"--gossip-addr", c.GossipAddr}} {
+		if !c.Insecure && !isLoopback(b[1]) {
+			return fmt.Errorf("%s %s is not a loopback address, so everybody who reaches it could change the registry: "+
+				"close the node with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
+		}
+	}
+	return nil
+}
+
+// isLoopback reports whether a valid host:port is on the loopback interface. Of names, only localhost is: others can change.
+func isLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// openTLS reads the folder of a closed node.
+func (s *Server) openTLS() (err error) {
+	if s.config.Insecure {
+		s.config.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")
+	}
+	if s.config.TLSDir == "" {
+		return nil
+	}
+	if s.tls, err = auth.OpenNodeDir(s.config.TLSDir, s.config.Logger); err != nil {
+		return fmt.Errorf("--tls-dir: %w", err)
+	}
+	return nil
+}
+
+// access returns nil for an open node.
+func (s *Server) access() *node.Access {
+	if s.tls == nil {
+		return nil
+	}
+	return &node.Access{Public: s.config.Public, Identify: s.tls.Identify}
+}
+
+// serveAPI serves HTTPS if the node is closed, and otherwise HTTP.
+func (s *Server) serveAPI() error {
+	if s.tls == nil {
+		return s.http.Serve(s.listener)
+	}
+	return s.http.Serve(tls.NewListener(s.listener, s.tls.APIConfig()))
+}
+
+// URL returns the base URL of the API for clients.
+func (s *Server) URL() string {
+	if s.tls == nil {
+		return "http://" + s.HTTPAddr()
+	}
+	return "https://" + s.HTTPAddr()
+}
+
+// reloadTLS follows the files of a closed node until ctx ends.
+func (s *Server) reloadTLS(ctx context.Context) {
+	for s.tls != nil && pause.For(ctx, auth.ReloadInterval) {
+		if s.tls.Reload(s.config.Logger) {
+			s.fail("use the new gossip keys", s.member.UpdateGossipKeys())
+		}
+	}
+}
+
+func (s *Server) certificateMetrics() []prometheus.Collector {
+	if s.tls == nil {
+		return nil
+	}
+	const name, help = "muster_certificate_expiry_time_seconds", "When a certificate in use expires, in seconds since 1970."
+	return []prometheus.Collector{
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"}, func() float64 { return float64(s.tls.Expiry().Node.Unix()) }),
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "authority"},
+			func() float64 { return float64(s.tls.Expiry().Authority.Unix()) }),
+	}
+}
