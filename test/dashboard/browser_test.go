@@ -55,7 +55,8 @@ func newBrowser(t testing.TB) *browser {
 		chromedp.WSURLReadTimeout(timeout),
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
 		chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.*"),
+		chromedp.Flag("host-resolver-rules", "MAP remote.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*"),
+		chromedp.Flag("ignore-certificate-errors", true), // Each closed node has an authority of its own.
 	)...)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	messages := chromedp.Console(ctx)

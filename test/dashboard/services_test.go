@@ -24,7 +24,8 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	node := startNode(t)
 	b.open(node)
 	b.await("h1", `^Nothing is registered yet\.$`)
-	b.await("#fresh", "^Live from n1$")
+	b.await("header", `Cluster Live from n1 \?$`) // An open cluster has no user.
+	b.await("#curl code", "^curl 'http")
 	b.inspect("state-empty")
 
 	const name = "team/payments"
@@ -232,7 +233,7 @@ func TestLargeServiceListsOnlyTrouble(t *testing.T) {
 	b.await(".instances [data-step]", "^u4711$")
 }
 
-// Nodes have no access control yet. A proxy refuses some requests here, and serves the node under a prefix.
+// A proxy with its own access control refuses some requests to an open node, and serves the node under a prefix.
 func TestNoPermission(t *testing.T) {
 	b := newBrowser(t)
 	node := startNode(t)

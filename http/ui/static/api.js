@@ -19,20 +19,34 @@ export const servicePath = name => 'services/' + encodeURIComponent(name);
 export class Problem extends Error {
   constructor(status, {detail, code, needs}) {
     super(detail ?? `HTTP status ${status}`);
-    Object.assign(this, {code, needs, denied: status === 401 || status === 403});
+    Object.assign(this, {status, code, needs, denied: status === 401 || status === 403});
     this.noAnswer = !code && status >= 500; // from a proxy
   }
 }
 
-// All requests pass through here, also the watch. So one header in this function can authorize all of them.
-async function send(path, options) {
-  const response = await fetch(url(path), options);
+const TOKEN_KEY = 'muster-token ' + url(''); // A proxy may serve several clusters under one origin.
+
+/** Returns the token of this tab, or ''. */
+export function storedToken() {
+  try {
+    return sessionStorage.getItem(TOKEN_KEY) ?? '';
+  } catch {
+    return ''; // The browser forbids storage.
+  }
+}
+
+export const storeToken = token => sessionStorage.setItem(TOKEN_KEY, token);
+
+// All requests pass through here, also the watch. A context is secure with HTTPS, or if the page comes from this machine.
+async function send(path, options, token = storedToken()) {
+  const authorization = token && isSecureContext && {Authorization: 'Bearer ' + token};
+  const response = await fetch(url(path), {...options, headers: {...options.headers, ...authorization}});
   if (!response.ok) throw new Problem(response.status, await response.json().catch(() => ({})));
   return response;
 }
 
-export async function read(path) {
-  const response = await send(path, {signal: AbortSignal.timeout(READ_TIMEOUT)});
+export async function read(path, token) {
+  const response = await send(path, {signal: AbortSignal.timeout(READ_TIMEOUT)}, token);
   const offset = Date.parse(response.headers.get('Date')) - Date.now();
   clockOffset = Math.abs(offset) > MAX_CLOCK_ERROR ? offset : 0;
   return response.json();

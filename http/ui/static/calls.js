@@ -4,7 +4,7 @@ import {availability, columnHead, command, href, link, message, rowLink, searchF
 import {summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize} from './dom.js';
 import {compareNames, distinct, list, number, parseDuration} from './format.js';
-import {unavailable} from './notices.js';
+import {readLimit, unavailable} from './notices.js';
 import {pollCalls, state} from './state.js';
 
 const FAILING = 0.01; // share of failed calls from which a line is red
@@ -41,7 +41,7 @@ export function callGraph(view, name, next) {
     h('h1', {}, headline(name, callers, callees)),
     h('div', {class: 'tools'},
       serviceChooser(view, data.calls),
-      h('span', {class: 'count'}, 'Last 5 minutes, as the callers saw it.', missingReports(data))),
+      h('span', {class: 'count'}, 'Last 5 minutes, as the callers saw it.', missingReports(data), ' ', readLimit())),
     h('div', {class: 'graph'},
       column(`Callers of ${name}`, callers, 'from'),
       lines(callers, FOCUS_BOX, height, 'in'),
@@ -167,6 +167,7 @@ function ranking(title, calls, empty) {
 }
 
 const noCalls = data => message('No calls of the last 5 minutes are known.',
+  readLimit() && h('p', {}, readLimit(), ' A call is shown if you may read both of its services.'),
   h('p', {}, 'A node that stops loses the reports that it has received. Clients report again within a minute.',
     missingReports(data)),
   h('p', {}, 'Programs report their calls by themselves if they make them through the Go SDK:'),

@@ -12,6 +12,7 @@ import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
 const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
 
 const names = nodes => list(nodes.map(node => node.id));
+const maySeeEvents = () => user()?.rights.metrics ?? true;
 const isHealthyVoter = node => node.role === 'voter' && node.health === 'healthy';
 
 /** Returns the condition of a node for its mark. */
@@ -25,7 +26,7 @@ export function cluster(view) {
   const {data: c, error} = pollCluster();
   if (!c) return unavailable('the cluster', error);
   if (!c.id) return message(`${nodeName()} belongs to no cluster yet.`, h('p', {}, sentence(c.writes.reason)));
-  const events = poll('cluster/events', 2 * SECOND).data?.events;
+  const events = maySeeEvents() ? poll('cluster/events', 2 * SECOND).data?.events : undefined;
   const questions = c.leader ? questionsWithLeader(c, events) : questionsWithoutLeader(c, events);
   return h('div', {class: 'page split'},
     h('section', {},
@@ -33,7 +34,9 @@ export function cluster(view) {
       definitions('questions', nodeIsDown() ? [] : questions),
       nodeTable(view, c),
       view.failure && h('p', {class: 'error rest', role: 'alert'}, view.failure)),
-    feed(view, 'What happened', null, events ?? [], eventEntry));
+    feed(view, 'What happened',
+      !maySeeEvents() && h('p', {class: 'count'}, 'Elections, starts and stops need a token that was created with --metrics.'),
+      events ?? [], eventEntry));
 }
 
 // Questions
@@ -69,7 +72,7 @@ const questionsWithLeader = (c, events) => [
   ['Do writes work?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
   ['And a whole zone?', c.failure_tolerance > 0 && zoneAnswer(c)],
   ['Do all hold the same?', c.nodes.length > 1 && stateAnswer(c)],
-  ['Is it stable?', events ? stabilityAnswer(c, events) : '…'],
+  ['Is it stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
   ['Is there disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
   ['Same version everywhere?', versionAnswer(c.nodes.filter(node => node.version))],
 ];

@@ -73,7 +73,7 @@ export const feedEntry = (when, condition, title, ...lines) =>
 
 /** What happened in one service, also to instances that are gone, and which client requested it. */
 export function serviceFeed(view, history) {
-  const keyOf = ({to, cause}) => [to, cause.rule, cause.evidence, cause.by?.address, cause.by?.user_agent].join();
+  const keyOf = ({to, cause}) => [to, cause.rule, cause.evidence, cause.by?.identity, cause.by?.address, cause.by?.user_agent].join();
   const groups = group(history.transitions, keyOf);
   const empty = history.loaded && !groups.length && h('p', {class: 'count'}, 'No changes are recorded.');
   return feed(view, 'What happened', empty, groups, transitions => {
@@ -86,7 +86,7 @@ export function serviceFeed(view, history) {
       latest.time - begin > MINUTE && `${count(transitions.length, 'time')} since ${clock(begin)}`,
       describe(latest) + (seenBy && ` (seen by ${seenBy})`),
       evidence,
-      by && ['by ', by.address, by.user_agent && ', ' + by.user_agent.replace(/^Mozilla.*/, 'a browser')],
+      by && ['by ', by.identity && by.identity + ' from ', by.address, by.user_agent && ', ' + by.user_agent.replace(/^Mozilla.*/, 'a browser')],
       begin <= history.completeSince && 'and maybe more; muster why shows earlier changes');
   });
 }

@@ -1,6 +1,6 @@
 // Starts the page, chooses the view from the URL, and draws it with the bar above and the footer below.
 
-import {servicePath, url} from './api.js';
+import {servicePath} from './api.js';
 import {callGraph} from './calls.js';
 import {cluster, nodeCondition} from './cluster.js';
 import {button, copyable, href, mark} from './components.js';
@@ -10,7 +10,10 @@ import {handleKeys, showHelp} from './keyboard.js';
 import {notReady, notice} from './notices.js';
 import {overview} from './overview.js';
 import {service} from './service.js';
-import {OUTPUT_INTERVAL, isLive, pollCluster, refreshOutputs, state, thisNode, user, watchServices} from './state.js';
+import {account, curl, leave, leaving, signIn} from './session.js';
+import {
+  OUTPUT_INTERVAL, isLive, isSignedOut, pollCluster, refreshOutputs, setUser, state, thisNode, user, watchServices,
+} from './state.js';
 
 // What the user did in each view, by its address: search, open rows, scroll position, focus. Going back restores it.
 const views = new Map();
@@ -48,6 +51,7 @@ function topBar(section) {
       tab('cluster', 'Cluster',
         h('span', {id: 'nodes', role: 'img', 'aria-label': health, title: health}, nodes.map(mark)))),
     h('p', {id: 'fresh'}, thisNode() && freshness()),
+    account(),
     button('?', showHelp, {id: 'show-help', 'aria-label': 'Keys and marks'}),
   ];
 }
@@ -65,6 +69,8 @@ function freshness() {
 }
 
 function draw() {
+  if (leaving) return;
+  if (isSignedOut()) return leave();
   const path = pathOfURL();
   const address = href(...path);
   if (!views.has(address)) views.set(address, {search: '', scrollY: 0});
@@ -77,7 +83,7 @@ function draw() {
   patch($('header'), topBar(path[0]));
   patch($('#notice'), notice(path[0]));
   patch($('#main'), h('div', {key: address}, content));
-  patch($('#curl'), h('span', {}, 'This page as a call'), copyable(`curl '${url(apiPath)}'`));
+  patch($('#curl'), h('span', {}, 'This page as a call'), copyable(curl(apiPath)));
 
   const answer = [$('#notice h2'), $('h1')].map(heading => heading?.textContent.trim()).filter(Boolean).join(' ');
   patch($('#announcement'), answer);
@@ -114,6 +120,9 @@ function watchWhileVisible() {
   watchServices(watching.signal);
   draw();
 }
+
+// Nothing polls or watches before this, because the node logs each refusal.
+setUser(await signIn());
 
 history.scrollRestoration = 'manual';
 addEventListener('redraw', onRedraw);

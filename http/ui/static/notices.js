@@ -4,7 +4,7 @@ import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
 import {h} from './dom.js';
 import {duration, exactClock, list, number, sentence} from './format.js';
-import {hasNoLeader, isStale, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
+import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
 
 /** Reports whether a node of the cluster has answered the node that serves the page. */
 export const answers = node => node.state !== 'unknown';
@@ -98,6 +98,13 @@ export function unavailable(what, error) {
   if (!error || nodeIsDown()) return null;
   if (error.denied) return noPermission(what, error.needs ?? `read on ${what}`);
   return message(`${nodeName()} can’t show ${what}.`, h('p', {}, sentence(error.message)));
+}
+
+/** Says that the node leaves out services, or is null if the user may read all. */
+export function readLimit() {
+  if (may('read', '*')) return null;
+  const {read} = user().rights;
+  return read.length ? ['Your token shows only ', list(read), '.'] : 'Your token may read no service.';
 }
 
 export function noPermission(what, needs) {

@@ -9,7 +9,9 @@ import {earliest, outages, problemsOf, summarizeAll, summaryOf} from './diagnosi
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {overviewFeed} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, list, number} from './format.js';
-import {calls, historyOfAll, isLive, state} from './state.js';
+import {readLimit} from './notices.js';
+import {curl} from './session.js';
+import {calls, historyOfAll, isLive, may, state} from './state.js';
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
@@ -40,7 +42,7 @@ const COLUMNS = [
 export function overview(view) {
   const all = [...summarizeAll(), ...expiredServices().map(t => summaryOf(t.service))].sort(byName);
   const history = historyOfAll();
-  if (!all.length && !history.transitions.length) return firstSteps();
+  if (!all.length && !history.transitions.length) return may('write', 'hello') ? firstSteps() : nothingToSee();
 
   const groups = Object.fromEntries(Object.keys(GROUPS).map(group => [group, all.filter(s => s.group === group)]));
   const failedMachines = outages(all, 'address');
@@ -53,7 +55,7 @@ export function overview(view) {
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, headline(all, groups)),
-      h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines)),
+      h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines), ' ', readLimit()),
       h('div', {class: 'tools'},
         searchField(view, 'Find services', 'Name, tag, instance or address'),
         tabs(view, all, groups),
@@ -198,13 +200,16 @@ function healthyList(view, services) {
       h('p', {class: 'rest'}, button(`Show all ${number(services.length)}`, () => view.allHealthy = true)));
 }
 
+const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet.' : 'There is no service that you may see.',
+  h('p', {}, readLimit() ?? 'A service shows up here within a second after it has registered.'));
+
 function firstSteps() {
   const node = url('..').replace(/\/$/, '');
   return message('Nothing is registered yet.',
     h('p', {}, 'Run any program through Muster. It is registered while it runs and gone when it ends:'),
     command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
-    command(`curl -X PUT ${url('services/hello/instances/h1')} -d '{"address": "127.0.0.1", "port": 8000}'`),
+    command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),
     h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It shows up here within a second.'),
     h('h2', {}, 'How to read what you will see'),
     legend());

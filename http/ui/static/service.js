@@ -22,8 +22,8 @@ const TROUBLE_ROWS = 5; // of each zone of a large service
 const MORE_ROWS = 100; // for each click
 
 export function service(view, name) {
-  const watchers = poll(servicePath(name) + '/watchers', 5 * SECOND);
-  if (!may('read', name) || watchers.error?.denied) {
+  const watchers = may('read', name) && poll(servicePath(name) + '/watchers', 5 * SECOND);
+  if (!watchers || watchers.error?.denied) {
     return noPermission(name, watchers.error?.needs ?? `read on service ${name}`);
   }
   const history = historyOf(name);

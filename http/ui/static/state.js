@@ -39,12 +39,14 @@ async function refresh(entry, path, interval, onData) {
     onData?.(entry.data);
   } catch (error) {
     entry.error = error;
+    if (error.status === 401) me.due = 0;
   }
   entry.due = performance.now() + (entry.error ? SECOND : interval);
   redraw();
 }
 
 const self = {due: 0};
+const me = {due: 0};
 
 // The age of the services is that of the node that sends them.
 function pollSelf() {
@@ -59,7 +61,16 @@ export const nodeIsDown = () => Boolean(pollSelf().error && !pollSelf().error.de
 export const pollCluster = () => poll('cluster', SECOND);
 export const pollCalls = () => poll('calls', 5 * SECOND);
 export const calls = () => pollCalls().data?.calls ?? [];
-export const user = () => poll('me', MINUTE).data;
+
+export function user() {
+  if (performance.now() >= me.due) refresh(me, 'me', MINUTE);
+  return me.data;
+}
+
+export const setUser = data => Object.assign(me, {data, due: data ? performance.now() + MINUTE : 0});
+
+/** Only /v1/me decides this. Otherwise a proxy that refuses one other path would reload the page without end. */
+export const isSignedOut = () => me.error?.status === 401;
 
 // Freshness
 

@@ -1,0 +1,88 @@
+// Signing in to a closed cluster with a token, and signing out.
+
+import {Problem, read, storeToken, storedToken, url} from './api.js';
+import {button, href, message} from './components.js';
+import {$, h, patch} from './dom.js';
+import {sentence} from './format.js';
+import {user} from './state.js';
+
+/**
+ * Resolves to the answer of /v1/me, after the user has signed in if the node requires that. It resolves to undefined after other
+ * errors, which the views explain.
+ */
+export async function signIn() {
+  try {
+    return await read('me');
+  } catch (error) {
+    if (error.status !== 401) return undefined;
+    const failure = storedToken() && 'You were signed out. ' + describe(error);
+    if (failure) storeToken('');
+    patch($('header'), h('a', {class: 'brand', href: href('services')}, 'Muster'));
+    document.title = 'Sign in · Muster';
+    return new Promise(resolve => isSecureContext ? showForm(failure, resolve) : patch($('#main'), needsHTTPS()));
+  }
+}
+
+function describe(error) {
+  if (error.name === 'SecurityError') return 'The browser does not let this page keep the token. Allow it to store site data.';
+  if (!(error instanceof Problem) || error.noAnswer) return 'The node did not answer. Try again.';
+  return sentence(error.message.replace(/^unauthorized: /, ''));
+}
+
+function showForm(failure, onSuccess) {
+  async function onsubmit(event) {
+    event.preventDefault();
+    const token = $('#token').value.trim();
+    if (!/^[!-~]+$/.test(token)) return showForm('Enter only the token. It is one word that begins with muster_.', onSuccess);
+    patch($('#failure')); // Screen readers announce the same error again only after a change.
+    try {
+      const me = await read('me', token);
+      storeToken(token);
+      onSuccess(me);
+    } catch (error) {
+      showForm(describe(error), onSuccess);
+    }
+  }
+  // The field has no name, so a browser can't put its value into a URL.
+  patch($('#main'), h('div', {class: 'sign-in'}, message('Sign in to this cluster.',
+    h('form', {onsubmit},
+      h('label', {for: 'token'}, 'Token'),
+      h('input', {
+        type: 'password', id: 'token', autocomplete: 'off', 'aria-describedby': 'failure', 'aria-invalid': String(Boolean(failure)),
+      }),
+      h('button', {class: 'button main'}, 'Sign in'),
+      h('p', {id: 'failure', class: 'error', role: 'alert'}, failure)),
+    h('p', {class: 'count'}, 'This tab keeps the token until you sign out or close it. An operator creates a token with:'),
+    h('pre', {class: 'command'}, `muster token create NAME --read '*'`))));
+  $('#token').focus();
+  $('#token').select();
+}
+
+const needsHTTPS = () => h('div', {class: 'sign-in'}, message('Signing in needs HTTPS.',
+  h('p', {}, 'This cluster needs a token, but the page came over plain HTTP. Others on the network could read the token.'),
+  h('p', {}, 'Open the dashboard at an address that begins with https://.')));
+
+export let leaving = false;
+
+/** Loads the page again, so that no data and no open request remain. The page is empty meanwhile, because the node may hang. */
+export function leave() {
+  leaving = true;
+  document.title = 'Muster';
+  for (const part of ['header', '#notice', '#main', '#curl', '#announcement']) patch($(part));
+  location.reload();
+}
+
+function signOut() {
+  storeToken('');
+  leave();
+}
+
+/** Who is signed in, for the top bar. A page can't make the browser forget a certificate, so only a token can sign out. */
+export const account = () => user()?.identity && [
+  h('p', {id: 'user', title: user().identity}, h('span', {class: 'sr-only'}, 'Signed in as '), user().name),
+  storedToken() && button('Sign out', signOut, {class: 'quiet', id: 'sign-out'}),
+];
+
+/** Returns a curl command for a path of the API. It names a variable of the shell instead of the token. */
+export const curl = (path, flags = '') =>
+  `curl ${flags}${user()?.identity ? '-H "Authorization: Bearer $MUSTER_TOKEN" ' : ''}'${url(path)}'`;
