@@ -165,7 +165,7 @@ func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *servic
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	upToDate := (s.streamed || s.overdue) && s.version.cluster == cluster && s.version.index >= max(written, s.minIndex)
-	return s.data, s.data != nil && (upToDate || c.unavailable != nil)
+	return s.data, s.data != nil && s.forbidden == nil && (upToDate || c.unavailable != nil)
 }
 
 func (c *cache) age(service string) (time.Duration, bool) {
@@ -197,6 +197,7 @@ func (c *cache) directRead(service, cluster string, index, serviceIndex uint64) 
 func (c *cache) store(s *cachedService, d *serviceData, v version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	s.forbidden = nil
 	if s.version.cluster != "" && s.version.cluster != v.cluster {
 		if s.subscribed {
 			return // The stream will detect the change of the cluster for all services.

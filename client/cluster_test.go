@@ -39,6 +39,7 @@ type testCluster struct {
 	leader  *memlog.Member
 	nodes   []*testNode
 	refusal atomic.Pointer[error] // of all writes of clients
+	access  *node.Access          // of the nodes that clients reach
 
 	mu     sync.Mutex
 	writes []operation.Operation     // of the test
@@ -165,7 +166,9 @@ func startNode(t *testing.T, c *testCluster) *testNode {
 // join serves a new member of a cluster at the address of n.
 func (n *testNode) join(c *testCluster) {
 	c.nodes = append(c.nodes, n)
-	n.member = c.log.Join(fmt.Sprint("n", len(c.nodes)), n.URL, func(config *node.Config) { config.Log = refusingLog{config.Log, c} })
+	n.member = c.log.Join(fmt.Sprint("n", len(c.nodes)), n.URL, func(config *node.Config) {
+		config.Log, config.Access = refusingLog{config.Log, c}, c.access
+	})
 	server, err := musterhttp.New(musterhttp.Config{Node: n.member.Node})
 	if err != nil {
 		c.t.Fatal(err)

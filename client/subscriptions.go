@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -84,6 +85,9 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			data, v, err := c.fetch(ctx, s.name)
+			if errors.Is(err, ErrForbidden) {
+				c.cache.forbid(ctx, s, err)
+			}
 			if err != nil {
 				return
 			}
@@ -98,7 +102,7 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
 		for _, s := range fetched {
-			s.subscribed, s.forbidden = true, nil
+			s.subscribed = true
 		}
 		c.cache.resubscribe(ctx)
 	}
@@ -132,6 +136,7 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 			empty = false
 		case unused(s, c.linger):
 			s.overdue = false
+		case s.forbidden != nil && len(s.watchers) == 0: // The next call of Discover asks again.
 		case s.forbidden != nil, started && time.Since(s.version.verifiedAt) > recentlyVerified:
 			outdated, empty = append(outdated, s), false
 		default:
@@ -170,12 +175,15 @@ func (c *cache) resubscribe(ctx context.Context) {
 func (c *cache) forbid(ctx context.Context, s *cachedService, refusal error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.forbidden, s.subscribed, s.streamed = refusal, false, false
+	s.forbidden, s.streamed, s.overdue = refusal, false, false
 	for w := range s.watchers {
 		concurrent.Notify(w.wake)
 	}
-	c.resubscribe(ctx)
-	concurrent.Notify(c.subscriptionsChanged)
+	if s.subscribed {
+		s.subscribed = false
+		c.resubscribe(ctx)
+		concurrent.Notify(c.subscriptionsChanged)
+	}
 }
 
 func (c *cache) currentSubscription() *subscription {

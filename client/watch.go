@@ -68,11 +68,12 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 
 // watcher is a running watch of a service. Its fields are guarded by the lock of the cache.
 type watcher struct {
-	service      *cachedService
-	wake         chan struct{}
-	changed      bool // there is a snapshot that the consumer has not seen
-	newHistory   bool // the next snapshot is from another history
-	lossReported bool
+	service    *cachedService
+	wake       chan struct{}
+	changed    bool // there is a snapshot that the consumer has not seen
+	newHistory bool // the next snapshot is from another history
+
+	lossReported, refusalReported bool
 
 	// The lowest index of a change that waits for the consumer, and of one that the consumer handles now. 0 means none.
 	waiting, handling uint64
@@ -121,7 +122,7 @@ func (w *watcher) dataChanged(from uint64) {
 
 // available records that the stream delivers the service again.
 func (w *watcher) available() {
-	w.lossReported = false
+	w.lossReported, w.refusalReported = false, false
 	if w.changed || w.newHistory {
 		concurrent.Notify(w.wake)
 	}
@@ -144,8 +145,8 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
 		w.changed, w.handling, w.waiting = false, w.waiting, 0
 		return s.data.copySnapshot(), true, nil
-	case s.forbidden != nil && !w.lossReported:
-		w.lossReported = true
+	case s.forbidden != nil && !w.refusalReported:
+		w.refusalReported = true
 		return registry.Snapshot{}, true, s.forbidden
 	case c.unavailable != nil && !w.lossReported:
 		w.lossReported = true

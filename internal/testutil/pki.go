@@ -1,0 +1,57 @@
+package testutil
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/musterhq/muster/auth"
+)
+
+// NewPKI returns a folder as 'muster tls init' writes it, with the folders "operator" and "n1" to "n3" for the loopback interface.
+func NewPKI(t testing.TB) string {
+	t.Helper()
+	dir, holders := t.TempDir(), []auth.Holder{{Role: auth.RoleOperator, Name: "operator"}}
+	for _, name := range []string{"n1", "n2", "n3"} {
+		holders = append(holders, auth.Holder{Role: auth.RoleNode, Name: name})
+	}
+	if err := auth.Init(dir, "", holders...); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// Issue issues a certificate for a cluster with the authority in a folder, and returns the folder of the holder.
+func Issue(t testing.TB, pki, cluster string, h auth.Holder) string {
+	t.Helper()
+	authority, err := auth.OpenAuthority(pki, cluster)
+	if err == nil {
+		_, err = authority.Issue(h)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(pki, h.Name)
+}
+
+// Concatenate replaces a file with the contents of others.
+func Concatenate(t testing.TB, to string, from ...string) {
+	t.Helper()
+	var all []byte
+	for _, path := range from {
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, content...)
+	}
+	WriteFile(t, to, string(all))
+}
+
+// WriteFile replaces a file.
+func WriteFile(t testing.TB, path, content string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
