@@ -38,14 +38,14 @@ type testNode struct {
 	keys            []string // idempotency keys of all writes
 }
 
-func newTestNode(t testing.TB) *testNode {
+func newTestNode(t testing.TB, options ...func(*node.Config)) *testNode {
 	n := &testNode{clusterID: "01CLUSTER", leader: "http://n1.example:7300", age: 7 * time.Millisecond}
 	log := memlog.New(n.clusterID)
 	t.Cleanup(log.Close)
-	log.Join("n1", n.leader, func(c *node.Config) {
+	log.Join("n1", n.leader, append(options, func(c *node.Config) {
 		n.Member = c.Log.(*memlog.Member)
 		c.Log, c.Peers, c.Admin = n, n, n
-	})
+	})...)
 	return n
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -32,12 +33,14 @@ type fixture struct {
 	server *Server
 }
 
-func newFixture(t testing.TB) *fixture { return newFixtureWith(t, Config{}) }
+func newFixture(t testing.TB, options ...func(*node.Config)) *fixture {
+	return newFixtureWith(t, Config{}, options...)
+}
 
 // newFixtureWith sets the node of the configuration.
-func newFixtureWith(t testing.TB, c Config) *fixture {
+func newFixtureWith(t testing.TB, c Config, options ...func(*node.Config)) *fixture {
 	t.Helper()
-	node := newTestNode(t)
+	node := newTestNode(t, options...)
 	c.Node, c.Metrics = node.Node, cmp.Or(c.Metrics, prometheus.NewRegistry())
 	c.Metrics.MustRegister(c.Node.Metrics()...)
 	server, err := New(c)
@@ -240,7 +243,7 @@ type network struct {
 }
 
 // testNetwork runs a test with virtual time and a listening server.
-func testNetwork(t *testing.T, test func(t *testing.T, n *network)) {
+func testNetwork(t *testing.T, test func(t *testing.T, n *network), options ...func(*node.Config)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		pipes := new(memnet.Network)
@@ -249,7 +252,7 @@ func testNetwork(t *testing.T, test func(t *testing.T, n *network)) {
 			return pipes.DialContext(ctx, network, listener.Addr().String())
 		}
 		transport := &nethttp.Transport{DialContext: connect}
-		n := &network{newFixture(t), connect, &nethttp.Client{Transport: transport}, make(chan error, 1)}
+		n := &network{newFixture(t, options...), connect, &nethttp.Client{Transport: transport}, make(chan error, 1)}
 		go func() { n.served <- n.server.Serve(listener) }()
 		defer func() {
 			transport.CloseIdleConnections()

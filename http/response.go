@@ -110,7 +110,7 @@ func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
 	}
 	if problem.Code == api.CodeInternal {
 		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
-			slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()), slog.Any("error", err))
+			slog.String("route", w.route), slog.String("path", loggedPath(r)), slog.Any("error", err))
 	}
 	if problem.Code == api.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="muster"`)

@@ -158,7 +158,7 @@ func (h *handler) observe(w *response, r *nethttp.Request, start time.Time) {
 	h.log.LogAttrs(r.Context(), slog.LevelDebug, "request",
 		slog.String("route", w.route),
 		slog.String("method", r.Method),
-		slog.String("path", r.URL.EscapedPath()),
+		slog.String("path", loggedPath(r)),
 		slog.Int("status", w.status),
 		slog.Int64("bytes", w.bytes),
 		slog.Duration("duration", duration),
@@ -177,7 +177,7 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 		panic(cause)
 	}
 	h.log.LogAttrs(r.Context(), slog.LevelError, "panic in a request",
-		slog.String("route", w.route), slog.String("path", r.URL.EscapedPath()),
+		slog.String("route", w.route), slog.String("path", loggedPath(r)),
 		slog.Any("panic", cause), slog.String("stack", string(debug.Stack())))
 	if w.status != 0 {
 		panic(nethttp.ErrAbortHandler)

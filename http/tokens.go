@@ -26,6 +26,14 @@ func (h *handler) authenticate(r *nethttp.Request, route string) (node.Caller, e
 	return h.node.Authenticate(r.Context(), node.Caller{Address: address, UserAgent: r.UserAgent(), Call: route}, sent, !isWrite(r))
 }
 
+// loggedPath returns the path of a request for the log. It omits the ID of a token, which users can confuse with the secret.
+func loggedPath(r *nethttp.Request) string {
+	if strings.HasPrefix(r.URL.Path, api.PathTokens+"/") {
+		return api.PathTokens + "/{id}"
+	}
+	return r.URL.EscapedPath()
+}
+
 // createToken creates a token, and answers with its secret.
 func (h *handler) createToken(w *response, r *nethttp.Request) error {
 	var body api.CreateTokenRequest

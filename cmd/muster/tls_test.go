@@ -1,0 +1,133 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/server"
+)
+
+func TestTLSMistakes(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for line, want := range map[string]string{
+		"tls":                                   "init or issue",
+		"tls init":                              "--node is missing",
+		"tls init --node n1=10.0.0.1:7300":      "without a scheme and a port",
+		"tls init --node ../n1":                 "can't be the name of a folder",
+		"tls init --node n1 --node n1":          "two certificates",
+		"tls init --node operator":              "two certificates",
+		"tls init --node n1 --cluster Prod":     "--cluster",
+		"tls init --node n1 --addr a:1":         "has no effect",
+		"tls issue":                             "--node or --operator is missing",
+		"token revoke muster_SECRET":            "ID must be",
+		"services --token-file muster_SECRET":   "looks like a secret",
+		"services --ca-file missing":            "read the authority: open missing",
+		"server --data-dir d --token-file file": "has no effect",
+	} {
+		r := run(t, "", line)
+		if r.wantError(exitUsage, want); strings.Contains(r.stderr, "SECRET") {
+			t.Errorf("%s: the error has the secret: %s", line, r.stderr)
+		}
+	}
+	if files, _ := os.ReadDir("."); len(files) > 0 {
+		t.Errorf("the mistakes have left %v", files)
+	}
+	run(t, "", "tls issue --node n1").wantError(exitFailed, "muster tls init")
+	run(t, "", "tls init --node n1").wantSuccess()
+	run(t, "", "tls init --node n2").wantError(exitFailed, "nothing was changed")
+}
+
+func TestClosedCluster(t *testing.T) {
+	t.Chdir(t.TempDir())
+	run(t, "", "tls init --node n1=127.0.0.1 --expires 240h").wantSuccess()
+	s, err := server.Start(t.Context(), server.Config{
+		ID: "n1", DataDir: "data", TLSDir: "pki/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeNode(t.Context(), s) //nolint:errcheck // other tests check that
+	eventually(t, s.Ready)
+	const operator, shop = " --tls-dir pki/operator", " --ca-file pki/ca.crt --token-file shop.token"
+	addr := s.HTTPAddr()
+
+	var created api.CreatedToken
+	output := run(t, addr, "token create shop --write shop --read pay* --expires 1h -o json"+operator).wantSuccess().stdout
+	if err := json.Unmarshal([]byte(output), &created); err != nil {
+		t.Fatal(err)
+	}
+	testutil.WriteFile(t, "shop.token", created.Secret+"\n")
+	run(t, addr, "register shop --address 127.0.0.1 --port 80"+shop).wantSuccess()
+	fromEnvironment := program{environ: func() []string {
+		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CA_FILE=pki/ca.crt", "MUSTER_TOKEN=" + created.Secret}
+	}}
+	for want, r := range map[string]result{
+		"token shop (" + created.ID + ")": runProgram(t, fromEnvironment, "why shop"),
+		`"$MUSTER_TOKEN"`:                 runProgram(t, fromEnvironment, "services --curl"),
+		"write shop; read pay*":           run(t, addr, "token list"+operator),
+		"the certificate of n1 expires":   run(t, addr, "doctor"+operator),
+		"in --tls-dir expires":            run(t, addr, "doctor"+operator),
+	} {
+		if !strings.Contains(r.wantSuccess().stdout, want) || strings.Contains(r.stdout, created.Secret) {
+			t.Errorf("want %q and no secret in\n%s", want, r.stdout)
+		}
+	}
+	if _, err := exec.LookPath("curl"); err == nil {
+		for _, credentials := range []string{shop, operator} {
+			script := run(t, addr, "discover shop --curl"+credentials).wantSuccess().stdout
+			if output, _ := exec.CommandContext(t.Context(), "sh", "-c", script).Output(); !strings.Contains(string(output), `"port":80`) {
+				t.Errorf("%s prints %s, want the instance", script, output)
+			}
+		}
+	}
+
+	run(t, "https://"+addr, "services").wantError(exitUnreachable, "--ca-file")
+	run(t, "http://"+addr, "services").wantError(exitUnreachable, "use https://")
+	run(t, addr, "services --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
+	run(t, addr, "doctor --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
+	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the right: operator")
+	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders")
+	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).wantError(exitDenied, "write on service orders")
+
+	watch := start(t, addr, "watch shop"+shop)
+	watch.stdout.waitFor(t, "present")
+	run(t, addr, "token revoke "+created.ID+operator).wantSuccess()
+	watch.wantStatus(exitDenied)
+	run(t, addr, "register shop --address 127.0.0.1 --port 81 --ttl 5s --keep"+shop).wantError(exitDenied, "revoked")
+	run(t, addr, "token revoke "+created.ID+operator).wantError(exitNotFound, "revoked already")
+}
+
+func TestDevSecure(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	c := startProgram(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure --demo")
+	c.stdout.waitFor(t, "Ctrl-C")
+	var environment []string
+	examples := regexp.MustCompile(`(?m)^  (export|muster) (.*)$`).FindAllStringSubmatch(c.stdout.String(), -1)
+	for _, example := range examples {
+		switch {
+		case example[1] == "export":
+			environment = strings.Fields(example[2])
+		case strings.Contains(example[2], "--tls-dir"):
+			runProgram(t, program{}, example[2]).wantSuccess()
+		default:
+			eventually(t, func() error { // A follower may be behind.
+				if r := runProgram(t, program{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
+					return errors.New(r.stderr)
+				}
+				return nil
+			})
+		}
+	}
+	if len(examples) != 4 {
+		t.Errorf("got the examples %q, want 4", examples)
+	}
+	c.stop(exitOK)
+	wantNoTemporaryFiles(t)
+}

@@ -1,0 +1,365 @@
+package http
+
+import (
+	"bytes"
+	"io"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+)
+
+// closed is an option for a node that needs tokens.
+func closed(public ...string) func(*node.Config) {
+	return func(c *node.Config) { c.Access = &node.Access{Public: public} }
+}
+
+// testToken is a token that the node has.
+type testToken struct{ id, header string }
+
+func (f *fixture) token(name string, rights auth.Rights) testToken {
+	return f.tokenUntil(name, rights, time.Time{})
+}
+
+func (f *fixture) tokenUntil(name string, rights auth.Rights, expiry time.Time) testToken {
+	f.Helper()
+	secret := auth.NewSecret()
+	token := &auth.Token{Name: name, Hash: secret.Hash(), Rights: rights}
+	if !expiry.IsZero() {
+		token.ExpiresAt = expiry.UnixNano()
+	}
+	f.propose(fsm.CreateToken(token))
+	return testToken{token.ID(), "Authorization: Bearer " + string(secret)}
+}
+
+func (f *fixture) propose(op fsm.Operation) {
+	f.Helper()
+	if _, err := f.node.Propose(f.Context(), op); err != nil {
+		f.Fatal(err)
+	}
+}
+
+func reads(patterns ...string) auth.Rights  { return auth.Rights{Read: patterns} }
+func writes(patterns ...string) auth.Rights { return auth.Rights{Write: patterns} }
+
+var operator = auth.Rights{Operator: true}
+
+// A route that is in none of the tables must refuse every token but an operator's. So a new route fails until it has a right.
+func TestEveryRouteNeedsItsRight(t *testing.T) {
+	const readPayments, writePayments = "read on service payments", "write on service payments"
+	needs := map[string]string{
+		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments, "watch": readPayments,
+		"calls": readPayments, "transitions": readPayments,
+		"register": writePayments, "register_as": writePayments, "deregister": writePayments, "report_health": writePayments,
+		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments, "batch": writePayments,
+		"metrics": "metrics", "cluster_events": "metrics",
+		"healthz": "nothing", "readyz": "nothing",
+		"me": "any token", "cluster": "any token", "self": "any token",
+		"services": "any token", "maintenance": "any token", // see TestListsShowOnlyReadableServices
+		"acknowledge": "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
+	}
+	// The least rights that are enough, and all that are not.
+	others := writes("pay", "payments-*", "orders")
+	rights := map[string][2]auth.Rights{
+		readPayments:  {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},
+		writePayments: {writes("payments"), {Read: auth.Patterns{"*"}, Write: others.Write, Checks: true, Metrics: true}},
+		"metrics":     {{Metrics: true}, {Write: auth.Patterns{"*"}, Checks: true}},
+		"operator":    {operator, {Write: auth.Patterns{"*"}, Checks: true, Metrics: true}},
+		"any token":   {reads("orders")},
+	}
+	bodies := map[string]string{
+		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
+		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2), "acknowledge": `{"index": 1}`,
+		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
+		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
+		"create_token":     `{"name": "new", "rights": {"metrics": true}}`,
+	}
+	forEachRoute(t, func(t *testing.T, name, method, path string) {
+		synctest.Test(t, func(t *testing.T) {
+			f, right := newFixture(t, closed()), needs[name]
+			if right == "nothing" {
+				f.call(method, path, "").wantStatus(200)
+				return
+			}
+			if right == "" {
+				right = "operator"
+			}
+			f.register("payments", "payments-1")
+			expired, revoked := f.tokenUntil("old", operator, time.Now()), f.token("gone", operator)
+			f.propose(fsm.RevokeToken(revoked.id))
+			enough, tooLittle := f.token("enough", rights[right][0]), testToken{}
+			if right != "any token" {
+				tooLittle = f.token("little", rights[right][1])
+			}
+			switch name {
+			case "watch", "calls", "transitions":
+				path += "?service=payments"
+			case "revoke_token":
+				path = api.PathTokens + "/" + expired.id
+			}
+
+			unchanged := f.wantNoWrite()
+			for _, header := range []string{
+				"Accept: */*", "Authorization: Bearer wrong", "Authorization: Bearer " + string(auth.NewSecret()), expired.header, revoked.header,
+			} {
+				r := f.call(method, path, bodies[name], header)
+				r.wantFailedWrite(api.CodeUnauthorized, outcomeOf(method))
+				r.wantHeader("WWW-Authenticate", `Bearer realm="muster"`)
+			}
+			if right != "any token" {
+				if p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, right); p.Needs != right {
+					t.Errorf("the refusal says that it needs %q, want %q", p.Needs, right)
+				}
+			}
+			unchanged()
+			if len(f.node.membershipCalls) > 0 {
+				t.Errorf("refused requests have made the calls %q", f.node.membershipCalls)
+			}
+
+			time.AfterFunc(time.Second, f.node.Node.BeginShutdown) // ends a watch
+			r := f.call(method, path, bodies[name], enough.header)
+			if r.Code >= 300 && r.problem().Code != api.CodeWatchNotFound {
+				t.Errorf("with the right, the status is %d: %s", r.Code, r.Body)
+			}
+		})
+	})
+}
+
+func TestPublicServicesCanOnlyBeRead(t *testing.T) {
+	forEachRoute(t, func(t *testing.T, name, method, path string) {
+		f := newFixture(t, closed("pay*"))
+		f.register("payments", "payments-1")
+		switch name {
+		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
+		case "healthz", "readyz", "services", "discover", "watchers", "calls", "instance", "maintenance", "history", "transitions":
+			f.call(method, path, "").wantStatus(200)
+		default:
+			f.call(method, path, "").wantProblem(api.CodeUnauthorized)
+		}
+	})
+	f := newFixture(t, closed("pay*"))
+	f.register("payments", "payments-1")
+	f.get("/ui/").wantStatus(200)
+	f.get("/v1/services/orders").wantProblem(api.CodeUnauthorized, "read on service orders")
+	f.get("/v1/services/payments", f.token("orders", reads("orders")).header).wantStatus(200)
+	f.get("/v1/services/payments", "Authorization: Bearer wrong").wantProblem(api.CodeUnauthorized)
+}
+
+func TestListsShowOnlyReadableServices(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		admin, shop := n.token("admin", operator), n.token("shop", reads("pay*", "shop"))
+		for _, service := range []string{"payments", "secret"} {
+			n.register(service, "a", "b")
+			for _, id := range []string{"a", "b"} {
+				n.call("PUT", api.PathMaintenance(service, id), `{"enabled": true}`, admin.header).wantStatus(200)
+			}
+			n.deregister(service, "b") // Its maintenance is retained.
+			for _, pair := range []string{`"from": "shop", "to": "` + service + `"`, `"from": "` + service + `", "to": "shop"`} {
+				n.call("POST", api.PathHeartbeats, `{"calls": [{`+pair+`, "period": "1m", "count": 1}]}`, admin.header).wantStatus(200)
+			}
+			defer n.watch("service=payments&caller="+service, admin.header).close()
+		}
+		check := func(what, text string) {
+			t.Helper()
+			if !strings.Contains(text, "payments") || strings.Contains(text, "secret") {
+				t.Errorf("%s has %s, want payments and not secret", what, text)
+			}
+		}
+		for _, path := range []string{
+			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, "/v1/services/payments/watchers",
+		} {
+			check(path, n.get(path, shop.header).wantStatus(200).Body.String())
+			if all := n.get(path, admin.header).Body.String(); !strings.Contains(all, "secret") {
+				t.Errorf("%s has %s for an operator, want secret too", path, all)
+			}
+		}
+		n.get("/v1/services/secret", shop.header).wantProblem(api.CodeForbidden)
+		n.get("/v1/services/missing", shop.header).wantProblem(api.CodeForbidden)
+
+		w := n.watch("all=true&transitions=true", shop.header)
+		start := time.Now()
+		time.AfterFunc(time.Second, func() { n.register("secret", "c") })
+		time.AfterFunc(2*time.Second, func() { n.register("payments", "c") })
+		poll := n.get(api.PathTransitions+"?index="+n.get(api.PathSelf, shop.header).Header().Get(api.HeaderIndex), shop.header)
+		check("a long poll", poll.Body.String())
+		wantDuration(t, start, 2*time.Second)
+		synctest.Wait()
+		n.propose(fsm.RevokeToken(shop.id))
+		events, _ := io.ReadAll(w.body)
+		check("a watch", string(events))
+	}, closed())
+}
+
+func TestItemsAreCheckedOneByOne(t *testing.T) {
+	f := newFixture(t, closed())
+	f.register("payments", "payments-1")
+	f.register("orders", "o1")
+	shop := f.token("shop", auth.Rights{Write: auth.Patterns{"payments", "shop"}, Read: auth.Patterns{"orders"}})
+	checker := f.token("checker", auth.Rights{Write: auth.Patterns{"payments"}, Checks: true})
+	const withCheck = `{"register": {"service": "payments", "address": "127.0.0.1", "port": 1, "checks": [{"type": "tcp"}]}}`
+	unchanged := f.wantNoWrite()
+	for _, c := range []struct{ method, path, body, needs string }{
+		{"POST", api.PathBatch, batchBody(register2, `{"deregister": {"service": "orders", "id": "o1"}}`), "write on service orders"},
+		{"POST", api.PathBatch, batchBody(register2, withCheck), "checks"},
+		{
+			"POST", api.PathHeartbeats, `{"instances": [{"service": "payments", "id": "payments-1"}, {"service": "orders", "id": "o1"}]}`,
+			"write on service orders",
+		},
+		{"GET", api.PathWatch + "?service=payments&service=ledger", "", "read on service ledger"},
+	} {
+		p := f.call(c.method, c.path, c.body, shop.header).wantProblem(api.CodeForbidden, "token shop")
+		if p.Needs != c.needs || p.Position == nil || *p.Position != 1 {
+			t.Errorf("%s: got %+v, want position 1 and the right %q", c.path, p, c.needs)
+		}
+	}
+	f.get(api.PathWatch+"?all=true&ack=shop", shop.header).wantProblem(api.CodeForbidden, "read on all services")
+	unchanged()
+	f.call("POST", api.PathBatch, batchBody(register2, withCheck), checker.header).wantStatus(200)
+
+	var reports []string
+	for _, pair := range [][2]string{{"shop", "orders"}, {"script", "orders"}, {"orders", "payments"}, {"shop", "ledger"}} {
+		reports = append(reports, `{"from": "`+pair[0]+`", "to": "`+pair[1]+`", "period": "1m", "count": 1}`)
+	}
+	f.call("POST", api.PathHeartbeats, `{"calls": [`+strings.Join(reports, ",")+`]}`, shop.header).wantStatus(200)
+	calls := decode[api.CallList](f.get(api.PathCalls, f.token("admin", operator).header)).Calls
+	if len(calls) != 2 || calls[0].From != "script" || calls[1].From != "shop" || calls[1].To != "orders" {
+		t.Errorf("got the calls %+v, want only those of script and shop to orders", calls)
+	}
+}
+
+func TestRevocationAndExpiryEndWaits(t *testing.T) {
+	for _, path := range []string{
+		"/v1/watch?service=payments", "/v1/services/payments?index=2&wait=5m", "/v1/services/payments?min_index=99&wait=5m",
+		"/v1/transitions?index=2&wait=5m",
+	} {
+		for _, end := range []string{"revoked", "expired"} {
+			synctest.Test(t, func(t *testing.T) {
+				f, start := newFixture(t, closed()), time.Now()
+				f.register("payments", "payments-1")
+				token := f.tokenUntil("shop", reads("payments"), start.Add(2*time.Second))
+				want := 2 * time.Second
+				if end == "revoked" {
+					want = time.Second
+					time.AfterFunc(want, func() { f.propose(fsm.RevokeToken(token.id)) })
+				}
+				if r := f.get(path, token.header); !strings.HasPrefix(path, api.PathWatch) {
+					r.wantProblem(api.CodeUnauthorized, end)
+				}
+				wantDuration(t, start, want)
+			})
+		}
+	}
+}
+
+func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		n.register("payments", "payments-1")
+		w := n.watch("service=payments&ack=stranger")
+		defer w.close()
+		w.want("snapshot 1")
+		n.call("DELETE", instance1+"?drain=5s", "", n.token("payments", writes("payments")).header).
+			wantBody(`{"index":3,"confirmed":0,"unconfirmed":[]}`)
+	}, closed("payments"))
+}
+
+func TestIdempotencyKeysBelongToTheirClient(t *testing.T) {
+	f := newFixture(t, closed())
+	put := func(name string, rights auth.Rights) result {
+		return f.call("PUT", instance1, minimalInstance, "If-None-Match: *", "Idempotency-Key: k", f.token(name, rights).header)
+	}
+	put("shop", writes("payments")).wantStatus(201)
+	put("shop", writes("payments")).wantStatus(201) // after a rotation
+	put("shop", writes("orders")).wantProblem(api.CodeForbidden)
+	put("other", writes("payments")).wantProblem(api.CodePreconditionFailed)
+}
+
+func TestCreateUseAndRevokeAToken(t *testing.T) {
+	var log bytes.Buffer
+	logger := slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	f := newFixtureWith(t, Config{Logger: logger}, closed("web"), func(c *node.Config) { c.Logger = logger })
+	admin := f.token("admin", operator).header
+	const request = `{"name": "shop", "rights": {"write": ["payments"], "read": ["ord*"]}, "expires_in": "1h"}`
+	created := decode[api.CreatedToken](f.call("POST", api.PathTokens, request, admin).wantStatus(201))
+	if created.ExpiresAt.Sub(created.CreatedAt) != time.Hour {
+		t.Errorf("got %+v, want a token for an hour", created.Token)
+	}
+	shop, identity := "Authorization: bearer "+created.Secret, "token shop ("+created.ID+")"
+	f.get(api.PathMe, shop).wantBody(`{"name":"shop","identity":"` + identity + `","rights":` +
+		`{"read":["ord*","payments","web"],"write":["payments"],"checks":false,"metrics":false,"operator":false}}`)
+	f.call("PUT", instance1, minimalInstance, shop).wantStatus(201)
+	if by := decode[api.History](f.get(instance1+"/history", shop)).Transitions[0].Cause.By; by.Identity != identity {
+		t.Errorf("the history names %+v, want %s", by, identity)
+	}
+	list, snapshot := f.get(api.PathTokens, admin), f.get(api.PathSnapshot, admin)
+	if tokens := decode[api.TokenList](list).Tokens; len(tokens) != 2 || tokens[1].ID != created.ID {
+		t.Errorf("got the tokens %+v, want admin and shop", tokens)
+	}
+
+	mistake := f.call("DELETE", api.PathTokens+"/"+created.Secret, "", admin)
+	mistake.wantProblem(api.CodeInvalidRequest)
+	f.call("DELETE", api.PathTokens+"/"+created.ID, "", admin).wantStatus(200)
+	f.call("DELETE", api.PathTokens+"/"+created.ID, "", admin).wantProblem(api.CodeTokenNotFound)
+	refusal := f.get(instance1, shop)
+	refusal.wantProblem(api.CodeUnauthorized, "revoked")
+
+	for _, text := range []string{
+		log.String(), list.Body.String(), snapshot.Body.String(), mistake.Body.String(), refusal.Body.String(),
+		f.get(api.PathMetrics, admin).Body.String(),
+	} {
+		if strings.Contains(text, created.Secret) {
+			t.Errorf("the secret is in %q", text)
+		}
+	}
+	for _, line := range []string{"a token was created", "a token was revoked", `"call":"save_snapshot"`, "a call was refused"} {
+		if !strings.Contains(log.String(), line) {
+			t.Errorf("%q is missing in the log:\n%s", line, &log)
+		}
+	}
+}
+
+func TestInvalidTokensAreNotCreated(t *testing.T) {
+	f := newFixture(t, closed())
+	admin := f.token("admin", operator).header
+	defer f.wantNoWrite()()
+	for body, field := range map[string]string{
+		`{"name": "a b", "rights": {"metrics": true}}`:                    "name",
+		`{"name": "a", "rights": {"checks": true}}`:                       "rights",
+		`{"name": "a", "rights": {"read": ["*pay"]}}`:                     "rights.read",
+		`{"name": "a", "rights": {"write": [""]}}`:                        "rights.write",
+		`{"name": "a", "rights": {"metrics": true}, "expires_in": "-1s"}`: "expires_in",
+	} {
+		f.call("POST", api.PathTokens, body, admin).wantProblem(api.CodeInvalidRequest, field)
+	}
+	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "rights": {"operator": true}}`).wantProblem(api.CodeConflict, "--tls-dir")
+}
+
+func TestRestoreAndTokens(t *testing.T) {
+	old := newFixture(t, closed())
+	saved := old.token("saved", operator)
+	snapshot := old.get(api.PathSnapshot, saved.header).Body.String()
+
+	f := newFixture(t, closed())
+	present := f.token("present", operator)
+	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).wantProblem(api.CodeConflict, "never replaces")
+	f.call("PUT", api.PathSnapshot, snapshot, present.header).wantStatus(200)
+	f.get(api.PathMe, present.header).wantStatus(200)
+	f.get(api.PathMe, saved.header).wantProblem(api.CodeUnauthorized)
+
+	for choice, want := range map[string]int{"keep": 0, "restore": 1} {
+		f := newFixture(t)
+		f.register("payments", "payments-1")
+		f.call("PUT", api.PathSnapshot, snapshot).wantFailedWrite(api.CodeConflict, api.NotApplied, "--tokens")
+		f.get(instance1).wantStatus(200)
+		f.call("PUT", api.PathSnapshot+"?tokens=all", snapshot).wantProblem(api.CodeInvalidRequest, "tokens")
+		f.call("PUT", api.PathSnapshot+"?tokens="+choice, snapshot).wantStatus(200)
+		if got := f.node.Machine.Tokens().Len(); got != want {
+			t.Errorf("with tokens=%s, the cluster has %d tokens, want %d", choice, got, want)
+		}
+	}
+}

@@ -1,0 +1,231 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	nethttp "net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
+)
+
+func TestNodeIsClosedOrOnLoopbackOrInsecure(t *testing.T) {
+	for want, change := range map[string]func(*Config){
+		"--http-addr 10.0.0.1:1 is not a loopback": func(c *Config) { c.HTTPAddr = "10.0.0.1:1" },
+		"--peer-addr :1 is not a loopback":         func(c *Config) { c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1" },
+		"--gossip-addr n1:1 is not a loopback":     func(c *Config) { c.GossipAddr = "n1:1" },
+		"exclude each other":                       func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
+		"--public needs --tls-dir":                 func(c *Config) { c.Public = auth.Patterns{"web"} },
+		`--public: has "a b"`:                      func(c *Config) { c.TLSDir, c.Public = "tls", auth.Patterns{"a b"} },
+		"<nil> with --insecure":                    func(c *Config) { c.HTTPAddr, c.Insecure = "10.0.0.1:1", true },
+		"<nil> with --tls-dir":                     func(c *Config) { c.HTTPAddr, c.TLSDir = "10.0.0.1:1", "tls" },
+	} {
+		c := Config{ID: "n1", DataDir: "data", HTTPAddr: "localhost:1", PeerAddr: "[::1]:1", GossipAddr: "127.0.0.9:1"}
+		change(&c)
+		if want, _, _ = strings.Cut(want, " with "); !strings.Contains(fmt.Sprint(c.Validate()), want) {
+			t.Errorf("got %v, want %s", c.Validate(), want)
+		}
+	}
+}
+
+// closedNode is a closed cluster of one node with real sockets, and the folders of those who may try its ports.
+type closedNode struct {
+	*testNode
+	pki     string
+	holders map[string]string // folders by description
+}
+
+func startClosedNode(t *testing.T) closedNode {
+	pki, foreign := testutil.NewPKI(t), testutil.NewPKI(t)
+	n := closedNode{newTestNode(t, "n1"), pki, map[string]string{
+		"no certificate": "", "node": filepath.Join(pki, "n2"), "operator": filepath.Join(pki, "operator"),
+		"node of another authority": filepath.Join(foreign, "n1"), "operator of another authority": filepath.Join(foreign, "operator"),
+		"node of another cluster":     testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleNode, Name: "s1"}),
+		"operator of another cluster": testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleOperator, Name: "s2"}),
+	}}
+	n.conf.TLSDir = filepath.Join(pki, "n1")
+	n.mustStart()
+	return n
+}
+
+// as returns the configuration of a client that sends the certificate in a folder, and accepts any server.
+func as(t *testing.T, dir string, maxVersion uint16) *tls.Config {
+	config := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: maxVersion}
+	if dir != "" {
+		pair, err := auth.OpenKeyPair(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair.Get(), nil }
+	}
+	return config
+}
+
+// rawRequest sends a request on a connection and returns the first line of the response, or the error.
+func rawRequest(conn net.Conn, text string) string {
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
+	_, _ = io.WriteString(conn, text)
+	answer := make([]byte, 4096)
+	n, err := conn.Read(answer)
+	if err != nil {
+		return "error: " + err.Error()
+	}
+	line, _, _ := strings.Cut(string(answer[:n]), "\r")
+	return line
+}
+
+func connect(t *testing.T, address string, config *tls.Config) net.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	if config == nil {
+		return conn
+	}
+	return tls.Client(conn, config)
+}
+
+const (
+	listTokens   = "GET /v1/tokens HTTP/1.1\r\nHost: n1\r\n\r\n"
+	startOfHTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" // The peer port answers with its settings.
+)
+
+func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
+	t.Parallel()
+	n := startClosedNode(t)
+	for holder, dir := range n.holders {
+		want := "HTTP/1.1 401"
+		if holder == "operator" {
+			want = "HTTP/1.1 200"
+		} else if strings.HasSuffix(holder, "another authority") {
+			want = "error"
+		}
+		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+			if got := rawRequest(connect(t, n.HTTPAddr(), as(t, dir, version)), listTokens); !strings.HasPrefix(got, want) {
+				t.Errorf("%s with %s: got %q, want %s", holder, tls.VersionName(version), got, want)
+			}
+		}
+	}
+	if got := rawRequest(connect(t, n.HTTPAddr(), as(t, n.holders["operator"], tls.VersionTLS11)), listTokens); !strings.HasPrefix(got, "error") {
+		t.Errorf("TLS 1.1: got %q, want an error", got)
+	}
+	if got := rawRequest(connect(t, n.HTTPAddr(), nil), "GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
+		t.Errorf("plain HTTP: got %q, want the refusal of net/http", got)
+	}
+	metrics, _ := n.config.Metrics.Gather()
+	if text := fmt.Sprint(metrics); !strings.Contains(text, "muster_certificate_expiry_time_seconds") {
+		t.Error("no metric tells when the certificates expire")
+	}
+}
+
+func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
+	t.Parallel()
+	n := startClosedNode(t)
+	opens := func(config *tls.Config) bool {
+		return !strings.HasPrefix(rawRequest(connect(t, n.PeerAddr(), config), startOfHTTP2), "error")
+	}
+	for holder, dir := range n.holders {
+		if got := opens(as(t, dir, tls.VersionTLS13)); got != (holder == "node") {
+			t.Errorf("%s opens the port: %t", holder, got)
+		}
+	}
+	if opens(nil) || opens(as(t, n.holders["node"], tls.VersionTLS12)) {
+		t.Error("the port opens without TLS, or with TLS 1.2")
+	}
+	testutil.Eventually(t, testTimeout, func() error {
+		if log := n.log.String(); !strings.Contains(log, `for the cluster \"staging\"`) {
+			return errors.New("the log does not say why a node was refused")
+		}
+		return nil
+	})
+}
+
+// A node must not send its log to whoever has got the address of another node.
+func TestNodeVerifiesWhomItCalls(t *testing.T) {
+	t.Parallel()
+	n := startClosedNode(t)
+	for holder, dir := range n.holders {
+		if dir == "" {
+			continue
+		}
+		pair, _ := as(t, dir, 0).GetClientCertificate(nil)
+		here, there := net.Pipe()
+		go io.Copy(io.Discard, tls.Server(there, &tls.Config{Certificates: []tls.Certificate{*pair}})) //nolint:errcheck // until the pipe closes
+		_ = here.SetDeadline(time.Now().Add(testTimeout))
+		config := n.tls.PeerConfig().Clone()
+		var verified error
+		config.VerifyConnection = func(s tls.ConnectionState) error { // An alert would block on the pipe.
+			verified = n.tls.PeerConfig().VerifyConnection(s)
+			return nil
+		}
+		if err := tls.Client(here, config).Handshake(); err != nil || (verified == nil) != (holder == "node") {
+			t.Errorf("a server with the certificate of %s: %v, %v", holder, verified, err)
+		}
+		_ = here.Close()
+	}
+}
+
+func TestRemovedAuthorityLosesItsOpenConnections(t *testing.T) {
+	t.Parallel()
+	n, next := startClosedNode(t), testutil.NewPKI(t)
+	thief := connect(t, n.PeerAddr(), as(t, n.holders["node"], 0))
+	rawRequest(thief, startOfHTTP2+"\x00\x00\x00\x04\x00\x00\x00\x00\x00") // with empty settings
+	operator := &nethttp.Client{Transport: &nethttp.Transport{TLSClientConfig: as(t, n.holders["operator"], 0)}}
+	defer operator.CloseIdleConnections()
+	status := func() int {
+		response, err := operator.Get(n.URL() + api.PathTokens)
+		if err != nil {
+			t.Fatal(err) // It has opened another connection.
+		}
+		defer response.Body.Close()
+		_, _ = io.Copy(io.Discard, response.Body)
+		return response.StatusCode
+	}
+	if got := status(); got != 200 {
+		t.Fatalf("status %d before the rotation, want 200", got)
+	}
+	for _, name := range []string{"/n1/ca.crt", "/n1/tls.crt", "/n1/tls.key"} {
+		testutil.Concatenate(t, n.pki+name, next+name)
+	}
+	if _, err := io.Copy(io.Discard, thief); err != nil {
+		t.Errorf("the connection to the peer port is still open: %v", err)
+	}
+	if got := status(); got != 401 {
+		t.Errorf("status %d on the old connection, want 401", got)
+	}
+}
+
+func TestGossipNeedsTheKey(t *testing.T) {
+	t.Parallel()
+	n := startClosedNode(t)
+	for name, key := range map[string][]byte{"no key": nil, "another key": make([]byte, 32), "the key": n.tls.GossipKeys()[0]} {
+		config := memberlist.DefaultLocalConfig()
+		config.Name, config.BindAddr, config.BindPort, config.SecretKey, config.LogOutput = name, "127.0.0.1", 0, key, io.Discard
+		stranger, err := memberlist.Create(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, tcp := stranger.Join([]string{n.GossipAddr()})
+		address, _ := net.ResolveUDPAddr("udp", n.GossipAddr())
+		udp := errors.New("not tried")
+		if name != "the key" { // A ping may time out on a busy machine.
+			_, udp = stranger.Ping(n.member.RaftID(), address)
+		}
+		if (tcp == nil) != (name == "the key") || udp == nil {
+			t.Errorf("with %s, TCP returns %v and UDP %v", name, tcp, udp)
+		}
+		_ = stranger.Shutdown()
+	}
+}
