@@ -79,8 +79,8 @@ type Config struct {
 	InOrder bool
 
 	// Token is the secret of a token for a closed cluster, and TokenFile is a file that contains one. The client notices when the
-	// file changes. Set at most one of them. The default is the environment variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN.
-	// With a token, addresses on other machines must use HTTPS.
+	// file changes. Set at most one of them. Unless TLSDir is set, the default is the environment variable MUSTER_TOKEN_FILE,
+	// or else MUSTER_TOKEN. With a token, addresses on other machines must use HTTPS.
 	Token, TokenFile string
 
 	// CAFile is a file with the certificates of the cluster's authorities. TLSDir is the folder of an operator, whose certificate
@@ -156,7 +156,7 @@ func (c Config) Validate() error {
 
 func (c Config) withDefaults() Config {
 	c.Name = cmp.Or(c.Name, defaultName())
-	if c.Token == "" && c.TokenFile == "" {
+	if c.Token == "" && c.TokenFile == "" && c.TLSDir == "" {
 		c.Token, c.TokenFile = os.Getenv(api.EnvToken), os.Getenv(api.EnvTokenFile)
 	}
 	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {

@@ -95,9 +95,13 @@ func (c *connectionFlags) explain(err error) error {
 }
 
 // loadToken takes the token from the environment, unless there is a token file. It has no flag, which the process list would show.
-func (p *program) loadToken() {
-	if p.connection.credentials.TokenFile == "" {
-		p.connection.credentials.Token = auth.Secret(p.getenv(api.EnvToken))
+// A node ignores the certificate of a client with a token. So --tls-dir on the command line overrides a token from elsewhere.
+func (p *program) loadToken(onlyCertificateGiven bool) {
+	switch c := &p.connection.credentials; {
+	case onlyCertificateGiven:
+		c.TokenFile = ""
+	case c.TokenFile == "":
+		c.Token = auth.Secret(p.getenv(api.EnvToken))
 	}
 }
 

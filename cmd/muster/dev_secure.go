@@ -66,8 +66,8 @@ A call without a token is refused:
 
   curl --cacert %[3]s %[2]s/v1/services/hello
 
-In another terminal, the operator's certificate creates tokens with fewer rights:
+The operator's certificate creates tokens with fewer rights:
 
-  muster token create reader --read hello --addr %[1]s --tls-dir %[5]s
+  muster token create reader --read hello --tls-dir %[5]s
 `, first, last, d.file(auth.AuthorityFile), d.tokenFile(), d.operator())
 }

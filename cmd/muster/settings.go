@@ -26,6 +26,7 @@ func (p *program) loadSettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	onlyCertificateGiven := cmd.Flags().Changed("tls-dir") && !cmd.Flags().Changed("token-file")
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err != nil || f.Changed || !isSetting(cmd, f.Name) {
 			return
@@ -44,7 +45,7 @@ func (p *program) loadSettings(cmd *cobra.Command) error {
 			err = usagef("%s: %w", source, setErr)
 		}
 	})
-	p.loadToken()
+	p.loadToken(onlyCertificateGiven)
 	return err
 }
 

@@ -71,7 +71,7 @@ func TestClosedCluster(t *testing.T) {
 	for want, r := range map[string]result{
 		"token shop (" + created.ID + ")": runProgram(t, fromEnvironment, "why shop"),
 		`"$MUSTER_TOKEN"`:                 runProgram(t, fromEnvironment, "services --curl"),
-		"write shop; read pay*":           run(t, addr, "token list"+operator),
+		"write shop; read pay*":           runProgram(t, fromEnvironment, "token list"+operator),
 		"the certificate of n1 expires":   run(t, addr, "doctor"+operator),
 		"in --tls-dir expires":            run(t, addr, "doctor"+operator),
 	} {
@@ -114,8 +114,6 @@ func TestDevSecure(t *testing.T) {
 		switch {
 		case example[1] == "export":
 			environment = strings.Fields(example[2])
-		case strings.Contains(example[2], "--tls-dir"):
-			runProgram(t, program{}, example[2]).wantSuccess()
 		default:
 			eventually(t, func() error { // A follower may be behind.
 				if r := runProgram(t, program{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
