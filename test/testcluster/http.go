@@ -22,9 +22,6 @@ import (
 // busy machines.
 const timeout = 30 * time.Second
 
-// client uses a new connection for each request, so that no request finds a connection to an earlier process.
-var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-
 // Response is an HTTP response whose body has been read.
 type Response struct {
 	Status int
@@ -48,9 +45,17 @@ func Get(ctx context.Context, url string) (Response, error) { return Do(ctx, htt
 
 // Do sends a request with a JSON body, which may be empty. Its error is like that of [Get].
 func Do(ctx context.Context, method, url, body string) (Response, error) {
+	return DoWithToken(ctx, "", method, url, body)
+}
+
+// DoWithToken is like [Do] with the secret of a token, unless that is empty.
+func DoWithToken(ctx context.Context, token, method, url, body string) (Response, error) {
 	request, err := newRequest(ctx, method, url, body)
 	if err != nil {
 		return Response{}, err
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	return Send(request)
 }
@@ -65,6 +70,12 @@ func newRequest(ctx context.Context, method, url, body string) (*http.Request, e
 
 // Send sends a request. Its error is like that of [Get].
 func Send(request *http.Request) (Response, error) {
+	config, err := tlsFor(request)
+	if err != nil {
+		return Response{}, err
+	}
+	// Each request has a new connection, so that none finds a connection to an earlier process.
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}}
 	response, err := client.Do(request)
 	if err != nil {
 		return Response{}, err

@@ -157,7 +157,10 @@ func (c *NamespaceCluster) Prepare(flags ...string) *Process {
 func (c *NamespaceCluster) newNode(logs, data string, number int, flags []string) *Process {
 	c.t.Helper()
 	c.addNamespace(number)
-	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), append([]string{"--insecure"}, flags...))
+	if !slices.Contains(flags, Closed) {
+		flags = append([]string{"--insecure"}, flags...)
+	}
+	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), flags)
 	// Not "ip netns exec": it would keep file systems mounted that a test unmounts.
 	p.prefix = []string{"nsenter", "--net=/run/netns/" + p.Name}
 	c.numbers[p] = number
@@ -183,7 +186,8 @@ func (c *NamespaceCluster) Move(to map[*Process]int) {
 		c.ip(p.Name, "addr flush dev eth0",
 			fmt.Sprintf("addr add %s%d/24 dev eth0", peerNet, address), fmt.Sprintf("addr add %s%d/24 dev eth0", gossipNet, address))
 		at := addressesAt(address)
-		c.moved[p], p.HTTP, p.Gossip = address, "http://"+at.http, at.gossip
+		c.moved[p], p.Gossip = address, at.gossip
+		p.setHTTP(at.http)
 		p.setFlag("--http-addr", at.http)
 		p.setFlag("--peer-addr", at.peer)
 		p.setFlag("--gossip-addr", at.gossip)

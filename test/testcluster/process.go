@@ -20,6 +20,7 @@ type Process struct {
 	HTTP    string // base URL of the API
 	Gossip  string // gossip address
 	DataDir string
+	PKI     string // folder of the authority, as 'muster tls init' makes it; "" unless the node is [Closed]
 
 	t       testing.TB
 	args    []string
@@ -122,11 +123,16 @@ type addresses struct{ http, peer, gossip string }
 
 func newProcess(t testing.TB, logs, data, name string, at addresses, flags []string) *Process {
 	t.Helper()
-	p := &Process{Name: name, HTTP: "http://" + at.http, Gossip: at.gossip, DataDir: data, t: t, logPath: filepath.Join(logs, name+".log")}
+	p := &Process{Name: name, Gossip: at.gossip, DataDir: data, t: t, logPath: filepath.Join(logs, name+".log")}
 	p.args = append([]string{
 		"server", "--node-id", name, "--data-dir", p.DataDir,
 		"--http-addr", at.http, "--peer-addr", at.peer, "--gossip-addr", at.gossip,
 	}, flags...)
+	if n := slices.Index(p.args, Closed); n >= 0 {
+		p.PKI = filepath.Join(logs, "pki")
+		p.args[n] = "--tls-dir=" + p.issueCertificate()
+	}
+	p.setHTTP(at.http)
 	var err error
 	if p.log, err = os.OpenFile(p.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
 		t.Fatal(err)

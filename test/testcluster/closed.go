@@ -1,0 +1,89 @@
+package testcluster
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+)
+
+// Closed is a flag for the processes of a closed cluster. Each gets a folder in [Process.PKI] as its --tls-dir. The requests of
+// this package then have the operator's certificate, unless they have a token.
+const Closed = "--tls-dir=PKI/NODE"
+
+// operators has the operator's folder for the HTTP address of each closed node, so that a URL is enough for [Send].
+var operators sync.Map
+
+// issueCertificate creates the folder of the node and returns it. The first node of a cluster also creates the authority.
+func (p *Process) issueCertificate() string {
+	p.t.Helper()
+	err := auth.Init(p.PKI, "", auth.Holder{Role: auth.RoleOperator, Name: "operator"})
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		p.t.Fatal(err)
+	}
+	authority, err := auth.OpenAuthority(p.PKI, "")
+	if err == nil {
+		_, err = authority.Issue(auth.Holder{Role: auth.RoleNode, Name: p.Name})
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return filepath.Join(p.PKI, p.Name)
+}
+
+// OperatorDir returns the folder with the operator's certificate of a closed node.
+func (p *Process) OperatorDir() string { return filepath.Join(p.PKI, "operator") }
+
+// setHTTP sets the base URL for an address.
+func (p *Process) setHTTP(address string) {
+	p.HTTP = "http://" + address
+	if p.PKI != "" {
+		p.HTTP = "https://" + address
+		operators.Store(address, p.OperatorDir())
+	}
+}
+
+// ClientTLS returns a configuration that trusts the present authorities in a folder, and has no certificate. It expects the name
+// localhost at every address, because the certificates do not have the addresses in network namespaces.
+func ClientTLS(dir string) (*tls.Config, error) {
+	authorities, err := auth.OpenAuthorities(filepath.Join(dir, auth.AuthorityFile))
+	return &tls.Config{RootCAs: authorities.Get(), ServerName: "localhost"}, err
+}
+
+// tlsFor returns the configuration for a request with the present files, or nil if the node is open.
+func tlsFor(request *http.Request) (*tls.Config, error) {
+	dir, ok := operators.Load(request.URL.Host)
+	if !ok || request.URL.Scheme != "https" {
+		return nil, nil
+	}
+	config, err := ClientTLS(dir.(string))
+	if err != nil || request.Header.Get("Authorization") != "" {
+		return config, err
+	}
+	pair, err := auth.OpenKeyPair(dir.(string))
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair.Get(), nil }
+	return config, err
+}
+
+// CreateToken creates a token at the closed node with a base URL.
+func CreateToken(t testing.TB, node, name string, rights auth.Rights) (token api.CreatedToken) {
+	t.Helper()
+	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Rights: rights}) // The type can always be encoded.
+	pollOrFail(t, func(ctx context.Context) error {
+		response, err := Do(ctx, http.MethodPost, node+api.PathTokens, string(body))
+		if err == nil && (response.Decode(&token) != nil || token.Secret == "") {
+			err = fmt.Errorf("create a token: %d %s", response.Status, response.Body)
+		}
+		return err
+	})
+	return token
+}
