@@ -39,13 +39,24 @@ func withCluster(ctx context.Context, s *system, use func(*cluster) error) error
 	for range 3 { // The addresses are random, so that clusters can share a machine.
 		c.hosts = append(c.hosts, fmt.Sprintf("127.%d.%d.%d", 100+rand.IntN(100), rand.IntN(256), 1+rand.IntN(254)))
 	}
+	if s.beforeStart != nil {
+		if err := s.beforeStart(c); err != nil {
+			return err
+		}
+	}
 	for _, host := range c.hosts {
 		if err := c.start(host); err != nil {
 			return err
 		}
 		defer c.kill(host)
 	}
-	if _, err := c.leaderFirst(ctx); err != nil {
+	if s.afterStart != nil {
+		err = s.afterStart(ctx, c)
+	}
+	if err == nil {
+		_, err = c.leaderFirst(ctx)
+	}
+	if err != nil {
 		log, _ := os.ReadFile(c.dataDir(c.hosts[0]) + ".log")
 		return fmt.Errorf("%s is not ready: %w; the end of a node's log:\n%s", s.name, err, log[max(0, len(log)-1000):])
 	}

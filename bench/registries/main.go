@@ -38,7 +38,8 @@ func main() {
 	flag.StringVar(&o.bin, "bin", "bin", "folder with the programs muster, etcd and floor")
 	flag.StringVar(&o.baseline, "baseline", "", "another muster program, for a further column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
-	flag.StringVar(&o.systems, "systems", "", "regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor")
+	flag.StringVar(&o.systems, "systems", "",
+		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and closed, which is not a default")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each turn")
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
@@ -141,6 +142,9 @@ func choose(o options) ([]*system, []group, error) {
 		consulSystem(consul),
 		floorSystem(filepath.Join(o.bin, "floor")),
 	}, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })
+	if closed := closedSystem(filepath.Join(o.bin, "muster")); o.systems != "" && systemPattern.MatchString(closed.name) {
+		systems = slices.Insert(systems, 0, closed) // The ratios divide the first system by the others.
+	}
 
 	var selected []group
 	for _, g := range groups(o.duration) {

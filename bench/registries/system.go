@@ -21,6 +21,10 @@ type system struct {
 	// arguments returns the command line of the node at host.
 	arguments func(dir, host string, hosts []string) []string
 
+	// beforeStart and afterStart may be nil. They run once for a cluster, before and after its nodes are started.
+	beforeStart func(*cluster) error
+	afterStart  func(context.Context, *cluster) error
+
 	// connect returns a connection to one node.
 	connect func(host string) (connection, error)
 

@@ -57,13 +57,13 @@ func (c *cluster) unusedAddresses() (unused []int) {
 	return unused
 }
 
-// addressBook has the current HTTP address of each node. Clients know the nodes by name, as they would with DNS. It is safe for
+// addressBook has the current base URL of each node. Clients know the nodes by name, as they would with DNS. It is safe for
 // concurrent use.
 type addressBook struct{ byName sync.Map }
 
 func (b *addressBook) update(nodes ...*testcluster.Process) {
 	for _, p := range nodes {
-		b.byName.Store(p.Name, strings.TrimPrefix(p.HTTP, "http://"))
+		b.byName.Store(p.Name, p.HTTP)
 	}
 }
 
@@ -71,13 +71,16 @@ func (b *addressBook) update(nodes ...*testcluster.Process) {
 func (b *addressBook) resolve(address string) string {
 	name, _, _ := strings.Cut(address, ":")
 	if current, ok := b.byName.Load(name); ok {
-		return current.(string)
+		_, address, _ = strings.Cut(current.(string), "://")
 	}
 	return address
 }
 
 // url returns the current base URL of a node.
-func (b *addressBook) url(name string) string { return "http://" + b.resolve(name) }
+func (b *addressBook) url(name string) string {
+	url, _ := b.byName.Load(name)
+	return url.(string)
+}
 
 func (b *addressBook) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, network, b.resolve(address))

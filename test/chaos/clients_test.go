@@ -7,12 +7,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
@@ -75,7 +77,11 @@ func (r *run) newClient() *api.Client {
 
 // clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
 func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *api.Client {
-	client, err := api.NewWith(api.Options{Addresses: names, Transport: &http.Transport{DialContext: dial}})
+	options := api.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
+	if r.token != "" { // The authority makes the client use HTTPS.
+		options.Credentials = api.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.AuthorityFile)}
+	}
+	client, err := api.NewWith(options)
 	if err != nil {
 		panic(err) // The addresses are valid.
 	}
@@ -95,9 +101,17 @@ func (c *clients) write(ctx context.Context, client *api.Client, random *rand.Ra
 	default:
 		_, err = api.Do(ctx, client, api.ReportHealth(call.Service, call.ID, api.HealthReport{Status: call.Status}))
 	}
+	c.run.checkAccepted(err)
 	c.history.RecordWrite(number, start, call, err)
 	if err == nil {
 		c.run.writes.add()
+	}
+}
+
+// checkAccepted fails the test if a call has failed because of the token. No fault may make the cluster refuse a valid one.
+func (r *run) checkAccepted(err error) {
+	if errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden) {
+		r.t.Errorf("%v, want that the token is accepted", err)
 	}
 }
 
@@ -113,6 +127,7 @@ func (c *clients) readService(
 	defer cancel()
 	start := c.history.Now()
 	response, err := api.Do(ctx, client, api.Discover(service, api.Query{Status: api.StatusAny, Linearizable: true}))
+	c.run.checkAccepted(err)
 	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 		return nil, err
 	}
@@ -148,7 +163,10 @@ func (c *clients) readNodes() func(context.Context, *api.Client, *rand.Rand, int
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		query := fmt.Sprintf("?status=any&wait=1s&min_index=%d", index)
-		response, err := testcluster.Get(ctx, url+api.PathService(service)+query)
+		response, err := testcluster.DoWithToken(ctx, c.run.token, http.MethodGet, url+api.PathService(service)+query, "")
+		if response.Status == http.StatusUnauthorized || response.Status == http.StatusForbidden {
+			c.run.t.Errorf("%s answers %s, want that the token is accepted", url, response.Body)
+		}
 		if err != nil || response.Status != http.StatusOK && response.Status != http.StatusNotFound {
 			return
 		}
@@ -193,6 +211,7 @@ func (r *run) startWatchers(n int) {
 			}
 			for e, err := range api.Watch(r.t.Context(), client, api.WatchRequest{All: true}, interrupted) {
 				if err != nil {
+					r.checkAccepted(err)
 					break // No node has answered yet.
 				}
 				r.events.Add(1)

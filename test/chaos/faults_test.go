@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
@@ -34,6 +36,10 @@ type cluster struct {
 	watchers  []*watcher
 	faults    []fault // that this machine allows and MUSTER_CHAOS_ONLY selects
 	addresses addressBook
+
+	// For the clients of a closed cluster.
+	token string
+	tls   *tls.Config
 }
 
 // startCluster starts three nodes. Raft takes snapshots much more often than usual.
@@ -48,6 +54,10 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 		t.Logf("NOT TESTED: %s, which needs a run of %s", rollingReplacement.name, minReplacementRun)
 	}
 	flags := []string{"--snapshot-threshold", "200", "--trailing-logs", "50"}
+	closed := testutil.EnvNumber(t, "MUSTER_CHAOS_CLOSED", 0) != 0
+	if closed {
+		flags = append(flags, testcluster.Closed)
+	}
 	if os.Geteuid() == 0 {
 		c.faults = append(c.faults, diskFaults...)
 		flags = append(flags, "--disk-reserve", "24MiB")
@@ -65,6 +75,14 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 	} else {
 		t.Log("NOT TESTED: disk faults, which need root")
 		c.NamespaceCluster = testcluster.StartInNamespaces(t, 3, flags...)
+	}
+	if closed {
+		t.Log("the cluster is closed")
+		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos", auth.Rights{Write: auth.Patterns{"r*"}}).Secret
+		var err error
+		if c.tls, err = testcluster.ClientTLS(c.Nodes[0].PKI); err != nil {
+			t.Fatal(err)
+		}
 	}
 	c.spare = c.Prepare(flags...)
 	c.addresses.update(c.spare)
