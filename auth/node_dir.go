@@ -123,7 +123,7 @@ func (d *NodeDir) APIConfig() *tls.Config {
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return d.certificates.Get().api, nil }}
 }
 
-// PeerConfig returns the configuration for either side of one connection between nodes. It accepts only nodes of this cluster.
+// PeerConfig returns the configuration for either side of a connection between nodes. It accepts only nodes of this cluster.
 func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
 // Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The chains are those that

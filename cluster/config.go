@@ -78,7 +78,7 @@ type Config struct {
 	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
 	Storage Storage
 
-	// TLS has the certificates for the peer port and the keys for gossip. Nil means no encryption.
+	// TLS has the certificates for connections between nodes, and the keys for gossip. Nil means no encryption.
 	TLS *auth.NodeDir
 
 	Network peer.Network

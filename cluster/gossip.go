@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/ratelog"
 )
@@ -97,6 +98,7 @@ type gossip struct {
 	raftID     string
 	log        *slog.Logger
 	libraryLog *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
+	tls        *auth.NodeDir       // nil if the node is open
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
 	udp        udpMonitor
 	hear       func(clusterID, from string) // called for each member of a cluster
@@ -127,13 +129,13 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-func newGossip(log *slog.Logger, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
+func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
 	return &gossip{
 		log: log, raftID: raftID, hear: heard.hear, accepts: admission.acceptsAddress, local: local, logged: map[string]bool{},
 		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
 
-		libraryLog: ratelog.New(log), keyring: new(memberlist.Keyring),
+		libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
 	}
 }
 
@@ -146,6 +148,14 @@ func (g *gossip) memberlistConfig() *memberlist.Config {
 	config.Keyring = g.keyring
 	config.TCPTimeout = gossipTimeout
 	return config
+}
+
+// create starts a memberlist, with TLS if the node is closed.
+func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
+	if err := g.secure(config); err != nil {
+		return nil, err
+	}
+	return memberlist.Create(config)
 }
 
 // start opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
@@ -168,7 +178,7 @@ func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 	}
 	g.starting.Lock()
 	defer g.starting.Unlock()
-	list, err := memberlist.Create(config)
+	list, err := g.create(config)
 	if err != nil {
 		return fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
 	}
@@ -252,10 +262,12 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 	}
 	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
 	switch {
-	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp"}, mentions):
-		return fmt.Errorf("%w: is this the gossip address of a node?", err)
-	case mentions("crypt"): // "remote state is not encrypted", "no installed keys could decrypt the message"
-		return fmt.Errorf("%w: do both nodes run with --tls-dir, and with the same gossip.keys?", err)
+	case mentions("certificate"):
+		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, and each other's authority in ca.crt?", err)
+	case mentions("decrypt"):
+		return fmt.Errorf("%w: do both nodes have the same gossip.keys?", err)
+	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
+		return fmt.Errorf("%w: is this the gossip address of a node, and do both nodes run with --tls-dir or both without?", err)
 	}
 	return err
 }

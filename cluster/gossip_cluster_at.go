@@ -18,7 +18,7 @@ func (g *gossip) clusterAt(transport memberlist.Transport, address string) (stri
 	config := g.memberlistConfig()
 	config.Transport, config.Delegate, config.Alive = question, question, question
 	config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 0, 0, 0
-	list, err := memberlist.Create(config)
+	list, err := g.create(config)
 	if err != nil {
 		return "", err
 	}

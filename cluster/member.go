@@ -110,7 +110,7 @@ func New(ctx context.Context, c Config) (*Member, error) {
 func (m *Member) assemble() {
 	c, gate := m.config, newTransferGate()
 	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
-	m.gossip = newGossip(c.Log.With("part", "gossip"), self.RaftID, m.gossipMeta(), m.heard, m.admission)
+	m.gossip = newGossip(c.Log.With("part", "gossip"), c.TLS, self.RaftID, m.gossipMeta(), m.heard, m.admission)
 	m.leadership = newLeadership(m.raft)
 	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
 	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}

@@ -257,6 +257,21 @@ func TestRevocationAndExpiryEndWaits(t *testing.T) {
 	}
 }
 
+func TestRevocationEndsAWatchThatIsNotRead(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		shop, admin := n.token("shop", reads("payments")), n.token("admin", operator)
+		conn := n.dial("GET /v1/watch?service=payments HTTP/1.1\r\nHost: n1\r\n" + shop.header + "\r\n\r\n")
+		defer conn.Close()
+		for _, want := range []int{1, 0} {
+			time.Sleep(time.Second)
+			if got := decode[api.WatcherList](n.get("/v1/services/payments/watchers", admin.header)).Watchers; len(got) != want {
+				t.Errorf("got the watchers %+v, want %d", got, want)
+			}
+			n.propose(fsm.RevokeToken(shop.id))
+		}
+	}, closed())
+}
+
 func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "payments-1")

@@ -99,11 +99,13 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	h.metrics.streams.Inc()
 	defer h.metrics.streams.Dec()
 
-	// A slow client does not delay others, so there is no write deadline until the server stops. Writers in tests have no
-	// deadline.
+	// A slow client does not delay others, so there is no write deadline until the server stops or the token is revoked.
+	// Writers in tests have no deadline.
 	s := &stream{w: w, control: nethttp.NewResponseController(w), format: format, metrics: h.metrics}
 	_ = s.control.SetWriteDeadline(time.Time{})
-	defer h.node.OnShutdown(func() { _ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay)) })()
+	interrupt := func() { _ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay)) }
+	defer h.node.OnShutdown(interrupt)()
+	defer h.node.OnRevoked(w.caller, func(error) { interrupt() })()
 	_ = opened.Run(r.Context(), s.send) // The client resumes after the end of a stream, whatever the reason was.
 	return nil
 }

@@ -61,7 +61,7 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 		return api.RestoreResponse{}, err
 	}
 	log := n.config.Logger.With("instances", summary.Instances, "services", len(summary.Services), "bytes", summary.Bytes)
-	log.Info("restoring a snapshot", "by", caller.Address, "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
+	log.Info("restoring a snapshot", "by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	restored, err := fsm.Restore(ctx, n.log.Propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)

@@ -44,26 +44,22 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 	if n.config.Access == nil {
 		return c, nil
 	}
-	if sent.Token != "" {
-		if c.token, err = n.findToken(ctx, sent.Token); err != nil {
-			return c, n.refuse(c, err)
+	switch {
+	case sent.Token != "":
+		if c.token, err = n.findToken(ctx, sent.Token); err == nil {
+			c.tokenID = c.token.ID()
+			err = n.checkCredentials(c)
 		}
-		c.tokenID = c.token.ID()
-		return c, n.refuse(c, n.checkCredentials(c))
-	}
-	refusal := errNoCredentials
-	if len(sent.Chains) > 0 {
+	case len(sent.Chains) > 0:
 		identity, err := n.config.Access.Identify(sent.Chains, auth.RoleOperator)
-		if err == nil {
-			c.operator, c.chains = printable(identity.Name), sent.Chains
-			return c, nil
+		if err != nil {
+			return c, n.refuse(c, fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err))
 		}
-		refusal = fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err)
+		c.operator, c.chains = printable(identity.Name), sent.Chains
+	case !readOnly || len(n.config.Access.Public) == 0:
+		err = errNoCredentials
 	}
-	if readOnly && len(n.config.Access.Public) > 0 {
-		return c, nil
-	}
-	return c, n.refuse(c, refusal)
+	return c, n.refuse(c, err)
 }
 
 var (

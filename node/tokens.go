@@ -106,15 +106,20 @@ func apiToken(t *auth.Token) api.Token {
 	return token
 }
 
-// untilRevoked returns a context that also ends when the token of a caller is revoked or expires. The cause is then an
-// [api.ErrUnauthorized].
-func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, context.CancelFunc) {
+// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function is called
+// before. A front end uses it to end a write that the caller blocks. The parameter of f is an [api.ErrUnauthorized].
+func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
 	if c.token == nil {
-		return ctx, func() {}
+		return func() bool { return true }
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
 	valid := n.revocations.validity(c.token)
-	unregister := context.AfterFunc(valid, func() { cancel(context.Cause(valid)) })
+	return context.AfterFunc(valid, func() { f(context.Cause(valid)) })
+}
+
+// untilRevoked returns a context that also ends when the token of a caller is revoked or expires, with the reason as its cause.
+func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	unregister := n.OnRevoked(c, cancel)
 	return ctx, func() {
 		unregister()
 		cancel(nil)

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -210,22 +213,66 @@ func TestRemovedAuthorityLosesItsOpenConnections(t *testing.T) {
 func TestGossipNeedsTheKey(t *testing.T) {
 	t.Parallel()
 	n := startClosedNode(t)
-	for name, key := range map[string][]byte{"no key": nil, "another key": make([]byte, 32), "the key": n.tls.GossipKeys()[0]} {
+	udp, _ := net.ResolveUDPAddr("udp", n.GossipAddr())
+	for _, key := range [][]byte{nil, make([]byte, 32)} {
 		config := memberlist.DefaultLocalConfig()
-		config.Name, config.BindAddr, config.BindPort, config.SecretKey, config.LogOutput = name, "127.0.0.1", 0, key, io.Discard
+		config.BindAddr, config.BindPort, config.SecretKey, config.LogOutput = "127.0.0.1", 0, key, io.Discard
 		stranger, err := memberlist.Create(config)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, tcp := stranger.Join([]string{n.GossipAddr()})
-		address, _ := net.ResolveUDPAddr("udp", n.GossipAddr())
-		udp := errors.New("not tried")
-		if name != "the key" { // A ping may time out on a busy machine.
-			_, udp = stranger.Ping(n.member.RaftID(), address)
-		}
-		if (tcp == nil) != (name == "the key") || udp == nil {
-			t.Errorf("with %s, TCP returns %v and UDP %v", name, tcp, udp)
+		_, joinErr := stranger.Join([]string{n.GossipAddr()})
+		if _, pingErr := stranger.Ping(n.member.RaftID(), udp); joinErr == nil || pingErr == nil {
+			t.Errorf("with the key %x, a join returns %v and a ping %v, want errors", key, joinErr, pingErr)
 		}
 		_ = stranger.Shutdown()
 	}
+}
+
+func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		pki, foreign, first := testutil.NewPKI(t), testutil.NewPKI(t), network.newNode("n1")
+		first.conf.TLSDir = pki + "/n1"
+		first.mustStart()
+		testutil.Concatenate(t, pki+"/n2/gossip.keys", foreign+"/gossip.keys")
+		for dir, want := range map[string]string{
+			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "authority in ca.crt?", "": "with --tls-dir or both without?", pki + "/n3": "",
+		} {
+			n := network.newNode(fmt.Sprint("new", network.hosts))
+			n.conf.TLSDir, n.conf.Join = dir, []string{first.conf.GossipAddr}
+			if err := n.tryStart(); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Second)
+			if err := n.Ready(); (err == nil) != (want == "") || !strings.Contains(n.log.String(), want) {
+				t.Errorf("with the folder %q, the node is ready: %v; want %q in its log", dir, err, want)
+			}
+		}
+	})
+}
+
+// Memberlist panics if it gets a message with a valid signature, the old version of its encryption, and no valid padding.
+func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
+	t.Parallel()
+	n := startClosedNode(t)
+	if got := rawRequest(connect(t, n.GossipAddr(), nil), "\x00\x00\x00\x00\x00"); !strings.HasPrefix(got, "error") {
+		t.Errorf("a stranger gets the answer %q, which it could change and send back", got)
+	}
+
+	block, _ := aes.NewCipher(n.tls.GossipKeys()[0])
+	gcm, _ := cipher.NewGCMWithRandomNonce(block)
+	conn, err := net.Dial("udp", n.GossipAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	testutil.Eventually(t, testTimeout, func() error {
+		_, _ = conn.Write(gcm.Seal([]byte{0}, nil, bytes.Repeat([]byte{0xff}, 32), nil)) // as if it was recorded, and its version changed
+		_, _ = conn.Write(append([]byte{1}, make([]byte, 64)...))
+		if !strings.Contains(n.log.String(), "Decrypt packet failed") {
+			return errors.New("the node has not got to the second packet")
+		}
+		return nil
+	})
 }

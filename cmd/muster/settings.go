@@ -55,9 +55,20 @@ func isSetting(cmd *cobra.Command, name string) bool {
 	case configFlag, "help", "version":
 		return false
 	}
-	// A server has a --tls-dir of its own.
 	f := cmd.Flags().Lookup(name)
-	return f != nil && (cmd.GroupID != groupServer || f != cmd.Root().PersistentFlags().Lookup(name))
+	if f == nil || f.Annotations[explicitAnnotation] != nil {
+		return false
+	}
+	return cmd.GroupID != groupServer || f != cmd.Root().PersistentFlags().Lookup(name) // A server has a --tls-dir of its own.
+}
+
+// explicitAnnotation marks the flags that grant rights. They count only on the command line, where the user sees them.
+const explicitAnnotation = "explicit"
+
+func markExplicit(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.Lookup(name).Annotations = map[string][]string{explicitAnnotation: {}}
+	}
 }
 
 // isMeantFor reports whether the value of a flag's variable applies to a command. It does not if it is empty, if the container
@@ -248,7 +259,7 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 			}
 			return usagef("%s: unknown key; the keys are the long names of the flags of '%s'", c.position(key), cmd.CommandPath())
 		}
-		if c.shared && isSetting(server, key) && cmd != server && cmd.Name() != "recover" {
+		if c.shared && isSetting(server, key) && cmd != server && cmd.Name() != "recover" && !slices.Contains(connectionFlagNames, key) {
 			delete(c.values, key)
 		}
 	}

@@ -181,6 +181,7 @@ revoked since.`,
 		},
 	}
 	cmd.Flags().Var(&tokens, "tokens", "for a cluster without tokens: stay without, or restore those of the snapshot")
+	markExplicit(cmd.Flags(), "tokens")
 	return cmd
 }
 

@@ -59,7 +59,11 @@ func TestClosedCluster(t *testing.T) {
 	addr := s.HTTPAddr()
 
 	var created api.CreatedToken
-	output := run(t, addr, "token create shop --write shop --read pay* --expires 1h -o json"+operator).wantSuccess().stdout
+	testutil.WriteFile(t, "config.yaml", "tls-dir: pki/operator")
+	withStrayVariable := program{environ: func() []string {
+		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CONFIG=config.yaml", "MUSTER_OPERATOR=true"}
+	}}
+	output := runProgram(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").wantSuccess().stdout
 	if err := json.Unmarshal([]byte(output), &created); err != nil {
 		t.Fatal(err)
 	}

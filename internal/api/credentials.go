@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +33,9 @@ type Credentials struct {
 	CAFile    string // the authorities; the default is the ca.crt in TLSDir, or else those of the system
 	TLSDir    string // the folder of an operator
 }
+
+func (c Credentials) hasToken() bool    { return c.Token != "" || c.TokenFile != "" }
+func (c Credentials) isAnonymous() bool { return !c.hasToken() && c.TLSDir == "" }
 
 // AuthorityFile returns the file with the authorities, or "" if there is none.
 func (c Credentials) AuthorityFile() string {
@@ -84,7 +85,7 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 			return nil, fmt.Errorf("read the authority: %w", err)
 		}
 	}
-	if source.TLSDir != "" {
+	if source.TLSDir != "" && !source.hasToken() { // A node ignores the certificate of a client with a token.
 		if c.keyPair, err = auth.OpenKeyPair(source.TLSDir); err != nil {
 			return nil, fmt.Errorf("read the operator's certificate: %w", err)
 		}
@@ -125,7 +126,9 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 	if c.reload(); c.current() != refused {
 		return true
 	}
-	c.warning.Do(func() { c.log.Warn("a node does not accept the credentials of this client", "error", refusal) })
+	if !c.source.isAnonymous() {
+		c.warning.Do(func() { c.log.Warn("a node does not accept the credentials of this client", "error", refusal) })
+	}
 	return false
 }
 
@@ -140,8 +143,8 @@ func (c *credentials) scheme() string {
 // checkAddress returns an error if the token would leave this machine without encryption.
 func (c *credentials) checkAddress(node *url.URL) error {
 	ip, _ := netip.ParseAddr(node.Hostname())
-	if cmp.Or(c.source.TokenFile, string(c.source.Token)) == "" ||
-		node.Scheme == "https" || ip.IsLoopback() || strings.EqualFold(node.Hostname(), "localhost") {
+	// Other spellings of localhost would go to the proxy in the environment.
+	if !c.source.hasToken() || node.Scheme == "https" || ip.IsLoopback() || node.Hostname() == "localhost" {
 		return nil
 	}
 	return fmt.Errorf("the token would be sent to %s without encryption: use https://, or no token if the cluster is open", node)

@@ -62,7 +62,7 @@ func (c *Client) curl() []string {
 	if path := source.AuthorityFile(); path != "" {
 		words = append(words, "--cacert", quote(path))
 	}
-	if dir := source.TLSDir; dir != "" {
+	if dir := source.TLSDir; dir != "" && !source.hasToken() {
 		words = append(words, "--cert", quote(filepath.Join(dir, auth.CertificateFile)), "--key", quote(filepath.Join(dir, auth.KeyFile)))
 	}
 	if strings.Contains(c.endpoints.first().Host, "[") {

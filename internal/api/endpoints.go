@@ -220,8 +220,11 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		case <-ctx.Done():
 			return
 		}
-		if RefreshEndpoints(ctx, c) == nil {
+		switch err := RefreshEndpoints(ctx, c); {
+		case err == nil:
 			refreshed = true
+		case errors.Is(err, ErrUnauthorized) && c.credentials.source.isAnonymous():
+			return // The client reads public services of a closed cluster, which would refuse and log each further try.
 		}
 		if !refreshed { // Try again soon, because the client may know only one node.
 			concurrent.Notify(c.refresher.used)

@@ -144,7 +144,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.signIn(token.Secret)
 	b.await("h1", "^payments all 2 instances available$")
 	b.await("#user", "^Signed in as shop$")
-	b.await("#curl code", `^curl -H "Authorization: Bearer \$MUSTER_TOKEN" 'https://`)
+	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- 'https://`)
 	b.click(".switch")
 	b.press(kb.Enter)
 	b.await(".feed", `by token shop \(`+token.ID+`\) from 127\.0\.0\.1, a browser .* by operator ana`)

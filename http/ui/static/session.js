@@ -83,6 +83,6 @@ export const account = () => user()?.identity && [
   storedToken() && button('Sign out', signOut, {class: 'quiet', id: 'sign-out'}),
 ];
 
-/** Returns a curl command for a path of the API. It names a variable of the shell instead of the token. */
+/** Returns a curl command for a path of the API. It takes the token from the shell, and keeps it out of the process list. */
 export const curl = (path, flags = '') =>
-  `curl ${flags}${user()?.identity ? '-H "Authorization: Bearer $MUSTER_TOKEN" ' : ''}'${url(path)}'`;
+  `${user()?.identity ? 'echo "Authorization: Bearer $MUSTER_TOKEN" | curl -H @-' : 'curl'} ${flags}'${url(path)}'`;
