@@ -19,7 +19,8 @@ type response struct {
 	status int   // 0 until the response begins
 	bytes  int64 // of the body
 
-	closeConnection func() bool // reports whether the connection must be closed after this response; nil means no
+	conn            *batchingConn // nil without TLS
+	closeConnection func() bool   // reports whether the connection must be closed after this response; nil means no
 }
 
 // Unwrap returns the original writer, for [nethttp.ResponseController].
@@ -93,7 +94,14 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 	header.Set("Content-Type", contentType)
 	header.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body)
+	if w.conn == nil || len(body) < minBatch {
+		_, _ = w.Write(body)
+		return
+	}
+	w.conn.batch(func() {
+		_, _ = w.Write(body)
+		_ = nethttp.NewResponseController(w).Flush()
+	})
 }
 
 // encode returns v as JSON with a line break at the end, for terminals.

@@ -69,6 +69,7 @@ func New(c Config) (*Server, error) {
 		handler: handler,
 		http: &nethttp.Server{
 			Handler:           handler,
+			ConnContext:       withBatching,
 			ReadHeaderTimeout: headerTimeout,
 			ReadTimeout:       requestTimeout,
 			IdleTimeout:       idleTimeout,
@@ -119,7 +120,7 @@ type handler struct {
 
 // ServeHTTP answers a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
-	w := &response{ResponseWriter: rw, route: routeUnmatched, closeConnection: h.node.ShuttingDown}
+	w := &response{ResponseWriter: rw, route: routeUnmatched, conn: batchingConnOf(r), closeConnection: h.node.ShuttingDown}
 	h.metrics.inFlight.Inc()
 	defer h.observe(w, r, time.Now())
 	defer h.handlePanic(w, r)

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -69,7 +68,7 @@ func (s *Server) serveAPI() error {
 	if s.tls == nil {
 		return s.http.Serve(s.listener)
 	}
-	return s.http.Serve(tls.NewListener(s.listener, s.tls.APIConfig()))
+	return s.http.ServeTLS(s.listener, s.tls.APIConfig())
 }
 
 // URL returns the base URL of the API for clients.

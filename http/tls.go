@@ -1,0 +1,92 @@
+package http
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"net"
+	nethttp "net/http"
+	"sync"
+)
+
+// ServeTLS is like [Server.Serve] for HTTPS.
+func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
+	return s.Serve(tls.NewListener(batchingListener{l}, config))
+}
+
+type batchingListener struct{ net.Listener }
+
+func (l batchingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &batchingConn{Conn: conn}, nil
+}
+
+// batchingConn is a connection below TLS that can send several records together. Package tls makes a system call for each record of
+// 16 KiB, which costs more than the encryption.
+type batchingConn struct {
+	net.Conn
+
+	mu      sync.Mutex    // TLS may also write while it reads
+	pending *bytes.Buffer // nil outside a batch
+}
+
+const (
+	// minBatch is the size of a body that needs a batch. A smaller response fits into the buffer of net/http, and so into one record.
+	minBatch = 3 << 10
+
+	// maxBatch is how many bytes a connection collects before it sends them. A client that does not read keeps them in memory.
+	maxBatch = 64 << 10
+)
+
+var batches = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does not know that
+// records are lost.
+func (c *batchingConn) batch(write func()) {
+	c.mu.Lock()
+	c.pending = batches.Get().(*bytes.Buffer)
+	c.mu.Unlock()
+	write()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, err := c.pending.WriteTo(c.Conn); err != nil {
+		_ = c.Close()
+	}
+	c.pending.Reset()
+	batches.Put(c.pending)
+	c.pending = nil
+}
+
+func (c *batchingConn) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pending == nil {
+		return c.Conn.Write(b)
+	}
+	if c.pending.Len()+len(b) > maxBatch {
+		if _, err := c.pending.WriteTo(c.Conn); err != nil {
+			return 0, err
+		}
+	}
+	return c.pending.Write(b)
+}
+
+// batchingKey is the key of the [batchingConn] in the context of a request.
+type batchingKey struct{}
+
+// withBatching implements [nethttp.Server.ConnContext].
+func withBatching(ctx context.Context, conn net.Conn) context.Context {
+	if secured, ok := conn.(*tls.Conn); ok {
+		return context.WithValue(ctx, batchingKey{}, secured.NetConn())
+	}
+	return ctx
+}
+
+// batchingConnOf returns nil for a request without TLS.
+func batchingConnOf(r *nethttp.Request) *batchingConn {
+	conn, _ := r.Context().Value(batchingKey{}).(*batchingConn)
+	return conn
+}

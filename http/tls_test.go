@@ -1,0 +1,76 @@
+package http
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	nethttp "net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/memnet"
+)
+
+// writeCounter is a listener that counts the writes to its connections.
+type writeCounter struct {
+	net.Listener
+	writes atomic.Int64
+}
+
+func (l *writeCounter) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return countedConn{conn, l}, err
+}
+
+type countedConn struct {
+	net.Conn
+	counter *writeCounter
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.counter.writes.Add(1)
+	return c.Conn.Write(b)
+}
+
+func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, err := auth.OpenNodeDir(testutil.NewPKI(t)+"/n1", slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, pipes := newFixture(t), new(memnet.Network)
+		listener := &writeCounter{Listener: pipes.Listen()}
+		go f.server.ServeTLS(listener, dir.APIConfig()) //nolint:errcheck // ends with the shutdown
+		defer f.server.Shutdown(t.Context())            //nolint:errcheck // other tests check that
+		client := &nethttp.Client{Transport: &nethttp.Transport{
+			DialContext: pipes.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		}}
+		defer client.CloseIdleConnections()
+
+		registered := 0
+		for step, instances := range []int{1, 2, 20, 200, 1000} {
+			for ; registered < instances; registered++ {
+				f.register("payments", fmt.Sprint(registered))
+			}
+			listener.writes.Store(0)
+			response, err := client.Get("https://" + listener.Addr().String() + "/v1/services/payments")
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := io.ReadAll(response.Body)
+			_ = response.Body.Close()
+			if err != nil || string(body) != f.get("/v1/services/payments").Body.String() {
+				t.Fatalf("the response with %d instances differs from that without TLS: %v", instances, err)
+			}
+			// The first step has the handshake.
+			if got, limit := int(listener.writes.Load()), 1+len(body)/(48<<10); step > 0 && got > limit {
+				t.Errorf("%d bytes took %d writes, want at most %d", len(body), got, limit)
+			}
+		}
+	})
+}
