@@ -206,7 +206,8 @@ func TestCertificateOfAnotherIssuer(t *testing.T) {
 		}
 		leaf, key := sign(template)
 		testutil.WriteFile(t, dir+"/tls.crt", leaf+intermediate)
-		testutil.WriteFile(t, dir+"/tls.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))})))
+		block := &pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}
+		testutil.WriteFile(t, dir+"/tls.key", string(pem.EncodeToMemory(block)))
 		if _, err := auth.OpenNodeDir(dir, discard); (err == nil) != c.valid {
 			t.Errorf("%s with %v: %v, want valid = %t", c.uris, c.usage, err, c.valid)
 		}

@@ -123,7 +123,8 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), batch...))
 		if n, ok := forbiddenItem(err, len(batch)); ok { // The leases of the other services must not expire.
 			service := batch[n].Service
-			l.heartbeatsAnswered(slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service }), answer.Body, err)
+			refused := slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service })
+			l.heartbeatsAnswered(refused, answer.Body, err)
 			due = slices.DeleteFunc(due, func(h api.Heartbeat) bool { return h.Service == service })
 			continue
 		}

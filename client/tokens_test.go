@@ -67,7 +67,8 @@ func (c *closedCluster) propose(op fsm.Operation) {
 
 func (c *closedCluster) register(service string) *Registration {
 	c.t.Helper()
-	r, err := c.client.Register(limited(c.t), registry.Instance{Service: service, ID: "own", Address: "127.0.0.1", Port: 80}, WithTTL(3*time.Second))
+	instance := registry.Instance{Service: service, ID: "own", Address: "127.0.0.1", Port: 80}
+	r, err := c.client.Register(limited(c.t), instance, WithTTL(3*time.Second))
 	if err != nil {
 		c.t.Fatal(err)
 	}

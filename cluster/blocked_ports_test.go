@@ -13,7 +13,7 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		logs := &logRecorder{}
-		g := newGossip(logs.log(), "", nodeMeta{}, nil, nil)
+		g := newGossip(logs.log(), nil, "", nodeMeta{}, nil, nil)
 		log := gossipLogger(g)
 		g.known["01AAA"] = gossipNode{RaftID: "01AAA", nodeMeta: nodeMeta{Name: "n2"}, GossipAddr: "10.0.0.2:7302"}
 		g.known["01BBB"] = gossipNode{RaftID: "01BBB", nodeMeta: nodeMeta{Name: "n3"}, GossipAddr: "10.0.0.3:7302"}

@@ -30,7 +30,7 @@ func TestRaftLogger(t *testing.T) {
 func TestGossipLogger(t *testing.T) {
 	t.Parallel()
 	logs := &logRecorder{}
-	g := newGossip(logs.log(), "", nodeMeta{}, nil, nil)
+	g := newGossip(logs.log(), nil, "", nodeMeta{}, nil, nil)
 	g.known["01ABC"] = gossipNode{nodeMeta: nodeMeta{Name: "n2"}, GossipAddr: "10.0.0.2:7302"}
 	log := gossipLogger(g)
 	log.Print("[ERR] memberlist: first")

@@ -46,7 +46,7 @@ func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
 		f, pipes := newFixture(t), new(memnet.Network)
 		listener := &writeCounter{Listener: pipes.Listen()}
 		go f.server.ServeTLS(listener, dir.APIConfig()) //nolint:errcheck // ends with the shutdown
-		defer f.server.Shutdown(t.Context())            //nolint:errcheck // other tests check that
+		defer f.server.Shutdown(t.Context())
 		client := &nethttp.Client{Transport: &nethttp.Transport{
 			DialContext: pipes.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		}}

@@ -185,7 +185,8 @@ func TestAnotherClientCannotEndALostWatchByItsName(t *testing.T) {
 		if err := c.leader.Node.EndWatch(t.Context(), other, id); err != nil {
 			t.Fatal(err)
 		}
-		result, err := c.leader.Node.Write(t.Context(), other, node.WriteRequest{Operations: []operation.Operation{registration("a")}, Drain: time.Second})
+		request := node.WriteRequest{Operations: []operation.Operation{registration("a")}, Drain: time.Second}
+		result, err := c.leader.Node.Write(t.Context(), other, request)
 		if err != nil || !slices.Equal(result.Drain.Unconfirmed, []string{"shop"}) {
 			t.Errorf("the drain has the result %+v, %v, want that shop has not confirmed", result.Drain, err)
 		}

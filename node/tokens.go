@@ -28,7 +28,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 		return api.CreatedToken{}, err
 	}
 	if n.config.Access == nil { // Anybody could make an operator's token for the day on which the cluster is closed.
-		return api.CreatedToken{}, fmt.Errorf("%w: this cluster is open and uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
+		return api.CreatedToken{}, fmt.Errorf("%w: an open cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
 	}
 	secret, now := auth.NewSecret(), time.Now()
 	token := &auth.Token{Name: r.Name, Hash: secret.Hash(), Rights: r.Rights, CreatedAt: now.UnixNano()}
@@ -91,7 +91,9 @@ func (n *Node) Tokens(ctx context.Context, caller Caller) (api.TokenList, error)
 	for token := range n.machine.Tokens().All() {
 		list.Tokens = append(list.Tokens, apiToken(token))
 	}
-	slices.SortStableFunc(list.Tokens, func(a, b api.Token) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
+	slices.SortStableFunc(list.Tokens, func(a, b api.Token) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt))
+	})
 	return list, nil
 }
 

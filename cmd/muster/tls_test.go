@@ -53,7 +53,7 @@ func TestClosedCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeNode(t.Context(), s) //nolint:errcheck // other tests check that
+	defer closeNode(t.Context(), s)
 	eventually(t, s.Ready)
 	const operator, shop = " --tls-dir pki/operator", " --ca-file pki/ca.crt --token-file shop.token"
 	addr := s.HTTPAddr()

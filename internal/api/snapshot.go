@@ -72,7 +72,8 @@ func RestoreSnapshot(
 }
 
 func restoreRequest(tokens string) request {
-	return request{method: http.MethodPut, path: PathSnapshot, query: queryOf(map[string]string{ParamTokens: tokens}), timeout: restoreTimeout}
+	query := queryOf(map[string]string{ParamTokens: tokens})
+	return request{method: http.MethodPut, path: PathSnapshot, query: query, timeout: restoreTimeout}
 }
 
 // idleTimer cancels a context after a time without progress, with [fault.ErrTimeout] as the cause.

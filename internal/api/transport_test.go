@@ -89,3 +89,14 @@ func TestTokenStaysOnThisMachineWithoutTLS(t *testing.T) {
 		t.Errorf("the client would ask %q, want only loopback addresses", hosts)
 	}
 }
+
+// A node that is cut off does not know a new token.
+func TestRefusedTokenIsTriedOnceAtEachNode(t *testing.T) {
+	cutOff, other := serve(t, failing(CodeUnauthorized, "")), serve(t, failing(CodeUnauthorized, ""))
+	if _, err := Retry(t.Context(), client(t, cutOff.url, serve(t, answering).url), GetSelf("")); err != nil {
+		t.Errorf("got %v, want the answer of the second node", err)
+	}
+	if _, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf("")); !errors.Is(err, ErrUnauthorized) || other.asked.Load() != 1 {
+		t.Errorf("got %v after %d requests to the second node, want ErrUnauthorized after one", err, other.asked.Load())
+	}
+}

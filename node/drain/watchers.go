@@ -180,7 +180,7 @@ func (ws *Watchers) find(owner, id string) (*Watch, error) {
 		return nil, fmt.Errorf("%w: it has ended, or the id is wrong", api.ErrWatchNotFound)
 	}
 	if w.owner != owner {
-		return nil, fmt.Errorf("%w: only a token with the name of the one that has opened a watch may acknowledge or end it", api.ErrForbidden)
+		return nil, fmt.Errorf("%w: the watch belongs to another client; only its owner may acknowledge or end it", api.ErrForbidden)
 	}
 	return w, nil
 }
