@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 func TestRecommendedAlertsUseExistingMetrics(t *testing.T) {
 	n := newTestNode(t, "n1")
-	n.conf.Metrics = prometheus.NewRegistry()
+	n.conf.Metrics, n.conf.TLSDir = prometheus.NewRegistry(), testutil.NewPKI(t)+"/n1"
 	n.mustStart()
 	families, err := n.conf.Metrics.Gather()
 	if err != nil {

@@ -127,10 +127,6 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 	if got := rawRequest(connect(t, n.HTTPAddr(), nil), "GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
 		t.Errorf("plain HTTP: got %q, want the refusal of net/http", got)
 	}
-	metrics, _ := n.config.Metrics.Gather()
-	if text := fmt.Sprint(metrics); !strings.Contains(text, "muster_certificate_expiry_time_seconds") {
-		t.Error("no metric tells when the certificates expire")
-	}
 }
 
 func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
