@@ -331,7 +331,7 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 			t.Errorf("the secret is in %q", text)
 		}
 	}
-	for _, line := range []string{"a token was created", "a token was revoked", `"call":"save_snapshot"`, "a call was refused"} {
+	for _, line := range []string{"a token was created", "a token was revoked", `"call":"save_snapshot"`, "unknown token (" + created.ID} {
 		if !strings.Contains(log.String(), line) {
 			t.Errorf("%q is missing in the log:\n%s", line, &log)
 		}

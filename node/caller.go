@@ -24,7 +24,7 @@ type Caller struct {
 	Call      string // the front end's name for the request, for logs
 
 	token   *auth.Token
-	tokenID string
+	tokenID string // also of a token that was not found
 
 	operator string                // the name in the certificate
 	chains   [][]*x509.Certificate // of an operator
@@ -45,9 +45,12 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 		return c, nil
 	}
 	switch {
+	case sent.Token != "" && !sent.Token.WellFormed():
+		err = errUnknownToken
 	case sent.Token != "":
-		if c.token, err = n.findToken(ctx, sent.Token); err == nil {
-			c.tokenID = c.token.ID()
+		hash := sent.Token.Hash()
+		c.tokenID = hash.ID()
+		if c.token, err = n.findToken(ctx, c.tokenID, hash); err == nil {
 			err = n.checkCredentials(c)
 		}
 	case len(sent.Chains) > 0:
@@ -68,20 +71,16 @@ var (
 	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
 )
 
-// findToken returns the token with a secret. Before it refuses a secret, it catches up: the token may have just been created.
-func (n *Node) findToken(ctx context.Context, secret auth.Secret) (*auth.Token, error) {
-	hash := secret.Hash()
+// findToken returns the token with an ID and a hash. Before it refuses, it catches up: the token may have just been created.
+func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.Token, error) {
 	find := func() *auth.Token {
-		if token := n.machine.Tokens().Get(hash.ID()); token != nil && token.Hash.Equal(hash) {
+		if token := n.machine.Tokens().Get(id); token != nil && token.Hash.Equal(hash) {
 			return token
 		}
 		return nil
 	}
 	if token := find(); token != nil {
 		return token, nil
-	}
-	if !secret.WellFormed() {
-		return nil, errUnknownToken
 	}
 	err := n.catchUp(ctx)
 	if token := find(); token != nil {
@@ -164,10 +163,10 @@ func (c Caller) owner() string {
 	}
 }
 
-// identity names the caller's token or certificate, or is "" if the caller is anonymous.
+// identity names the caller's token or certificate, or is "" if the caller has sent none.
 func (c Caller) identity() string {
-	if c.token != nil {
-		return c.owner() + " (" + c.tokenID + ")"
+	if c.tokenID != "" { // The log of a refusal then tells which revoked token is still in use.
+		return cmp.Or(c.owner(), "unknown token") + " (" + c.tokenID + ")"
 	}
 	return c.owner()
 }
