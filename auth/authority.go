@@ -31,9 +31,9 @@ const DefaultCluster = "muster"
 
 // How long certificates last by default.
 const (
-	OperatorValidity  = 90 * 24 * time.Hour
-	NodeValidity      = 365 * 24 * time.Hour
-	authorityValidity = 10 * NodeValidity
+	operatorValidity  = 90 * 24 * time.Hour
+	nodeValidity      = 365 * 24 * time.Hour
+	authorityValidity = 10 * nodeValidity
 
 	// backdate is how long a certificate is valid before it is issued, for machines whose clocks are behind.
 	backdate = time.Hour
@@ -166,9 +166,9 @@ func (a *Authority) Issue(h Holder) (*x509.Certificate, error) {
 		}
 		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
 	}
-	validity, copies := OperatorValidity, []file{{name: AuthorityFile, mode: publicMode}}
+	validity, copies := operatorValidity, []file{{name: AuthorityFile, mode: publicMode}}
 	if h.Role == RoleNode {
-		validity, copies = NodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
+		validity, copies = nodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		setHosts(template, h.Hosts)
 	}

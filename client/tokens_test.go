@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,15 +24,7 @@ type closedCluster struct {
 	client *Client
 	file   string
 	token  string // the ID of the one in the file
-
-	logMu sync.Mutex
-	log   strings.Builder
-}
-
-func (c *closedCluster) Write(b []byte) (int, error) {
-	c.logMu.Lock()
-	defer c.logMu.Unlock()
-	return c.log.Write(b)
+	log    testutil.LogBuffer
 }
 
 func newClosedCluster(t *testing.T, services ...string) *closedCluster {
@@ -42,7 +33,7 @@ func newClosedCluster(t *testing.T, services ...string) *closedCluster {
 	n := startNode(t, c.testCluster)
 	c.writeToken(services...)
 	c.client = newClient(t, func(config *Config) {
-		config.TokenFile, config.Logger = c.file, slog.New(slog.NewTextHandler(c, nil))
+		config.TokenFile, config.Logger = c.file, slog.New(slog.NewTextHandler(&c.log, nil))
 	}, n)
 	return c
 }

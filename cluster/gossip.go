@@ -150,14 +150,6 @@ func (g *gossip) memberlistConfig() *memberlist.Config {
 	return config
 }
 
-// create starts a memberlist, with TLS if the node is closed.
-func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
-	if err := g.secure(config); err != nil {
-		return nil, err
-	}
-	return memberlist.Create(config)
-}
-
 // start opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
 func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 	config := g.memberlistConfig()

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -94,12 +95,7 @@ func (t *secureTransport) DialTimeout(address string, timeout time.Duration) (ne
 	if err != nil {
 		return nil, err
 	}
-	conn := tls.Client(plain, t.tls.PeerConfig())
-	if err := conn.HandshakeContext(ctx); err != nil {
-		_ = plain.Close()
-		return nil, err
-	}
-	return conn, nil
+	return peer.DialTLS(ctx, plain, t.tls)
 }
 
 func (t *secureTransport) Shutdown() error {
@@ -107,10 +103,11 @@ func (t *secureTransport) Shutdown() error {
 	return t.Transport.Shutdown()
 }
 
-// secure makes a memberlist use a [secureTransport] if the node is closed. It opens the port unless the configuration has a transport.
-func (g *gossip) secure(config *memberlist.Config) error {
+// create starts a memberlist, with a [secureTransport] if the node is closed. It opens the port unless the configuration has a
+// transport.
+func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
 	if g.tls == nil {
-		return nil
+		return memberlist.Create(config)
 	}
 	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
 	for try := 1; config.Transport == nil; try++ {
@@ -120,9 +117,9 @@ func (g *gossip) secure(config *memberlist.Config) error {
 		if err == nil {
 			config.Transport = plain
 		} else if config.BindPort != 0 || try == 10 {
-			return err
+			return nil, err
 		}
 	}
 	config.Transport = newSecureTransport(config.Transport, g.tls)
-	return nil
+	return memberlist.Create(config)
 }

@@ -83,10 +83,7 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 		}
 	}
 	leader, err := h.node.TransferLeadership(r.Context(), w.caller, body.To)
-	if err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, api.TransferResponse{Leader: leader})
+	return w.answer(api.TransferResponse{Leader: leader}, err)
 }
 
 // removeNode removes a node from the cluster.

@@ -127,6 +127,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 			if r.Code >= 300 && r.problem().Code != api.CodeWatchNotFound {
 				t.Errorf("with the right, the status is %d: %s", r.Code, r.Body)
 			}
+			r.wantCommonHeaders()
 		})
 	})
 }

@@ -32,10 +32,11 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	return response, nil
 }
 
+// authorizeHeartbeats checks the right for each heartbeat, and the credentials once: a request can have 10,000 heartbeats.
 func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
 	for position, h := range heartbeats {
-		if err := n.authorize(caller, auth.Write, h.Service); err != nil {
-			return &operation.Error{Position: position, Err: err}
+		if !n.allows(caller, auth.Write, h.Service) {
+			return &operation.Error{Position: position, Err: n.authorize(caller, auth.Write, h.Service)}
 		}
 	}
 	return n.authorizeAny(caller)
@@ -105,10 +106,8 @@ func validateHeartbeat(h api.Heartbeat) error {
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
 // the name is empty. It shows a call only if the caller may read both sides. It needs neither a leader nor the state.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
-	if service != "" {
-		if err := n.authorize(caller, auth.Read, service); err != nil {
-			return api.CallList{}, err
-		}
+	if err := n.authorizeFilter(caller, service); err != nil {
+		return api.CallList{}, err
 	}
 	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !mayRead(c.From) || !mayRead(c.To) })

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
@@ -31,10 +30,9 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 		query := *p.Transitions
 		service, query.Visible, p.Transitions = query.Service, n.readable(caller), &query
 	}
-	if service != "" { // The time of the answer would tell when the service changes.
-		if err := n.authorize(caller, auth.Read, service); err != nil {
-			return View{}, err
-		}
+	// Refuse before the wait. Otherwise the time of the refusal would tell when the service changes.
+	if err := n.authorizeFilter(caller, service); err != nil {
+		return View{}, err
 	}
 	confirmedAt, err := n.waitForConsistency(ctx, caller, c)
 	if err != nil {

@@ -56,6 +56,14 @@ func (n *Node) authorize(c Caller, right auth.Right, service string) error {
 	return n.refuse(c, refusal)
 }
 
+// authorizeFilter is [Node.authorize] for a list that may be limited to one service. The list of all services, "", needs no right.
+func (n *Node) authorizeFilter(c Caller, service string) error {
+	if service == "" {
+		return nil
+	}
+	return n.authorize(c, auth.Read, service)
+}
+
 // authorizeAny is like [Node.authorize] for what every token may do, such as finding the nodes.
 func (n *Node) authorizeAny(c Caller) error {
 	if n.config.Access != nil && c.isAnonymous() {

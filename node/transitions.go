@@ -29,10 +29,8 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 
 // Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
-	if q.Service != "" {
-		if err := v.authorize(q.Service); err != nil {
-			return api.TransitionList{}, err
-		}
+	if err := v.node.authorizeFilter(v.caller, q.Service); err != nil {
+		return api.TransitionList{}, err
 	}
 	q.UpTo, q.Limit, q.Visible = v.Index(), cmp.Or(q.Limit, defaultTransitions), v.mayRead
 	found := v.node.machine.Transitions(q)
@@ -61,7 +59,7 @@ func apiTransitions(transitions []*history.Transition) []api.Transition {
 			},
 		}
 		if by := t.Cause.By; by != (codec.Client{}) {
-			list[n].Cause.By = &api.Origin{Address: by.Address, UserAgent: by.UserAgent, Identity: by.Identity}
+			list[n].Cause.By = new(api.Origin(by))
 		}
 	}
 	return list

@@ -9,8 +9,6 @@ import (
 	"net"
 	nethttp "net/http"
 	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,35 +33,17 @@ type testNode struct {
 	*Server // nil if it is stopped
 	t       *testing.T
 	conf    Config
-	log     *logBuffer
-	network *testNetwork // nil for real sockets
-	host    string       // in the network
+	log     *testutil.LogBuffer // Memberlist may write to it after the end of a test.
+	network *testNetwork        // nil for real sockets
+	host    string              // in the network
 
 	gossipBlocked bool // in the network
-}
-
-// logBuffer keeps the log of a node. Memberlist may write to it after the end of a test.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // newTestNode returns a stopped node with real sockets and an empty data directory. It takes a snapshot every 20 entries.
 func newTestNode(t *testing.T, name string) *testNode {
 	t.Helper()
-	log := &logBuffer{}
+	log := new(testutil.LogBuffer)
 	n := &testNode{t: t, log: log, conf: Config{
 		ID: name, DataDir: filepath.Join(t.TempDir(), "data"),
 		HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",

@@ -217,7 +217,7 @@ func (c *connections) dial(ctx context.Context, address string) (net.Conn, error
 		conn, err = c.track(conn)
 	}
 	if err == nil && c.tls != nil {
-		conn, err = dialTLS(ctx, conn, c.tls)
+		conn, err = DialTLS(ctx, conn, c.tls)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, err)

@@ -30,8 +30,8 @@ func (c *tlsConn) Close() error {
 	return c.raw.Close()
 }
 
-// dialTLS starts TLS on a connection to another node. After an error, the connection is closed.
-func dialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
+// DialTLS starts TLS on a connection to another node. After an error, the connection is closed.
+func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
 	conn := tls.Client(raw, dir.PeerConfig())
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()

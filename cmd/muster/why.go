@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
 )
 
 func (p *program) why() *cobra.Command {
@@ -93,7 +94,7 @@ func showTransitions(transitions []api.Transition) string {
 	for _, t := range transitions {
 		by := strings.Join(t.Cause.SeenBy, ",")
 		if client := t.Cause.By; client != nil {
-			by = strings.TrimSpace(client.Identity + " " + client.UserAgent + " " + client.Address)
+			by = codec.Client(*client).String()
 		}
 		why := t.Cause.Rule
 		if t.Cause.Evidence != "" {

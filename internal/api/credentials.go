@@ -37,8 +37,8 @@ type Credentials struct {
 func (c Credentials) hasToken() bool    { return c.Token != "" || c.TokenFile != "" }
 func (c Credentials) isAnonymous() bool { return !c.hasToken() && c.TLSDir == "" }
 
-// AuthorityFile returns the file with the authorities, or "" if there is none.
-func (c Credentials) AuthorityFile() string {
+// authorityFile returns the file with the authorities, or "" if there is none.
+func (c Credentials) authorityFile() string {
 	if c.CAFile == "" && c.TLSDir != "" {
 		return filepath.Join(c.TLSDir, auth.AuthorityFile)
 	}
@@ -80,7 +80,7 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
 	}
-	if path := source.AuthorityFile(); path != "" {
+	if path := source.authorityFile(); path != "" {
 		if c.authorities, err = auth.OpenAuthorities(path); err != nil {
 			return nil, fmt.Errorf("read the authority: %w", err)
 		}
