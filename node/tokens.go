@@ -27,7 +27,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.CreatedToken{}, err
 	}
-	if n.config.Access == nil { // Anybody could make an operator's token for the day on which the cluster is closed.
+	if n.config.Access == nil { // An attacker could create a token now, and use it after the cluster is closed.
 		return api.CreatedToken{}, fmt.Errorf("%w: an open cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
 	}
 	secret, now := auth.NewSecret(), time.Now()
@@ -109,7 +109,8 @@ func apiToken(t *auth.Token) api.Token {
 }
 
 // OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function is called
-// before. A front end uses it to end a write that the caller blocks. The parameter of f is an [api.ErrUnauthorized].
+// before. A front end uses it to close the connection of a client that does not read.
+// The parameter of f is an [api.ErrUnauthorized].
 func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
 	if c.token == nil {
 		return func() bool { return true }

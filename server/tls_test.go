@@ -151,7 +151,7 @@ func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
 	})
 }
 
-// A node must not send its log to whoever has got the address of another node.
+// A node must not send its log to another server that has taken over the address of a node.
 func TestNodeVerifiesWhomItCalls(t *testing.T) {
 	t.Parallel()
 	n := startClosedNode(t)

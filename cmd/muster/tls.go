@@ -79,7 +79,7 @@ func (p *program) tlsInit() *cobra.Command {
 		Long: `Make a certificate authority, a folder for each node, and one for the operator. It overwrites nothing.
 
 Copy each node's folder to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
-nodes: whoever has it can make certificates. A node without hosts gets a certificate for the loopback interface.`,
+nodes, because it can issue an operator's certificate. A node without hosts gets a certificate for the loopback interface.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    exactArgs(),
 		RunE: func(*cobra.Command, []string) error {

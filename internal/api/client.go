@@ -35,7 +35,7 @@ type Client struct {
 	timeout     time.Duration
 	overlap     bool
 	http        *http.Client
-	base        *http.Transport // what http sends with, or copies for TLS; nil if the user has given another kind of transport
+	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
 	closed      atomic.Bool
 
 	localLatency, leaderLatency atomic.Int64 // see [Client.latencyOf]
@@ -69,7 +69,7 @@ func NewWith(o Options) (*Client, error) {
 }
 
 // Pin returns a client for questions about the node at one address, with the [Credentials] of c. Other clients turn to the leader if
-// their nodes fail. The address counts as a learned one unless c was configured with it.
+// their nodes fail. The address counts as a discovered one unless c was configured with it.
 func (c *Client) Pin(address string) (*Client, error) {
 	pinned, err := newClient(Options{Addresses: []string{address}}, c.credentials, c.endpoints.configuredURLs())
 	if err == nil {

@@ -75,7 +75,7 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 		c.source.Token, err = auth.ParseSecret(string(source.Token))
 	}
 	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
-		err = errors.New("the name of the token file looks like a secret; give the name of a file that contains it")
+		err = errors.New("the file can't be used, and its name looks like a secret; give the name of a file that contains the secret")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)

@@ -43,7 +43,7 @@ type TokenList struct {
 	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
 }
 
-// CreateToken creates a token. If the outcome is unknown, the list may have a token whose secret nobody knows.
+// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
 func CreateToken(r CreateTokenRequest) Call[CreatedToken] {
 	return validated(command(http.MethodPost, PathTokens, r), func(t CreatedToken) bool { return t.Secret != "" })
 }

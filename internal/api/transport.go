@@ -37,8 +37,8 @@ func newTransport(secure *tls.Config) *http.Transport {
 
 // tlsTransport sends the requests of a client that has HTTPS addresses.
 //
-// It verifies a configured address by its name, as usual. It verifies a learned address by the identity in the certificate: a node of
-// the same cluster as those at the configured addresses. The certificate of a node need not contain the address that it advertises,
+// It verifies a configured address by its name, as usual. It verifies a discovered address by the identity in the certificate: a node
+// of the same cluster as those at the configured addresses. The certificate of a node need not contain the address that it advertises,
 // and another cluster with the same authority may have got that address.
 type tlsTransport struct {
 	base        *http.Transport

@@ -34,7 +34,7 @@ func serveTLS(t *testing.T, dir string) (url string, requests *atomic.Int64) {
 	return s.URL, requests
 }
 
-func TestLearnedAddressesAreVerifiedByIdentity(t *testing.T) {
+func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	pki := testutil.NewPKI(t)
 	elsewhere := testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleNode, Name: "n4", Hosts: []string{"muster.internal"}})
 	newClient := func(address string) *Client {
@@ -54,7 +54,7 @@ func TestLearnedAddressesAreVerifiedByIdentity(t *testing.T) {
 	sibling, _ := serveTLS(t, elsewhere)
 	c := newClient(configured)
 	if ask(c, sibling) == nil {
-		t.Error("a learned address was accepted before the name of the cluster was known")
+		t.Error("a discovered address was accepted before the name of the cluster was known")
 	}
 	if err := errors.Join(ask(c, configured), ask(c, sibling)); err != nil {
 		t.Errorf("a node of the cluster whose certificate lacks its address: %v", err)

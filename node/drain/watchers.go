@@ -31,7 +31,7 @@ const (
 	// cleanInterval is how often expired entries are removed.
 	cleanInterval = time.Second
 
-	// ownerSeparator ends the owner at the start of a watch's name. So a client can't acknowledge for another by using its name.
+	// ownerSeparator joins the owner and the name of a watch. So a client can't acknowledge for another client by using its name.
 	ownerSeparator = "\n"
 
 	// allServices stands for a watch of all services. No service has this name.
