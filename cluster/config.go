@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/store/diskspace"
 )
 
@@ -53,6 +54,8 @@ type Config struct {
 	// kept before a snapshot. A follower that is further behind gets a snapshot. Only tests need other values than the
 	// defaults.
 	SnapshotThreshold, TrailingLogs uint64
+
+	MemoryLimit budget.Memory // of this node
 
 	// Events keeps the events of the cluster. Nil keeps none.
 	Events EventLog

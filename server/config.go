@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // Config is the configuration of a [Server].
@@ -61,6 +62,9 @@ type Config struct {
 	// DiskReserve is the free disk space in bytes below which the node rejects writes. 0 means 5% of the file system, at most
 	// 256 MiB. If the reserve is too small, a full disk ends the process before it rejects a write.
 	DiskReserve uint64
+
+	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a share of it.
+	MemoryLimit budget.Memory
 
 	// SnapshotThreshold and TrailingLogs are settings of Raft; see [cluster.Config]. 0 means the default.
 	SnapshotThreshold, TrailingLogs uint64

@@ -246,7 +246,7 @@ func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transpor
 		NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
 		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
 		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, Unfit: s.unfit, Log: c.Logger,
-		Events: s.machine, Run: s.run, Disk: s.disk.Latest, StateHash: s.stateHash,
+		Events: s.machine, Run: s.run, Disk: s.disk.Latest, StateHash: s.stateHash, MemoryLimit: c.MemoryLimit,
 	}
 }
 

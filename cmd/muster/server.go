@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
@@ -122,6 +123,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			c.Metrics = prometheus.NewRegistry()
 			memory := limitMemory(c.Logger)
 			defer memory.start()()
+			c.MemoryLimit = budget.Memory(memory.limit)
 			if err := errors.Join(
 				cluster.ExportRaftMetrics(c.Metrics),
 				memory.register(c.Metrics),
