@@ -2,10 +2,12 @@ package registry
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +21,14 @@ import (
 // levels, or 200 terms in a row.
 const maxFilterSteps = 200_000
 
+// The cost of an expression is an upper limit for the work to match one instance, which may have as many tags, metadata and checks as
+// it can. A comparison costs comparisonCost, and a regular expression the number of its instructions in addition. The limit allows
+// a regular expression of 50 characters for each tag, but not a loop over the tags within another one.
+const (
+	maxFilterCost  = 4_096
+	comparisonCost = 4
+)
+
 // Filter is a compiled expression over the fields of an instance, in the language of hashicorp/go-bexpr:
 //
 //	zone == "eu-1a" and "v2" in tags and metadata.version matches "^2\\."
@@ -30,16 +40,21 @@ const maxFilterSteps = 200_000
 type Filter struct {
 	mu        sync.Mutex // go-bexpr caches regular expressions without a lock.
 	evaluator *bexpr.Evaluator
+	size      int
 }
 
-// CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown fields, and comparisons
-// that do not fit the type of the field.
+// CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown fields, comparisons
+// that do not fit the type of the field, and expressions that could take too long.
 func CompileFilter(expression string) (*Filter, error) {
 	if n := len(expression); n > maxFilterBytes {
 		return nil, tooLong("filter", n, maxFilterBytes)
 	}
 	// go-bexpr finds wrong fields and types only when it evaluates them, and does not return what it has parsed.
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
+	var cost filterCost
+	if err == nil {
+		err = cost.add(parsed, 1)
+	}
 	if err == nil {
 		err = filterScope{}.check(parsed)
 	}
@@ -51,8 +66,12 @@ func CompileFilter(expression string) (*Filter, error) {
 	if err != nil {
 		return nil, invalid("filter", "%v", err)
 	}
-	return &Filter{evaluator: evaluator}, nil
+	const syntaxTreeBytes, instructionBytes = 16, 128 // for each byte of the expression; for each instruction
+	return &Filter{evaluator: evaluator, size: syntaxTreeBytes*len(expression) + instructionBytes*cost.instructions}, nil
 }
+
+// Size returns the estimated memory of the filter in bytes.
+func (f *Filter) Size() int { return f.size }
 
 // String returns the expression.
 func (f *Filter) String() string { return f.evaluator.Expression() }
@@ -78,6 +97,62 @@ func filterValue(v reflect.Value) reflect.Value {
 		}
 	}
 	return v
+}
+
+// filterCost adds up the cost of an expression.
+type filterCost struct {
+	total        int
+	instructions int // of all regular expressions
+}
+
+var errFilterCost = errors.New(`is too expensive: avoid "any" or "all" within another one, and long or repeated regular expressions`)
+
+// add adds an expression that is evaluated a number of times for one instance. It compiles nothing.
+func (c *filterCost) add(e any, times int) error {
+	switch e := e.(type) {
+	case *grammar.UnaryExpression:
+		return c.add(e.Operand, times)
+	case *grammar.BinaryExpression:
+		return cmp.Or(c.add(e.Left, times), c.add(e.Right, times))
+	case *grammar.CollectionExpression:
+		lengths := map[string]int{"checks": MaxChecks, "headers": maxHeaders}
+		length := cmp.Or(lengths[e.Selector.Path[len(e.Selector.Path)-1]], max(maxTags, maxMetadata))
+		return c.add(e.Inner, min(times*length, maxFilterCost))
+	case *grammar.MatchExpression:
+		instructions := 0
+		if e.Operator == grammar.MatchMatches || e.Operator == grammar.MatchNotMatches {
+			re, err := syntax.Parse(e.Value.Raw, syntax.Perl)
+			if err != nil {
+				return err
+			}
+			instructions = instructionsOf(re)
+		}
+		c.instructions += instructions
+		c.total += times * (comparisonCost + instructions)
+	}
+	if c.total > maxFilterCost {
+		return errFilterCost
+	}
+	return nil
+}
+
+// instructionsOf estimates the size of a compiled regular expression. A repetition such as a{1000} is compiled as copies.
+func instructionsOf(re *syntax.Regexp) int {
+	n := 1
+	switch re.Op {
+	case syntax.OpLiteral:
+		n = len(re.Rune)
+	case syntax.OpCharClass:
+		n += len(re.Rune) / 32 // A class such as \pL has hundreds of ranges.
+	default:
+		for _, sub := range re.Sub {
+			n += instructionsOf(sub)
+		}
+	}
+	if re.Op == syntax.OpRepeat {
+		n *= max(re.Min, re.Max, 1)
+	}
+	return min(n, maxFilterCost)
 }
 
 // filterScope holds the types of the variables that the enclosing "any" and "all" expressions define.
@@ -255,11 +330,11 @@ type Query struct {
 	Filter   *Filter
 }
 
-// Validate returns an [InvalidError] if no instance can have the status.
+// Validate returns an [InvalidError] if no instance can have the status, or that many tags or metadata.
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
-		return nil
+		return cmp.Or(validateCount("tag", len(q.Tags), maxTags), validateCount("meta", len(q.Metadata), maxMetadata))
 	}
 	return invalid("status", "must be %q, %q, %q or %q, not %q", Healthy, Unhealthy, Unknown, StatusAny, q.Status)
 }

@@ -189,3 +189,25 @@ func FuzzCompileFilter(f *testing.F) {
 		}
 	})
 }
+
+func TestCostOfAFilterIsLimited(t *testing.T) {
+	for expression, allowed := range map[string]bool{
+		`any tags as t { t matches "^(canary|stable|preview)-v[0-9]+\\.[0-9]+$" }`: true,
+		`any checks as c { any c.headers as k, v { v == "x" } }`:                   true,
+		`id matches "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$"`:                 true,
+		strings.Repeat(`port == 1 or `, 150) + `port == 2`:                         true,
+
+		`all tags as a { all tags as b { a != "x" } }`:                    false,
+		`all tags as a { not (any metadata as k { a == "x" }) }`:          false,
+		strings.Repeat(`all tags as a { `, 5) + `a != "x"` + "}}}}}":      false,
+		`any metadata as k, v { v matches "[ab]{100}" }`:                  false,
+		`zone matches "` + strings.Repeat(`\\pL{1000}`, 300) + `"`:        false,
+		`zone matches "(` + strings.Repeat(`a?`, 1000) + `){1000}"`:       false,
+		strings.Repeat(`zone matches "a{1000}" or `, 5) + `zone is empty`: false,
+	} {
+		_, err := registry.CompileFilter(expression)
+		if tooExpensive := err != nil && strings.Contains(err.Error(), "too expensive"); tooExpensive == allowed || allowed && err != nil {
+			t.Errorf("%.80s: %v; want allowed to be %t", expression, err, allowed)
+		}
+	}
+}
