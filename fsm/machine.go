@@ -27,6 +27,8 @@ type Machine struct {
 	catalog   *catalog.Catalog
 	observers []Observer
 	retention time.Duration // of maintenances
+	capacity  int           // see [Machine.SetCapacity]
+	refusals  atomic.Uint64 // because of the capacity
 	loaded    uint64        // index of the checkpoint
 	failed    chan error
 	hashes    recentHashes

@@ -140,8 +140,8 @@ func (d decoders) fields(b []byte, e *logEntry) error {
 	})
 }
 
-// CheckCommand decodes and validates a command that another node sent. It returns the [Operation.Keys] and the
-// [Operation.MinVersion].
+// CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns the
+// [Operation.Keys] and the [Operation.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
 	var e logEntry
 	if err := m.decoders.fields(data, &e); err != nil {
@@ -151,7 +151,10 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 		return nil, 0, fmt.Errorf("a command has %d operations instead of one", len(e.operations))
 	}
 	op := e.operations[0]
-	return op.Keys(), op.MinVersion(), op.Validate()
+	if err := op.Validate(); err != nil {
+		return nil, 0, err
+	}
+	return op.Keys(), op.MinVersion(), m.CheckCapacity(op)
 }
 
 // Result is the result of an operation that was applied.

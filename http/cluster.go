@@ -60,7 +60,7 @@ func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 	}
 	var body api.InitClusterRequest
 	if r.ContentLength != 0 {
-		if err := decodeBody(r, &body); err != nil {
+		if err := h.decodeBody(w, r, &body); err != nil {
 			return err
 		}
 	}
@@ -78,7 +78,7 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 	}
 	var body api.TransferRequest
 	if r.ContentLength != 0 {
-		if err := decodeBody(r, &body); err != nil {
+		if err := h.decodeBody(w, r, &body); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package http
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -29,7 +30,7 @@ const typeForm = "application/x-www-form-urlencoded"
 
 // decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields. The type of v
 // limits how deep the body is nested.
-func decodeBody(r *nethttp.Request, v any) error {
+func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
 	isJSON := func(mediaType string) bool {
 		return mediaType == api.TypeJSON || strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")
 	}
@@ -37,9 +38,18 @@ func decodeBody(r *nethttp.Request, v any) error {
 		return err
 	}
 	body, err := readBody(r)
-	if err != nil {
+	switch {
+	case err != nil:
+		w.slowClient = errors.Is(err, fault.ErrTimeout)
 		return err
+	case len(body) <= smallBody:
+		return decodeJSON(body, v)
+	default:
+		return h.node.Compute(r.Context(), w.caller, func(context.Context) error { return decodeJSON(body, v) })
 	}
+}
+
+func decodeJSON(body []byte, v any) error {
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), strictJSON)
 	if decoder.PeekKind() != '{' {
 		return invalid("body", "must be a JSON object")
@@ -79,7 +89,7 @@ func readBody(r *nethttp.Request) ([]byte, error) {
 	}
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, fmt.Errorf("%w: the body did not arrive within %s", fault.ErrTimeout, requestTimeout)
+		return nil, fmt.Errorf("%w: limit slow_client: the body did not arrive within %s", fault.ErrTimeout, requestTimeout)
 	case err != nil:
 		return nil, invalid("body", "ended after %d bytes: %v", len(body), err)
 	case len(bytes.TrimSpace(body)) == 0:

@@ -1,10 +1,14 @@
 package http
 
 import (
+	"crypto/tls"
+	"io"
+	"net"
 	nethttp "net/http"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node/quota"
 )
 
 // These limits are the same for every node, so they are not settings.
@@ -23,19 +27,60 @@ const (
 	// responseTimeout is how long a client may take to receive a response. It counts from the start of the response,
 	// because a read may wait for minutes before that.
 	responseTimeout = 15 * time.Second
+
+	// Snapshots and watches have no time limit as a whole, but each piece has one. So a snapshot needs about 17 KiB/s.
+	pieceSize = 256 << 10
+
+	// eventTimeout is how long the client of a watch may take to receive a piece. It may be paused for a moment.
+	eventTimeout = 30 * time.Second
+
+	// smallBody is the size of a body that is decoded without waiting for a turn.
+	smallBody = 4 << 10
 )
 
 // headerTooLarge reports whether a request exceeds maxHeader. The limit of net/http is the same for all paths, so it is that of a
 // watch.
 func headerTooLarge(r *nethttp.Request) bool {
-	size := len(r.Host)
-	if r.URL.Path != api.PathWatch {
-		size += len(r.RequestURI)
-	}
-	for name, values := range r.Header {
-		for _, value := range values {
-			size += len(name) + len(value)
-		}
+	size := headerSize(r, 0)
+	if r.URL.Path == api.PathWatch {
+		size -= len(r.RequestURI)
 	}
 	return size > maxHeader
+}
+
+// headerSize returns the bytes of the URL and the headers, with some more for each header.
+func headerSize(r *nethttp.Request, perHeader int) int {
+	size := len(r.Host) + len(r.RequestURI)
+	for name, values := range r.Header {
+		for _, value := range values {
+			size += len(name) + len(value) + perHeader
+		}
+	}
+	return size
+}
+
+// admit has the node count a request in the limits of its client.
+func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
+	const mapEntry = 16
+	body := r.ContentLength
+	if rt.maxBody > maxBatchBody {
+		body = 0 // A snapshot goes to the disk.
+	} else if body < 0 {
+		body = rt.maxBody
+	}
+	w.caller, err = h.node.Admit(w.caller, headerSize(r, mapEntry)+int(body), rt.name == "heartbeat" || rt.name == "heartbeats")
+	if err != nil {
+		_, _ = io.Copy(io.Discard, r.Body) // Otherwise a client that is still sending gets a reset instead of the refusal.
+	}
+	return err
+}
+
+// trackIdle implements [nethttp.Server.ConnState].
+func trackIdle(conn net.Conn, state nethttp.ConnState) {
+	if secured, ok := conn.(*tls.Conn); ok {
+		conn = secured.NetConn().(*batchingConn).Conn
+	}
+	if state == nethttp.StateActive || state == nethttp.StateIdle {
+		conn.(*quota.Conn).SetIdle(state == nethttp.StateIdle)
+	}
 }

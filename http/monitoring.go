@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"fmt"
 	nethttp "net/http"
 	"strconv"
@@ -91,7 +92,8 @@ func methodLabel(method string) string {
 
 // showMetrics returns the metrics in the format of Prometheus.
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
-	if err := h.node.AuthorizeMetrics(w.caller); err != nil {
+	const memory = 1 << 20 // to collect and compress them
+	if err := cmp.Or(h.node.AuthorizeMetrics(w.caller), w.caller.Hold(nil, memory)); err != nil {
 		return err
 	}
 	h.metricsHandler.ServeHTTP(w, r)

@@ -190,11 +190,12 @@ func (p *params) limit() int {
 }
 
 // query takes the parameters that select instances, except the status.
-func (p *params) query() registry.Query {
+func (h *handler) query(w *response, r *nethttp.Request, p *params) registry.Query {
 	q := registry.Query{Tags: p.list(api.ParamTag), Metadata: p.pairs(api.ParamMeta)}
+	p.addError(q.Validate())
 	q.Zone, _ = p.text(api.ParamZone)
 	if expression, ok := p.text(api.ParamFilter); ok {
-		filter, err := registry.CompileFilter(expression)
+		filter, err := h.node.CompileFilter(r.Context(), w.caller, expression)
 		p.addError(err)
 		q.Filter = filter
 	}

@@ -1,17 +1,14 @@
 package http
 
 import (
+	"context"
 	"errors"
-	"fmt"
 	nethttp "net/http"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/node/watch"
-	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -19,12 +16,15 @@ import (
 // omits services without any.
 func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	query := p.query()
+	query := h.query(w, r, p)
 	state, err := h.readOrPoll(w, r, p, node.Poll{})
 	if err != nil {
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, api.ServiceList{Index: state.Index(), Services: state.Summaries(query)})
+	return h.compute(w, r, func(ctx context.Context) (any, error) {
+		summaries, err := state.Summaries(ctx, query)
+		return api.ServiceList{Index: state.Index(), Services: summaries}, err
+	})
 }
 
 // discover returns the instances of a service that match the query.
@@ -34,31 +34,17 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 		return err
 	}
 	p := newParams(r)
-	query := p.query()
+	query := h.query(w, r, p)
 	query.Status = p.status()
 	state, err := h.readOrPoll(w, r, p, node.Poll{Service: name})
 	if err != nil {
 		return err
 	}
-	service, err := state.Service(name)
-	if err != nil {
-		return err
+	body, err := state.Discover(r.Context(), name, query)
+	if err == nil {
+		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
 	}
-	if query.IsZero() {
-		w.writeBody(nethttp.StatusOK, api.TypeJSON, service.Encoded(encodeService))
-		return nil
-	}
-	return w.writeJSON(nethttp.StatusOK, watch.Discover(service, query))
-}
-
-// encodeService returns the response to a discovery without a query. [catalog.Service.Encoded] keeps it until the service
-// changes.
-func encodeService(s *catalog.Service) []byte {
-	body, err := encode(watch.Discover(s, registry.Query{}))
-	if err != nil {
-		panic(fmt.Sprintf("encode service %q: %v", s.Name(), err)) // Strings and numbers can't fail.
-	}
-	return body
+	return err
 }
 
 // getInstance returns one instance with any status.
@@ -67,7 +53,7 @@ func (h *handler) getInstance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.answer(state.Instance(service, id))
+	return h.compute(w, r, func(context.Context) (any, error) { return state.Instance(service, id) })
 }
 
 // instanceState returns the state for a read of the instance in the path, whose only parameters are those for the
@@ -86,7 +72,9 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, api.MaintenanceList{Index: state.Index(), Instances: state.Maintenances()})
+	return h.compute(w, r, func(context.Context) (any, error) {
+		return api.MaintenanceList{Index: state.Index(), Instances: state.Maintenances()}, nil
+	})
 }
 
 // history returns the status transitions of an instance. They are kept for some time after the instance was removed.
@@ -95,11 +83,10 @@ func (h *handler) history(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	transitions, err := state.History(service, id)
-	if err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, api.History{Transitions: transitions})
+	return h.compute(w, r, func(context.Context) (any, error) {
+		transitions, err := state.History(service, id)
+		return api.History{Transitions: transitions}, err
+	})
 }
 
 // calls returns the calls that clients have reported to any node. It needs neither a leader nor the state.
@@ -109,7 +96,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	return w.answer(h.node.Calls(r.Context(), w.caller, service))
+	return h.compute(w, r, func(ctx context.Context) (any, error) { return h.node.Calls(ctx, w.caller, service) })
 }
 
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
@@ -118,7 +105,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.answer(h.node.Watchers(r.Context(), w.caller, service))
+	return h.compute(w, r, func(ctx context.Context) (any, error) { return h.node.Watchers(ctx, w.caller, service) })
 }
 
 // transitions returns the transitions of all services, or of one, also of those without instances.
@@ -130,7 +117,7 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return w.answer(state.Transitions(query))
+	return h.compute(w, r, func(context.Context) (any, error) { return state.Transitions(query) })
 }
 
 const (

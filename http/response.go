@@ -1,9 +1,13 @@
 package http
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	nethttp "net/http"
+	"os"
 	"strconv"
 	"time"
 
@@ -18,6 +22,8 @@ type response struct {
 	caller node.Caller
 	status int   // 0 until the response begins
 	bytes  int64 // of the body
+
+	slowClient bool // the client has missed a deadline
 
 	conn            *batchingConn // nil without TLS
 	closeConnection func() bool   // reports whether the connection must be closed after this response; nil means no
@@ -43,6 +49,7 @@ func (w *response) Write(b []byte) (int, error) {
 	}
 	n, err := w.ResponseWriter.Write(b)
 	w.bytes += int64(n)
+	w.slowClient = w.slowClient || errors.Is(err, os.ErrDeadlineExceeded)
 	return n, err
 }
 
@@ -78,6 +85,23 @@ func (w *response) answer(result any, err error) error {
 		return err
 	}
 	return w.writeJSON(nethttp.StatusOK, result)
+}
+
+// compute answers with a result that may be large or take long. It calls result in the caller's turn, and the caller holds the
+// answer until it has received it.
+func (h *handler) compute(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
+	var body []byte
+	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
+		v, err := result(ctx)
+		if err == nil {
+			body, err = encode(v)
+		}
+		return cmp.Or(err, w.caller.Hold(nil, len(body)))
+	})
+	if err == nil {
+		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
+	}
+	return err
 }
 
 // noContent answers without a body if a call has succeeded. It returns the error of the call.

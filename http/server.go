@@ -70,6 +70,7 @@ func New(c Config) (*Server, error) {
 		http: &nethttp.Server{
 			Handler:           handler,
 			ConnContext:       withBatching,
+			ConnState:         trackIdle,
 			ReadHeaderTimeout: headerTimeout,
 			ReadTimeout:       requestTimeout,
 			IdleTimeout:       idleTimeout,
@@ -90,7 +91,9 @@ func (s *Server) Handler() nethttp.Handler { return s.handler }
 
 // Serve accepts connections on l until [Server.Shutdown], and then returns nil. It closes l. It can be called for several
 // listeners at the same time.
-func (s *Server) Serve(l net.Listener) error {
+func (s *Server) Serve(l net.Listener) error { return s.serve(s.handler.node.LimitConnections(l)) }
+
+func (s *Server) serve(l net.Listener) error {
 	if err := s.http.Serve(l); !errors.Is(err, nethttp.ErrServerClosed) {
 		return fmt.Errorf("http: serve on %s: %w", l.Addr(), err)
 	}
@@ -153,6 +156,9 @@ func (h *handler) observe(w *response, r *nethttp.Request, start time.Time) {
 	duration := time.Since(start)
 	h.metrics.inFlight.Dec()
 	h.metrics.observe(w, r, duration)
+	if w.slowClient {
+		h.node.CountSlowClient()
+	}
 	if !h.log.Enabled(r.Context(), slog.LevelDebug) {
 		return
 	}
@@ -186,7 +192,7 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	h.writeError(w, r, fault.Unknown(fmt.Errorf("panic: %v", cause)))
 }
 
-// serveRoute returns a handler that authenticates and checks a request, calls the handler of the route, and writes its error.
+// serveRoute returns a handler that authenticates, checks and admits a request, calls the handler of the route, and writes its error.
 func (h *handler) serveRoute(rt route) nethttp.Handler {
 	return nethttp.HandlerFunc(func(rw nethttp.ResponseWriter, r *nethttp.Request) {
 		w := rw.(*response) // from ServeHTTP
@@ -197,6 +203,10 @@ func (h *handler) serveRoute(rt route) nethttp.Handler {
 		}
 		if err == nil {
 			err = h.checkRequest(w, r, rt.maxBody)
+		}
+		if err == nil && !isOpen(rt.name) {
+			err = h.admit(w, r, rt)
+			defer w.caller.Release()
 		}
 		if err == nil {
 			err = rt.handle(w, r)

@@ -42,22 +42,24 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if r.Method == nethttp.MethodHead {
 		return nil
 	}
-	if _, err := backup.WriteTo(longResponse{w}); err != nil {
+	if _, err := backup.WriteTo(&longResponse{w: w}); err != nil {
 		panic(nethttp.ErrAbortHandler) // Closing the connection tells the client that the snapshot is incomplete.
 	}
 	return nil
 }
 
-// longResponse writes a large body in small pieces, each with a deadline of its own. So a client with a slow connection can
-// receive it as long as the connection makes progress.
-type longResponse struct{ w *response }
+// longResponse writes a large body in pieces, each with a deadline of its own. So a client with a slow connection can receive it.
+type longResponse struct {
+	w          *response
+	pieceStart int64
+}
 
-// pieceSize divided by responseTimeout is the slowest connection that can receive a snapshot: about 2 KiB/s.
-const pieceSize = 32 << 10
-
-func (l longResponse) Write(b []byte) (written int, err error) {
+func (l *longResponse) Write(b []byte) (written int, err error) {
 	for piece := range slices.Chunk(b, pieceSize) {
-		l.w.renewDeadline()
+		if l.w.bytes+int64(len(piece)) > l.pieceStart+pieceSize {
+			l.pieceStart = l.w.bytes
+			l.w.renewDeadline()
+		}
 		n, err := l.w.Write(piece)
 		written += n
 		if err != nil {
@@ -80,6 +82,7 @@ func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
 	defer h.node.OnShutdown(body.interrupt)()
 	restored, err := h.node.Restore(r.Context(), w.caller, tokens, body)
 	if err != nil {
+		w.slowClient = errors.Is(body.err, fault.ErrTimeout)
 		return err
 	}
 	w.setIndex(restored.Index)
@@ -96,12 +99,13 @@ func (p *params) tokenChoice() fsm.TokenChoice {
 	return choice
 }
 
-// upload reads a large body. It times out if the client sends nothing for [requestTimeout], and ends when the server stops.
+// upload reads a large body. It times out if the client takes longer than [requestTimeout] for a piece, and ends when the server stops.
 type upload struct {
 	control    *nethttp.ResponseController
 	body       io.Reader
 	isStopping func() bool
 	bytes      int64
+	nextPiece  int64 // where it begins
 
 	mu  sync.Mutex
 	err error // of the last Read
@@ -127,7 +131,8 @@ func (u *upload) extendDeadline() error {
 	if u.err == nil && u.isStopping() {
 		u.err = node.ErrShuttingDown
 	}
-	if u.err == nil {
+	if u.err == nil && u.bytes >= u.nextPiece {
+		u.nextPiece = u.bytes + pieceSize
 		_ = u.control.SetReadDeadline(time.Now().Add(requestTimeout)) // Writers in tests have no deadline.
 	}
 	return u.err
@@ -152,7 +157,8 @@ func (u *upload) explain(err error) error {
 	case u.isStopping():
 		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w: no more data arrived after %d bytes of the body; nothing was changed", fault.ErrTimeout, u.bytes)
+		return fmt.Errorf("%w: limit slow_client: less than %d KiB arrived within %s, after %d bytes of the body; nothing was changed",
+			fault.ErrTimeout, pieceSize>>10, requestTimeout, u.bytes)
 	default:
 		return invalid("body", "ended after %d bytes: %v; nothing was changed", u.bytes, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -69,7 +70,7 @@ func (n *network) registerMany() {
 	}
 }
 
-// download reads a snapshot in pieces of 64 KiB, with a pause before each.
+// download reads a snapshot with a pause before each piece.
 func (n *network) download(pause time.Duration) ([]byte, error) {
 	n.Helper()
 	response, err := n.client.Get("http://node.example" + api.PathSnapshot)
@@ -80,7 +81,7 @@ func (n *network) download(pause time.Duration) ([]byte, error) {
 	var body bytes.Buffer
 	for {
 		time.Sleep(pause)
-		_, err := io.CopyN(&body, response.Body, 64<<10)
+		_, err := io.CopyN(&body, response.Body, pieceSize/2)
 		if errors.Is(err, io.EOF) {
 			return body.Bytes(), nil
 		}
@@ -93,7 +94,7 @@ func (n *network) download(pause time.Duration) ([]byte, error) {
 func TestSlowDownloadSucceeds(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.registerMany()
-		snapshot, err := n.download(responseTimeout - time.Second)
+		snapshot, err := n.download(responseTimeout/2 - time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,17 +226,37 @@ func TestSlowUploadAndRestoreSucceed(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			return nil
 		}
-		n.upload(math.MaxInt, requestTimeout-time.Second).wantStatus(200).wantHeader(api.HeaderIndex, "2")
+		n.upload(math.MaxInt, 10*time.Millisecond).wantStatus(200).wantHeader(api.HeaderIndex, "2")
 	})
 }
 
-func TestStalledUploadTimesOut(t *testing.T) {
+func TestUploadOfSingleBytesTimesOut(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		start := time.Now()
-		n.upload(3, requestTimeout-time.Second).wantFailedWrite(api.CodeTimeout, api.NotApplied, "after 3 bytes")
-		if took := time.Since(start); took > 4*requestTimeout {
-			t.Errorf("took %s; want at most %s", took, 4*requestTimeout)
+		n.upload(2, 10*time.Second).wantFailedWrite(api.CodeTimeout, api.NotApplied, "after 1 bytes")
+		if took := time.Since(start); took > requestTimeout+time.Second {
+			t.Errorf("took %s; want %s", took, requestTimeout)
 		}
+		n.wantRefusals("slow_client", 1)
+		time.Sleep(time.Minute) // until the client has given up
+	})
+}
+
+func TestLongUploadSucceeds(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		n.registerMany()
+		snapshot := n.snapshot()
+		if len(snapshot) <= pieceSize {
+			t.Fatalf("the snapshot has %d bytes; want several pieces", len(snapshot))
+		}
+		conn := n.dial(fmt.Sprintf(uploadHeader, len(snapshot)))
+		for piece := range slices.Chunk([]byte(snapshot), pieceSize) {
+			time.Sleep(requestTimeout - time.Second)
+			if _, err := conn.Write(piece); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n.readResponse(conn).wantStatus(200)
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 
 // ServeTLS is like [Server.Serve] for HTTPS.
 func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
-	return s.Serve(tls.NewListener(batchingListener{l}, config))
+	return s.serve(tls.NewListener(batchingListener{s.handler.node.LimitConnections(l)}, config))
 }
 
 type batchingListener struct{ net.Listener }

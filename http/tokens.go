@@ -37,7 +37,7 @@ func loggedPath(r *nethttp.Request) string {
 // createToken creates a token, and answers with its secret.
 func (h *handler) createToken(w *response, r *nethttp.Request) error {
 	var body api.CreateTokenRequest
-	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), decodeBody(r, &body)); err != nil {
+	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), h.decodeBody(w, r, &body)); err != nil {
 		return err
 	}
 	created, err := h.node.CreateToken(r.Context(), w.caller, body)

@@ -1,8 +1,11 @@
 package http
 
 import (
+	"errors"
 	"mime"
 	nethttp "net/http"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,10 +17,10 @@ import (
 	"github.com/musterhq/muster/node/watch"
 )
 
-func parseWatchRequest(r *nethttp.Request) (node.WatchRequest, error) {
+func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.WatchRequest, error) {
 	p := newParams(r)
 	req := node.WatchRequest{
-		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.list(api.ParamService), Query: p.query()},
+		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.list(api.ParamService), Query: h.query(w, r, p)},
 		Consistency: p.minIndex(),
 		Transitions: p.flag(api.ParamTransitions),
 		Program:     p.name(api.ParamCaller),
@@ -75,7 +78,7 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 
 // watch streams the selected services and their changes until the client closes the connection or the node ends the watch.
 func (h *handler) watch(w *response, r *nethttp.Request) error {
-	req, err := parseWatchRequest(r)
+	req, err := h.parseWatchRequest(w, r)
 	if err != nil {
 		return err
 	}
@@ -99,11 +102,12 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	h.metrics.streams.Inc()
 	defer h.metrics.streams.Dec()
 
-	// A slow client does not delay others, so there is no write deadline until the server stops or the token is revoked.
-	// Writers in tests have no deadline.
+	// A deadline ends the watch when the client does not read, the server stops or the token is revoked. Writers in tests have none.
 	s := &stream{w: w, control: nethttp.NewResponseController(w), format: format, metrics: h.metrics}
 	_ = s.control.SetWriteDeadline(time.Time{})
 	interrupt := func() { _ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay)) }
+	s.stalled = time.AfterFunc(eventTimeout, interrupt)
+	s.stalled.Stop()
 	defer h.node.OnShutdown(interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { interrupt() })()
 	_ = opened.Run(r.Context(), s.send) // The client resumes after the end of a stream, whatever the reason was.
@@ -117,21 +121,33 @@ type stream struct {
 	format  string // the content type
 	metrics *metrics
 	buffer  []byte
+	stalled *time.Timer // runs while a piece is being sent
 }
 
 // send implements [node.Send].
 func (s *stream) send(events ...watch.Event) error {
+	s.stalled.Reset(eventTimeout)
+	defer s.stalled.Stop()
+	nextPiece := s.w.bytes + pieceSize
 	for _, e := range events {
 		var end string
 		s.buffer, end = appendEventHeader(s.buffer[:0], s.format, e)
 		for _, part := range [][]byte{s.buffer, e.Data, []byte(end)} {
-			if _, err := s.w.Write(part); err != nil {
-				return err
+			for piece := range slices.Chunk(part, pieceSize) {
+				if _, err := s.w.Write(piece); err != nil {
+					return err
+				}
+				if s.w.bytes >= nextPiece {
+					s.stalled.Reset(eventTimeout)
+					nextPiece = s.w.bytes + pieceSize
+				}
 			}
 		}
 		s.metrics.events.WithLabelValues(string(e.Kind)).Inc()
 	}
-	return s.control.Flush()
+	err := s.control.Flush()
+	s.w.slowClient = errors.Is(err, os.ErrDeadlineExceeded)
+	return err
 }
 
 // appendEventHeader appends what precedes the data of an event, and returns what follows it. The data itself is shared by
@@ -154,7 +170,7 @@ func appendEventHeader(b []byte, format string, e watch.Event) (_ []byte, end st
 // acknowledge records what the client of a watch has applied.
 func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
 	var body api.AckRequest
-	if err := decodeBody(r, &body); err != nil {
+	if err := h.decodeBody(w, r, &body); err != nil {
 		return err
 	}
 	if body.Index == nil {

@@ -420,7 +420,7 @@ func TestSlowWatchDoesNotDelayOthers(t *testing.T) {
 		defer fast.close()
 		slow.want("snapshot 1")
 		fast.want("snapshot 1")
-		for i := range 3_000 {
+		for i := range 600 {
 			id := fmt.Sprintf("p%d", 1+i%100)
 			n.register("payments", id)
 			if i%3 == 0 {
@@ -433,7 +433,7 @@ func TestSlowWatchDoesNotDelayOthers(t *testing.T) {
 			if took := time.Since(start); took > updateInterval {
 				t.Fatalf("the fast client waited %s; want at most %s", took, updateInterval)
 			}
-			time.Sleep(time.Second)
+			time.Sleep(updateInterval)
 		}
 		events := 0
 		for ; slow.id < fast.id; events++ {
@@ -606,13 +606,18 @@ func TestWatchEndsIfOnlyOtherNodesReceiveWrites(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		c := n.watch("service=payments")
 		defer c.close()
+		ended := make(chan error)
+		go func() {
+			_, err := io.Copy(io.Discard, c.response.Body)
+			ended <- err
+		}()
 		time.Sleep(time.Minute)
 		n.node.set(func() { n.node.cutOff = fmt.Errorf("%w: no leader", fault.ErrNoLeader) })
 		time.Sleep(time.Minute)
-		synctest.Wait()
+		n.wantMetrics(map[string]string{"muster_watch_streams": "1"})
 		start := time.Now()
 		n.node.set(func() { n.node.cutOff = fmt.Errorf("%w: this node can't reach the leader", fault.ErrNotReady) })
-		if _, err := io.Copy(io.Discard, c.response.Body); err != nil {
+		if err := <-ended; err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(start); took > bookmarkInterval/2 {

@@ -52,7 +52,7 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 		return err
 	}
 	var instance registry.Instance
-	if err := decodeBody(r, &instance); err != nil {
+	if err := h.decodeBody(w, r, &instance); err != nil {
 		return err
 	}
 	if err := cmp.Or(setFromPath("service", &instance.Service, service), setFromPath("id", &instance.ID, id)); err != nil {
@@ -109,7 +109,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 // reportHealth sets the status that a client reports for an instance or one of its checks.
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 	var body api.HealthReport
-	service, id, err := decodeUpdate(r, &body)
+	service, id, err := h.decodeUpdate(w, r, &body)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func reportOperation(service, id string, body api.HealthReport) operation.Report
 // setMaintenance starts or ends the maintenance of an instance.
 func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
 	var body api.MaintenanceRequest
-	service, id, err := decodeUpdate(r, &body)
+	service, id, err := h.decodeUpdate(w, r, &body)
 	if err != nil {
 		return err
 	}
@@ -138,14 +138,14 @@ func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
 }
 
 // decodeUpdate decodes a request that changes the instance in the path.
-func decodeUpdate(r *nethttp.Request, body any) (service, id string, err error) {
+func (h *handler) decodeUpdate(w *response, r *nethttp.Request, body any) (service, id string, err error) {
 	if service, id, err = pathInstance(r); err != nil {
 		return "", "", err
 	}
 	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return "", "", err
 	}
-	return service, id, decodeBody(r, body)
+	return service, id, h.decodeBody(w, r, body)
 }
 
 // update commits an operation and returns the changed instance.
@@ -164,7 +164,7 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 	if err := cmp.Or(p.err(), refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
 		return err
 	}
-	ops, err := decodeBatch(r, again)
+	ops, err := h.decodeBatch(w, r, again)
 	if err != nil {
 		return err
 	}
@@ -187,9 +187,9 @@ func (h *handler) batch(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, api.BatchResponse{Index: written.Index, Results: results})
 }
 
-func decodeBatch(r *nethttp.Request, again bool) ([]operation.Operation, error) {
+func (h *handler) decodeBatch(w *response, r *nethttp.Request, again bool) ([]operation.Operation, error) {
 	var body api.BatchRequest
-	if err := decodeBody(r, &body); err != nil {
+	if err := h.decodeBody(w, r, &body); err != nil {
 		return nil, err
 	}
 	ops := make([]operation.Operation, len(body.Operations))
@@ -252,7 +252,7 @@ func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
 		RegistrationID string `json:"registration_id"`
 	}
 	if r.ContentLength != 0 {
-		if err := decodeBody(r, &body); err != nil {
+		if err := h.decodeBody(w, r, &body); err != nil {
 			return err
 		}
 	}
@@ -266,7 +266,7 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 		return err
 	}
 	var body api.HeartbeatRequest
-	if err := decodeBody(r, &body); err != nil {
+	if err := h.decodeBody(w, r, &body); err != nil {
 		return err
 	}
 	result, err := h.node.Heartbeat(r.Context(), w.caller, body)

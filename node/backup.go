@@ -34,6 +34,9 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 	if err != nil {
 		return fsm.Backup{}, view.Age, err
 	}
+	if err := caller.Hold(nil, view.state.Size()); err != nil { // A backup keeps its state in memory until it is sent.
+		return fsm.Backup{}, view.Age, err
+	}
 	backup, err := n.machine.Backup()
 	return backup, view.Age, err
 }
@@ -64,7 +67,7 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 	log.Info("restoring a snapshot", "by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
-	restored, err := fsm.Restore(ctx, n.log.Propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
+	restored, err := fsm.Restore(ctx, n.propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
 	if err != nil {
 		log.Warn("the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node/quota"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -28,6 +29,10 @@ type Caller struct {
 
 	operator string                // the name in the certificate
 	chains   [][]*x509.Certificate // of an operator
+
+	memory     *quota.Claim // nil until [Node.Admit]
+	bodyBytes  int          // the memory of the decoded request
+	heartbeats bool
 }
 
 // Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.

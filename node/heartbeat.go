@@ -68,14 +68,18 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 	return nil
 }
 
-func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
+func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartbeat) (response api.HeartbeatResponse, err error) {
 	if err := n.usable(); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	return n.heartbeats.Send(ctx, heartbeats)
+	err = n.limits.heartbeats.Do(ctx, caller.account(), len(heartbeats), maxHeartbeatQueueTime, func() (err error) {
+		response, err = n.heartbeats.Send(ctx, heartbeats)
+		return err
+	})
+	return response, err
 }
 
 func validateHeartbeats(r api.HeartbeatRequest) error {

@@ -66,9 +66,10 @@ func (n *Node) waitForChange(ctx context.Context, p Poll) error {
 			return serviceChanged(n.state(), p.Service, p.After)
 		})
 	case p.Transitions != nil:
+		q := *p.Transitions
+		q.UpTo, q.Limit = p.After, 1
 		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool {
-			q := *p.Transitions
-			q.After, q.UpTo, q.Limit = p.After, n.Applied(), 1
+			q.After, q.UpTo = q.UpTo, n.Applied() // Each transition is read once.
 			return len(n.machine.Transitions(q).Transitions) > 0
 		})
 	default:

@@ -9,9 +9,14 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// Metrics returns the metrics of the state, the heartbeats and the leases.
+// Metrics returns the metrics of the limits, the state, the heartbeats and the leases.
 func (n *Node) Metrics() []prometheus.Collector {
-	return []prometheus.Collector{
+	return append(n.limits.metrics(),
+		metric.Refusals("state", n.machine.CapacityRefusals),
+		metric.Gauge("muster_registry_bytes", "Estimated memory of the instances and services.", nil,
+			func() float64 { return float64(n.state().Size()) }),
+		metric.Gauge("muster_registry_capacity_bytes", "Size at which the registry is full while this node is the leader.", nil,
+			func() float64 { return float64(n.config.Memory.State()) }),
 		metric.Gauge("muster_registry_instances", "Registered instances with any status.", nil,
 			func() float64 { return float64(n.state().Len()) }),
 		metric.Gauge("muster_registry_services", "Services with at least one instance.", nil,
@@ -36,7 +41,7 @@ func (n *Node) Metrics() []prometheus.Collector {
 			func() uint64 { return n.leases.Stats().Deregistered }),
 		n.leaseGauge("running", func(s *catalog.Service) int { return s.Leases() - s.Expired() }),
 		n.leaseGauge("expired", (*catalog.Service).Expired),
-	}
+	)
 }
 
 // leaseGauge counts the running or the expired leases when the metrics are read.

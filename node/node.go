@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
@@ -38,6 +39,12 @@ type Config struct {
 	// SaveUpload keeps a copy of an uploaded snapshot until the copy is closed; see [Node.Restore].
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 
+	// Memory is the memory limit, of which the state and the clients get shares.
+	Memory budget.Memory
+
+	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
+	MaxConnections int
+
 	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
 	AllowStaleStart bool
 
@@ -61,6 +68,7 @@ type Node struct {
 	drainer    *drain.Drainer
 	traffic    *traffic.Monitor
 	calls      nodeCalls
+	limits     *limits
 
 	revocations *revocations
 	catchUps    singleflight.Group // see [Node.catchUp]
@@ -77,6 +85,8 @@ type Node struct {
 func New(c Config) *Node {
 	n := &Node{config: c, machine: c.Machine, log: c.Log, peers: c.Peers}
 	n.shutdown, n.beginShutdown = context.WithCancel(context.Background())
+	n.limits = newLimits(n)
+	c.Machine.SetCapacity(c.Memory.State())
 
 	lessor, cluster := lease.NewLessor(c.Name), leaseCluster{c.Log, c.Peers, n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)

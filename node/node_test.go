@@ -62,12 +62,12 @@ func TestReadsOfAFollowerThatIsBehind(t *testing.T) {
 			c.follower.Pause()
 			write(t, c.follower, 0, registration("a"))
 			time.Sleep(time.Second)
-			if view := read(t, c.follower, node.Consistency{}); len(view.Summaries(registry.Query{})) != 0 || view.Age != time.Second {
-				t.Errorf("a local read has %d services and the age %s, want 0 and 1s", len(view.Summaries(registry.Query{})), view.Age)
+			if view := read(t, c.follower, node.Consistency{}); len(slices.Collect(view.Services())) != 0 || view.Age != time.Second {
+				t.Errorf("a local read has %d services and the age %s, want 0 and 1s", len(slices.Collect(view.Services())), view.Age)
 			}
 			time.AfterFunc(time.Second, c.follower.Resume)
-			if view := read(t, c.follower, consistency); len(view.Summaries(registry.Query{})) != 1 {
-				t.Errorf("a read with %+v has %d services, want 1", consistency, len(view.Summaries(registry.Query{})))
+			if view := read(t, c.follower, consistency); len(slices.Collect(view.Services())) != 1 {
+				t.Errorf("a read with %+v has %d services, want 1", consistency, len(slices.Collect(view.Services())))
 			}
 		})
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"iter"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -39,6 +41,32 @@ func (v View) Service(name string) (*catalog.Service, error) {
 	return service, nil
 }
 
+// Discover returns the instances of a service that match a query, as a line of JSON in the form of [api.DiscoverResponse]. The
+// caller holds the bytes until its request ends, and must not change them.
+func (v View) Discover(ctx context.Context, name string, query registry.Query) ([]byte, error) {
+	service, err := v.Service(name)
+	if err != nil {
+		return nil, err
+	}
+	encode := func() (answer *catalog.Encoding, err error) {
+		err = v.node.Compute(ctx, v.caller, func(ctx context.Context) (err error) {
+			answer, err = watch.Discover(ctx, service, query)
+			return err
+		})
+		return answer, err
+	}
+	var answer *catalog.Encoding
+	if query.IsZero() {
+		answer, err = service.Encoded(encode) // Most discoveries find it, and need no turn.
+	} else {
+		answer, err = encode()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return answer.Data, v.caller.Hold(answer, len(answer.Data))
+}
+
 // Instance returns an instance in any status, or [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
 func (v View) Instance(service, id string) (*registry.Instance, error) {
 	if err := v.authorize(service); err != nil {
@@ -62,29 +90,32 @@ func (v View) mayRead(service string) bool    { return v.node.allows(v.caller, a
 func (v View) authorize(service string) error { return v.node.authorize(v.caller, auth.Read, service) }
 
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not
-// change the tags and zones in the result.
-func (v View) Summaries(query registry.Query) []api.ServiceSummary {
+// change the tags and zones in the result. Call it within [Node.Compute].
+func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.ServiceSummary, error) {
 	query.Status = "" // The status does not count as a condition.
 	unfiltered := query.IsZero()
 	query.Status = registry.StatusAny
 	summaries := []api.ServiceSummary{}
 	for s := range v.Services() {
-		var summary api.ServiceSummary
 		if unfiltered {
-			summary = catalog.Summary(s, func(s *catalog.Service) api.ServiceSummary { return summarize(s, query) })
-		} else {
-			summary = summarize(s, query)
+			summaries = append(summaries, catalog.Summary(s, func(s *catalog.Service) api.ServiceSummary {
+				return summarize(s, slices.Collect(s.Instances()))
+			}))
+			continue
 		}
-		if summary.Instances > 0 {
-			summaries = append(summaries, summary)
+		instances, err := s.Select(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		if len(instances) > 0 {
+			summaries = append(summaries, summarize(s, instances))
 		}
 	}
-	return summaries
+	return summaries, nil
 }
 
-// summarize counts the instances of a service that match a query.
-func summarize(s *catalog.Service, query registry.Query) api.ServiceSummary {
-	instances := s.Select(query)
+// summarize counts instances of a service.
+func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
 	summary := api.ServiceSummary{
 		Name: s.Name(), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),

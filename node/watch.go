@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/quota"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -36,6 +37,10 @@ const (
 	// updateInterval and updateBurst limit how often a watch sends changes. Changes in between are sent together.
 	updateInterval = 20 * time.Millisecond
 	updateBurst    = 10
+
+	// A watch needs memory for each service that it names, and more if it acknowledges.
+	watchedServiceBytes = 96
+	ackServiceBytes     = 256
 )
 
 // WatchRequest is what a caller wants to watch.
@@ -69,6 +74,18 @@ func (r WatchRequest) validate() error {
 	return nil
 }
 
+// size returns the estimated memory of the watch in bytes.
+func (r WatchRequest) size() int {
+	bytes := watchedServiceBytes * len(r.Services)
+	if r.Ack != "" {
+		bytes += ackServiceBytes * len(r.Services)
+	}
+	if r.Query.Filter != nil {
+		bytes += r.Query.Filter.Size()
+	}
+	return bytes
+}
+
 // Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the latest state with what the
 // caller has. It must not be used concurrently.
 type Watch struct {
@@ -78,6 +95,7 @@ type Watch struct {
 	node    *Node
 	caller  Caller
 	request WatchRequest
+	memory  quota.Claim // of the watch itself; the caller holds only the events that are being sent
 	changes *catalog.Subscription
 	cursor  *watch.Cursor
 	ack     *drain.Watch // nil if the watch does not acknowledge
@@ -103,12 +121,19 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		return nil, err
 	}
 	r.Services, r.Visible = slices.Sorted(slices.Values(r.Services)), n.readable(caller)
+	r.Hold = func(e *catalog.Encoding) error { return caller.Hold(e, len(e.Data)) }
 	w := &Watch{Index: view.Index(), Age: view.Age, node: n, caller: caller, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
 	if r.Resume {
 		w.cursor = watch.Resume(r.Selection, r.Index)
 	}
+	w.memory = n.limits.watches.Claim(caller.account())
+	if err := w.memory.Add(caller.bodyBytes + r.size()); err != nil {
+		return nil, err
+	}
+	caller.Release()
 	if r.Ack != "" {
 		if w.ack, err = n.watchers.Add(caller.owner(), r.Ack, r.Services...); err != nil {
+			w.memory.Release()
 			return nil, err
 		}
 	}
@@ -140,9 +165,12 @@ func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
 func (w *Watch) Close() {
 	w.unlist()
 	w.changes.Close()
-	if w.ack != nil {
-		w.ack.Close()
+	if w.ack != nil && w.ack.Close() {
+		time.AfterFunc(drain.Retention, new(w.memory).Release) // of a copy, so that the rest of the watch can be collected
+	} else {
+		w.memory.Release()
 	}
+	w.memory = quota.Claim{}
 }
 
 // Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells the caller
@@ -167,7 +195,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 	}
 	limiter := rate.NewLimiter(rate.Every(updateInterval), updateBurst)
 	for ticks, bookmark := 0, false; ; {
-		if err := w.sendState(send, bookmark); err != nil {
+		if err := w.sendState(ctx, send, bookmark); err != nil {
 			return err
 		}
 		bookmark = false
@@ -211,22 +239,16 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 }
 
 // sendState sends what has changed up to the latest state, and a bookmark if requested.
-func (w *Watch) sendState(send Send, bookmark bool) error {
-	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
-	state := w.node.state()
-	if err := w.node.checkCredentials(w.caller); err != nil {
+func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
+	defer w.caller.Release()
+	var events []watch.Event
+	// A watch has no queue, so it can wait for its turn as long as that takes.
+	err := w.node.compute(ctx, w.caller, 0, func() (err error) {
+		events, err = w.nextEvents(ctx, bookmark)
 		return err
-	}
-	position, synced := w.cursor.Position(), w.cursor.Synced()
-	events := w.cursor.Advance(state, age)
-	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
-		events = append(events, w.cursor.Bookmark(state.Index(), age))
-	}
-	if w.request.Transitions && synced && position < state.Index() {
-		events = w.addTransitions(events, position, state.Index())
-	}
-	if len(events) == 0 {
-		return nil
+	})
+	if err != nil || len(events) == 0 {
+		return err
 	}
 	if w.ack != nil {
 		w.ack.Sent(events[len(events)-1].ID)
@@ -234,14 +256,42 @@ func (w *Watch) sendState(send Send, bookmark bool) error {
 	return send(events...)
 }
 
+func (w *Watch) nextEvents(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
+	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
+	state := w.node.state()
+	if err := w.node.checkCredentials(w.caller); err != nil {
+		return nil, err
+	}
+	position, synced := w.cursor.Position(), w.cursor.Synced()
+	advance := func(ctx context.Context) (err error) {
+		events, err = w.cursor.Advance(ctx, state, age)
+		return err
+	}
+	if w.request.Query.Filter == nil {
+		err = advance(ctx) // A timer for each event of each watch would cost too much.
+	} else {
+		err = w.node.limitFilterTime(ctx, advance)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
+		events = append(events, w.cursor.Bookmark(state.Index(), age))
+	}
+	if w.request.Transitions && synced && position < state.Index() {
+		return w.addTransitions(events, position, state.Index())
+	}
+	return events, nil
+}
+
 // addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
 // that resumes with the id has the transitions too.
-func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch.Event {
+func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
 	list := w.node.machine.Transitions(history.Query{
 		Services: w.request.Services, Visible: w.request.Visible, After: after, UpTo: upTo, Limit: defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {
-		return events
+		return events, nil
 	}
 	body := api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More}
 	e := watch.NewEvent(api.EventTransitions, body)
@@ -249,7 +299,7 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) []watch
 		e.Last, e.ID = true, upTo
 	}
 	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
-	return slices.Insert(events, max(firstID, 0), e)
+	return slices.Insert(events, max(firstID, 0), e), w.caller.Hold(nil, len(e.Data))
 }
 
 // Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error

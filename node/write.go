@@ -59,7 +59,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return WriteResult{}, err
 	}
-	committed, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, write) })
+	committed, err := n.commit(ctx, caller, write)
 	if err != nil {
 		return WriteResult{}, err
 	}
@@ -75,6 +75,37 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
 	}
 	return result, nil
+}
+
+// operationBytes is the memory of an operation in progress, without its texts.
+const operationBytes = 1 << 10
+
+// commit waits for the caller's turn in the queue of the log, and proposes a write. The memory for the result is taken before, because
+// a write can't be refused afterwards.
+func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
+	state, bytes := n.state(), 0
+	for _, op := range write.Operations { // A small operation on a large instance has a large result.
+		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
+	}
+	if err := caller.Hold(nil, bytes); err != nil {
+		return result, err
+	}
+	err = n.limits.writes.Do(ctx, caller.account(), caller.bodyBytes+bytes, maxQueueTime, func() (err error) {
+		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, write) })
+		return err
+	})
+	return result, err
+}
+
+// propose commits an operation that may make the state larger. The leader checks the capacity for the operations of other nodes in
+// [fsm.Machine.CheckCommand], and for its own here.
+func (n *Node) propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+	if n.log.ReadyTerm() != 0 {
+		if err := n.machine.CheckCapacity(op); err != nil {
+			return fsm.Result{}, err
+		}
+	}
+	return n.log.Propose(ctx, op)
 }
 
 // authorizeWrite checks the rights for each operation.

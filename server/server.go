@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/singleflight"
+	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
@@ -96,11 +98,9 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if s.disk, err = diskspace.NewMonitor(s.config.DataDir, s.config.DiskReserve, s.config.Logger); err != nil {
 		return err
 	}
-	listener, err := sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr)
-	if err != nil {
+	if s.listener, err = sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr); err != nil {
 		return fmt.Errorf("open the HTTP port: %w", err)
 	}
-	s.listener = newLimitedListener(listener, s.config.Logger)
 
 	// The state.
 	checkpoint, state, err := openCheckpoint(s.config)
@@ -125,7 +125,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.node = node.New(node.Config{
 		Name: s.config.ID, Version: s.config.Version, Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
 		Access: s.access(), Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart,
-		Logger: s.config.Logger,
+		Memory: s.config.MemoryLimit, MaxConnections: maxConnections(), Logger: s.config.Logger,
 	})
 	s.createEvaluator()
 	if err := s.registerMetrics(); err != nil {
@@ -149,6 +149,14 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
 	)
 	return nil
+}
+
+// maxConnections leaves a quarter of the files that the process may open for everything but the API. A node that has used up its
+// files can't connect to other nodes, and the cluster can't elect a leader.
+func maxConnections() int {
+	files := unix.Rlimit{Cur: unix.RLIM_INFINITY}
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // can't fail with these arguments
+	return int(min(files.Cur, math.MaxInt32) / 4 * 3)
 }
 
 // Close hands leadership over, answers the requests that are running, leaves the cluster and writes the state. The context

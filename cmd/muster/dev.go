@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/demo"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -41,6 +42,8 @@ type devCommand struct {
 	log      logFlags
 
 	tls devTLSDir // "" unless secure is set
+
+	memory budget.Memory // of each node
 }
 
 func (p *program) dev() *cobra.Command {
@@ -104,7 +107,9 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 		}
 	}
 	log := d.log.newLogger(p.stderr)
-	defer limitMemory(log).start()()
+	memory := limitMemory(log)
+	defer memory.start()()
+	d.memory = budget.Memory(memory.limit) / budget.Memory(d.nodes)
 	start := time.Now()
 	nodes, err := p.startDevNodes(ctx, d, dir, log)
 	if err == nil {
@@ -191,6 +196,7 @@ func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			Join:            join,
 			BootstrapExpect: d.nodes,
 			RaftMultiplier:  1,
+			MemoryLimit:     d.memory,
 			Datacenter:      "dc1",
 			Version:         currentBuild().Version,
 			Logger:          log.With("node", nodeName(i)),

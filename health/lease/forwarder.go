@@ -27,9 +27,6 @@ const (
 	// maxRequests limits the requests to the leader at the same time. While it does not answer, heartbeats wait on this node.
 	maxRequests = 8
 
-	// maxWaiting limits the heartbeats that wait on this node.
-	maxWaiting = 262_144
-
 	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the connection
 	// when they give up, and thousands of new connections at once can cost the nodes their leader again.
 	forwardTimeout = 2 * time.Second
@@ -77,7 +74,6 @@ type Forwarder struct {
 
 	submitted chan *submission
 	stopped   chan struct{}
-	waiting   atomic.Int64
 
 	received, requests atomic.Uint64
 }
@@ -107,15 +103,10 @@ func (f *Forwarder) Received() uint64 { return f.received.Load() }
 func (f *Forwarder) Requests() uint64 { return f.requests.Load() }
 
 // Send sends heartbeats to the leader and returns its answer to all of them. The error is [fault.ErrNoLeader] if that takes
-// longer than 2 s, or [fault.ErrOverloaded] if too many heartbeats wait on this node. After an error some leases may have
-// been renewed. It is safe to send a heartbeat again.
+// longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The caller limits how
+// many heartbeats wait.
 func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
-	count := int64(len(heartbeats))
-	defer f.waiting.Add(-count)
-	if waiting := f.waiting.Add(count); waiting > maxWaiting {
-		return api.HeartbeatResponse{}, fmt.Errorf("%w: %d heartbeats wait on this node", fault.ErrOverloaded, waiting-count)
-	}
-	f.received.Add(uint64(count))
+	f.received.Add(uint64(len(heartbeats)))
 	ctx, cancel := context.WithTimeoutCause(ctx, forwardTimeout, errTimeout)
 	defer cancel()
 

@@ -114,24 +114,6 @@ func TestSendReturnsWhenTheClientGivesUp(t *testing.T) {
 	})
 }
 
-func TestTooManyWaitingHeartbeatsAreRejected(t *testing.T) {
-	testWithCluster(t, func(t *testing.T, c *testCluster) {
-		c.elect("")
-		f := c.nodes["n2"].forwarder
-		heartbeats := make([]api.Heartbeat, maxWaiting)
-		var waiting sync.WaitGroup
-		waiting.Go(func() { _, _ = f.Send(t.Context(), heartbeats) })
-		synctest.Wait()
-		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrOverloaded) {
-			t.Errorf("the error is %v; want ErrOverloaded", err)
-		}
-		waiting.Wait()
-		if _, err := f.Send(t.Context(), heartbeatsFor("a")); !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("the error after the others have failed is %v; want ErrNoLeader", err)
-		}
-	})
-}
-
 func TestStoppedForwarderRejectsHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := NewForwarder(&testNode{testCluster: &testCluster{}}, "n1")

@@ -10,3 +10,19 @@ func (m Memory) share(divisor uint64) int { return int(min(cmp.Or(uint64(m), 1<<
 
 // PeerCalls returns the bytes for unfinished calls from other nodes.
 func (m Memory) PeerCalls() int { return m.share(8) }
+
+// State returns how large the registry may become, as the catalog estimates its size.
+func (m Memory) State() int { return m.share(4) }
+
+// Requests returns the bytes for requests in progress and unread answers. Clients need no more than a few answers of the size of the
+// state, however large the machine is.
+func (m Memory) Requests(state int) int { return min(m.share(4), 192<<20+2*state) }
+
+// Watches returns the bytes for the names and filters of open watches.
+func (m Memory) Watches() int { return min(m.share(8), 1<<30) }
+
+// Encoding returns the bytes for the temporary buffers of the answers that are being built.
+func (m Memory) Encoding() int { return m.share(2) }
+
+// Connections returns how many connections of clients may be open. Each takes about 20 KiB, and twice that with TLS.
+func (m Memory) Connections() int { return m.share(64 << 10) }

@@ -25,9 +25,6 @@ const (
 	// NodePrefix marks the names of nodes in [api.DrainResult]. No watch may have such a name.
 	NodePrefix = "node:"
 
-	// maxEntries limits the memory. A watch takes one entry for each of its services until it is forgotten.
-	maxEntries = 1 << 18
-
 	// cleanInterval is how often expired entries are removed.
 	cleanInterval = time.Second
 
@@ -47,7 +44,6 @@ type Watchers struct {
 	mu       sync.Mutex
 	watches  map[string]*Watch          // open watches by ID
 	services map[string]*serviceWatches // by service, or allServices
-	entries  int                        // in all services
 	cleaned  time.Time
 }
 
@@ -84,7 +80,7 @@ func NewWatchers(started time.Time) *Watchers {
 
 // Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
 // before reading the first state for the client, so that no drain misses the watch. The error is a [registry.InvalidError]
-// for a bad name, or [fault.ErrOverloaded]. Only the owner can acknowledge or remove the watch; it is "" in an open cluster.
+// for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an open cluster.
 func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
@@ -101,11 +97,6 @@ func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) 
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.clean()
-	if ws.entries+len(services) > maxEntries {
-		return nil, fmt.Errorf("%w: this node has too many acknowledging watches, including those that were lost in the last %s",
-			fault.ErrOverloaded, Retention)
-	}
-	ws.entries += len(services)
 	ws.watches[w.id] = w
 	for _, service := range services {
 		if ws.services[service] == nil {
@@ -165,10 +156,7 @@ func (ws *Watchers) Remove(owner, id string) error {
 		return err
 	}
 	for _, service := range w.services {
-		if _, lost := ws.services[service].lost[w.name]; lost {
-			delete(ws.services[service].lost, w.name)
-			ws.entries--
-		}
+		delete(ws.services[service].lost, w.name)
 	}
 	w.close()
 	return nil
@@ -192,9 +180,7 @@ func (ws *Watchers) clean() {
 	}
 	ws.cleaned = time.Now()
 	for service, of := range ws.services {
-		before := len(of.lost)
 		maps.DeleteFunc(of.lost, func(_ string, lost lostWatch) bool { return lost.expired() })
-		ws.entries -= before - len(of.lost)
 		ws.removeIfEmpty(service)
 	}
 }
@@ -228,29 +214,27 @@ func (w *Watch) Sent(index uint64) {
 // a bookmark if nothing has changed for it.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
-// Close ends the watch because its connection was lost. It does nothing after the first call or after [Watchers.Remove].
-func (w *Watch) Close() {
+// Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after the first
+// call or after [Watchers.Remove].
+func (w *Watch) Close() (remembered bool) {
 	ws := w.watchers
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if w.closed {
-		return
+		return false
 	}
 	for _, service := range w.services {
-		lost, exists := ws.services[service].lost[w.name]
-		if !exists {
-			ws.entries++
-		}
+		lost := ws.services[service].lost[w.name]
 		ws.services[service].lost[w.name] = lostWatch{acknowledged: max(lost.acknowledged, w.acknowledged), at: time.Now()}
 	}
 	w.close()
+	return true
 }
 
 func (w *Watch) close() {
 	ws := w.watchers
 	w.closed = true
 	delete(ws.watches, w.id)
-	ws.entries -= len(w.services)
 	for _, service := range w.services {
 		delete(ws.services[service].open, w)
 		ws.removeIfEmpty(service)

@@ -3,7 +3,6 @@ package drain
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -78,9 +77,6 @@ func TestProgress(t *testing.T) {
 	a, b := add(t, ws, "a", "payments"), add(t, ws, "b", "payments", "orders", "payments")
 	all := add(t, ws, "all")
 	add(t, ws, "c", "orders")
-	if ws.entries != 5 {
-		t.Errorf("%d entries, want one for each service of a watch", ws.entries)
-	}
 	acknowledge(t, all, 7)
 	wantProgress(t, ws, 7, Progress{Acknowledged: 1, Pending: []string{"a", "b"}})
 	acknowledge(t, a, 6)
@@ -106,8 +102,8 @@ func TestLostWatchIsForgottenAfterRetention(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		wantProgress(t, ws, 7, Progress{})
 		add(t, ws, "b", "orders")
-		if ws.entries != 1 || len(ws.services) != 1 || len(ws.watches) != 1 {
-			t.Errorf("%d entries, %d services and %d watches, want one of each", ws.entries, len(ws.services), len(ws.watches))
+		if len(ws.services) != 1 || len(ws.watches) != 1 {
+			t.Errorf("%d services and %d watches, want one of each", len(ws.services), len(ws.watches))
 		}
 	})
 }
@@ -192,36 +188,6 @@ func TestWatchNames(t *testing.T) {
 	}
 }
 
-func TestEntriesAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ws := oldWatchers()
-		services := make([]string, 1024)
-		for i := range services {
-			services[i] = fmt.Sprint("s", i)
-		}
-		var watches []*Watch
-		for i := range maxEntries / len(services) {
-			watches = append(watches, add(t, ws, fmt.Sprint("w", i), services...))
-		}
-		if _, err := ws.Add("", "more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
-			t.Fatalf("one more: %v; want ErrOverloaded", err)
-		}
-		for _, w := range watches {
-			w.Close()
-		}
-		if _, err := ws.Add("", "more", "payments"); !errors.Is(err, fault.ErrOverloaded) {
-			t.Fatalf("before the lost watches are forgotten: %v; want ErrOverloaded", err)
-		}
-		time.Sleep(Retention)
-		for range 1000 { // A client that often reconnects needs one entry.
-			add(t, ws, "unstable", "payments").Close()
-		}
-		if ws.entries != 1 {
-			t.Errorf("%d entries, want 1", ws.entries)
-		}
-	})
-}
-
 func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := oldWatchers()
@@ -237,8 +203,8 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 		}
 		a.Close() // The connection ends later.
 		wantProgress(t, ws, 9, Progress{Pending: []string{"b"}})
-		if ws.entries != 1 || len(ws.services) != 1 {
-			t.Errorf("%d entries and %d services, want one of each", ws.entries, len(ws.services))
+		if len(ws.services) != 1 {
+			t.Errorf("%d services, want one", len(ws.services))
 		}
 	})
 }

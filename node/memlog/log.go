@@ -162,6 +162,11 @@ func (m *Member) Resume() {
 func (m *Member) Propose(_ context.Context, op fsm.Operation) (fsm.Result, error) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
+	if leader := m.log.leader; leader != nil && leader != m {
+		if _, _, err := leader.Machine.CheckCommand(op.Command()); err != nil {
+			return fsm.Result{}, err
+		}
+	}
 	return m.log.commit(op)
 }
 

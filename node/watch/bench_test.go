@@ -40,7 +40,7 @@ func BenchmarkAdvance(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				cursor := watch.Resume(c.selection, s.Index())
-				for _, e := range cursor.Advance(next, 0) {
+				for _, e := range mustAdvance(b, cursor, next, 0) {
 					if !e.Last {
 						b.Fatal("got more than one event; want one")
 					}
@@ -56,7 +56,7 @@ func BenchmarkAdvanceMany(b *testing.B) {
 	cursors := make([]*watch.Cursor, 1_000)
 	for n := range cursors {
 		cursors[n] = watch.Resume(of("service-7"), s.Index())
-		for range cursors[n].Advance(s, 0) {
+		for range mustAdvance(b, cursors[n], s, 0) {
 		}
 	}
 	status := []registry.Status{registry.Unhealthy, registry.Healthy}
@@ -66,7 +66,7 @@ func BenchmarkAdvanceMany(b *testing.B) {
 		s = apply(b, s, report("service-7", "10.0.0.1:8080", status[n%2], ""))
 		n++
 		for _, c := range cursors {
-			for range c.Advance(s, 0) {
+			for range mustAdvance(b, c, s, 0) {
 				events++
 			}
 		}
@@ -80,12 +80,12 @@ func BenchmarkAdvanceMany(b *testing.B) {
 // BenchmarkFirstEvents sends all services to a new client. They are encoded already.
 func BenchmarkFirstEvents(b *testing.B) {
 	s := fleet(b, 1_000)
-	for range watch.New(everything).Advance(s, 0) { // writes it
+	for range mustAdvance(b, watch.New(everything), s, 0) { // writes it
 	}
 	b.ReportAllocs()
 	for b.Loop() {
 		events := 0
-		for range watch.New(everything).Advance(s, 0) {
+		for range mustAdvance(b, watch.New(everything), s, 0) {
 			events++
 		}
 		if events != 1_001 {

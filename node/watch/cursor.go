@@ -2,6 +2,8 @@ package watch
 
 import (
 	"cmp"
+	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -21,6 +23,9 @@ type Selection struct {
 
 	// Visible reports whether All includes a service. Nil means that it includes each.
 	Visible func(service string) bool
+
+	// Hold is called for each encoding that the events refer to, and ends [Cursor.Advance] with its error. It may be nil.
+	Hold func(*catalog.Encoding) error
 }
 
 // Event is one event of a watch stream.
@@ -56,9 +61,10 @@ func bookmark(index uint64, age time.Duration) Event {
 type Cursor struct {
 	all      bool
 	visible  func(service string) bool
+	hold     func(*catalog.Encoding) error
 	services []string
 	query    registry.Query
-	key      string // the query in a canonical form
+	key      [sha256.Size]byte // of the query
 
 	position uint64
 	synced   bool // the client has the selected instances as of the position
@@ -72,9 +78,12 @@ func New(s Selection) *Cursor {
 	if s.Visible == nil {
 		s.Visible = func(string) bool { return true }
 	}
+	if s.Hold == nil {
+		s.Hold = func(*catalog.Encoding) error { return nil }
+	}
 	return &Cursor{
-		all: s.All, visible: s.Visible, services: slices.Compact(slices.Sorted(slices.Values(s.Services))),
-		query: s.Query, key: canonical(s.Query), reset: s.All,
+		all: s.All, visible: s.Visible, hold: s.Hold, services: slices.Compact(slices.Sorted(slices.Values(s.Services))),
+		query: s.Query, key: hashOf(s.Query), reset: s.All,
 	}
 }
 
@@ -101,18 +110,23 @@ func (c *Cursor) Synced() bool { return c.synced }
 //
 // The events do not refer to the state, so a client that does not read them keeps no old state in memory. A caller that can't
 // send all of them must discard the cursor. The client resumes with its last ID.
-func (c *Cursor) Advance(state *catalog.State, age time.Duration) []Event {
-	events, started := c.events(state), c.started
+//
+// A filter stops when ctx ends. After an error the cursor is unchanged.
+func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
+	events, err := c.events(ctx, state)
+	if err != nil {
+		return nil, err
+	}
+	started := c.started
 	c.position, c.synced, c.reset, c.started = max(c.position, state.Index()), true, false, true
 	switch last := len(events) - 1; {
 	case last < 0 && started:
-		return nil
 	case last < 0, events[last].Kind == api.EventReset: // A reset has no ID.
-		return append(events, bookmark(c.position, age))
+		events = append(events, bookmark(c.position, age))
 	default:
 		events[last].Last, events[last].ID = true, c.position
-		return events
 	}
+	return events, nil
 }
 
 // Bookmark returns an event that moves the client to an index. Nothing that it watches may have changed since the last
@@ -123,88 +137,105 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
 }
 
 // events returns the events of Advance, without an ID.
-func (c *Cursor) events(state *catalog.State) (events []Event) {
+func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Event, err error) {
+	add := func(e Event, failed error) bool {
+		if err = failed; len(e.Data) > 0 {
+			events = append(events, e)
+		}
+		return err == nil
+	}
 	reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor()
 	if reset {
 		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
 	}
 	switch {
 	case !c.all:
-		for _, name := range c.services {
-			if e, ok := c.named(state, name); ok {
-				events = append(events, e)
+		names := c.services
+		if c.synced {
+			names = state.ChangedAmong(names, c.position)
+		}
+		for _, name := range names {
+			if !add(c.named(ctx, state, name)) {
+				break
 			}
 		}
 	case reset:
 		for s := range state.Services() {
-			if c.visible(s.Name()) && c.matchesAny(s) {
-				events = append(events, c.snapshot(s))
+			if c.visible(s.Name()) && !add(c.snapshotIfAny(ctx, s)) {
+				break
 			}
 		}
 	default:
 		for _, s := range state.ChangedSince(c.position) {
-			if !c.visible(s.Name()) {
-				continue
-			}
-			if e, ok := c.changes(s); ok {
-				events = append(events, e)
+			if c.visible(s.Name()) && !add(c.changes(ctx, s)) {
+				break
 			}
 		}
 	}
-	return events
+	return events, err
 }
 
-// named returns the event for a service that is watched by name, or false if there is nothing to send.
-func (c *Cursor) named(state *catalog.State, name string) (Event, bool) {
+// named returns the event for a service that is watched by name. Like the following methods, it returns an event without data if
+// there is nothing to send.
+func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (Event, error) {
 	s := state.Service(name)
 	if s == nil {
 		s = state.Tombstone(name)
 	}
 	switch {
 	case s != nil && c.synced:
-		return c.changes(s)
+		return c.changes(ctx, s)
 	case s != nil:
-		return c.snapshot(s), true
-	default:
+		return c.snapshot(ctx, s)
+	case !c.synced || c.position < state.ChangeLogFloor():
 		// The service does not exist. The client may still have instances if they disappeared before the change log begins.
-		empty := api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}
-		return NewEvent(api.EventSnapshot, empty), !c.synced || c.position < state.ChangeLogFloor()
+		return NewEvent(api.EventSnapshot, api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
+	default:
+		return Event{}, nil
 	}
 }
 
-func (c *Cursor) matchesAny(s *catalog.Service) bool {
+// snapshotIfAny returns the selected instances of a service if there are any.
+func (c *Cursor) snapshotIfAny(ctx context.Context, s *catalog.Service) (Event, error) {
 	for i := range s.Instances() {
+		if c.query.Filter != nil && ctx.Err() != nil {
+			return Event{}, context.Cause(ctx)
+		}
 		if c.query.Match(i) {
-			return true
+			return c.snapshot(ctx, s)
 		}
 	}
-	return false
+	return Event{}, nil
 }
 
 // snapshot returns all selected instances of a service or a tombstone.
-func (c *Cursor) snapshot(s *catalog.Service) Event {
-	key := catalog.EncodingKey{Kind: string(api.EventSnapshot), Query: c.key}
-	return Event{Kind: api.EventSnapshot, Data: s.EncodedAs(key, func(s *catalog.Service) []byte {
-		return encode(Discover(s, c.query))
-	})}
+func (c *Cursor) snapshot(ctx context.Context, s *catalog.Service) (Event, error) {
+	return c.shared(s, api.EventSnapshot, 0, func() ([]byte, error) { return encodeInstances(ctx, s, c.query) })
 }
 
 // changes returns what changed in a service since the position: a delta, or a snapshot if the change log does not reach
-// back that far. It returns false if no selected instance changed.
-func (c *Cursor) changes(s *catalog.Service) (Event, bool) {
+// back that far.
+func (c *Cursor) changes(ctx context.Context, s *catalog.Service) (Event, error) {
 	if s.Index() <= c.position {
-		return Event{}, false
+		return Event{}, nil
 	}
 	from, known := s.IndexAt(c.position) // Clients with different positions can share a delta.
 	if !known {
-		return c.snapshot(s), true
+		return c.snapshot(ctx, s)
 	}
-	key := catalog.EncodingKey{Kind: string(api.EventDelta), From: from, Query: c.key}
-	data := s.EncodedAs(key, func(s *catalog.Service) []byte { return c.delta(s, from) })
-	return Event{Kind: api.EventDelta, Data: data}, len(data) > 0
+	return c.shared(s, api.EventDelta, from, func() ([]byte, error) { return c.delta(ctx, s, from) })
 }
 
-func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
+// shared returns an event whose data all clients with the same query share.
+func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, encode func() ([]byte, error)) (Event, error) {
+	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key}, encode)
+	if err != nil {
+		return Event{}, err
+	}
+	return Event{Kind: kind, Data: e.Data}, c.hold(e)
+}
+
+func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]byte, error) {
 	body := api.Delta{
 		Index: s.Index(), Service: s.Name(), Preserved: preservationOf(s),
 		Upserted: []*registry.Instance{}, Removed: []string{},
@@ -212,6 +243,8 @@ func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
 	diffs, _ := s.DiffSince(from)
 	for _, d := range diffs {
 		switch {
+		case c.query.Filter != nil && ctx.Err() != nil:
+			return nil, context.Cause(ctx)
 		case d.New != nil && c.query.Match(d.New):
 			body.Upserted = append(body.Upserted, d.New)
 		case c.mayHave(d.Previous):
@@ -219,9 +252,9 @@ func (c *Cursor) delta(s *catalog.Service, from uint64) []byte {
 		}
 	}
 	if len(body.Upserted)+len(body.Removed) == 0 {
-		return nil
+		return nil, nil
 	}
-	return encode(body)
+	return encode(body), nil
 }
 
 // mayHave reports whether a client may have received an instance with these earlier versions. The change log does not contain
@@ -231,9 +264,22 @@ func (c *Cursor) mayHave(versions []*registry.Instance) bool {
 		slices.ContainsFunc(versions, c.query.Match)
 }
 
-// Discover returns the instances of a service that match a query. Reads and snapshot events have this form.
-func Discover(s *catalog.Service, query registry.Query) api.DiscoverResponse {
-	return api.DiscoverResponse{Index: s.Index(), Service: s.Name(), Instances: s.Select(query), Preserved: preservationOf(s)}
+// Discover returns the answer to a discovery: the instances of a service that match a query, as one line of JSON. Clients with the
+// same query share it. A filter stops when ctx ends.
+func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*catalog.Encoding, error) {
+	return s.EncodedAs(catalog.EncodingKey{Kind: "discover", Query: hashOf(query)}, func() ([]byte, error) {
+		data, err := encodeInstances(ctx, s, query)
+		return append(data, '\n'), err
+	})
+}
+
+// encodeInstances returns the form that discoveries and snapshot events have.
+func encodeInstances(ctx context.Context, s *catalog.Service, query registry.Query) ([]byte, error) {
+	instances, err := s.Select(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	return encode(api.DiscoverResponse{Index: s.Index(), Service: s.Name(), Instances: instances, Preserved: preservationOf(s)}), nil
 }
 
 // preservationOf returns why instances of a service are preserved, or nil if none is.
@@ -252,8 +298,8 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 	return nil
 }
 
-// canonical returns a text that is equal for equivalent queries.
-func canonical(q registry.Query) string {
+// hashOf returns a hash that is equal for equivalent queries.
+func hashOf(q registry.Query) [sha256.Size]byte {
 	form := struct {
 		Status   registry.Status
 		Tags     []string
@@ -265,5 +311,5 @@ func canonical(q registry.Query) string {
 		form.Filter = q.Filter.String()
 	}
 	text, _ := json.Marshal(form) // Strings can't fail, and JSON sorts the keys of maps.
-	return string(text)
+	return sha256.Sum256(text)
 }

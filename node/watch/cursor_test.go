@@ -73,11 +73,19 @@ func filtered(t *testing.T, s watch.Selection, expression string) watch.Selectio
 
 var everything = watch.Selection{All: true}
 
+func mustAdvance(t testing.TB, c *watch.Cursor, s *catalog.State, age time.Duration) []watch.Event {
+	events, err := c.Advance(t.Context(), s, age)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return events
+}
+
 // advance returns a line for each event of [watch.Cursor.Advance], with the IDs and indexes of the instances.
 func advance(t *testing.T, c *watch.Cursor, s *catalog.State) []string {
 	t.Helper()
 	var lines []string
-	for _, e := range c.Advance(s, 0) {
+	for _, e := range mustAdvance(t, c, s, 0) {
 		lines = append(lines, line(t, e))
 	}
 	return lines
@@ -225,7 +233,7 @@ func TestBookmarkHasAge(t *testing.T) {
 	if got, want := string(e.Data), `{"index":7,"age":"12ms"}`; got != want || e.ID != 7 || c.Position() != 7 {
 		t.Errorf("got %s with the ID %d, want %s", got, e.ID, want)
 	}
-	for _, e := range watch.Resume(of("a"), 0).Advance(catalog.NewState(), time.Second) {
+	for _, e := range mustAdvance(t, watch.Resume(of("a"), 0), catalog.NewState(), time.Second) {
 		if got, want := string(e.Data), `{"index":0,"age":"1s"}`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -277,4 +285,22 @@ func TestFilterByOutput(t *testing.T) {
 	wantEvents(t, c, s)
 	s = apply(t, s, report("a", "1", registry.Healthy, ""))
 	wantEvents(t, c, s, "delta 4 a -1 id:4")
+}
+
+func TestWatchOfManyServicesCostsOnlyForChanges(t *testing.T) {
+	names := make([]string, 1_000)
+	for n := range names {
+		names[n] = fmt.Sprint("s", n)
+	}
+	s := apply(t, catalog.NewState(), register("s5", "1"))
+	next := apply(t, s, register("s5", "2"))
+	next = apply(t, next, register("unwatched", "1"))
+	if got := next.ChangedAmong(slices.Sorted(slices.Values(names)), s.Index()); !slices.Equal(got, []string{"s5"}) {
+		t.Errorf("the watch visits %d services, want only s5", len(got))
+	}
+	c := watch.New(of(names...))
+	mustAdvance(t, c, s, 0)
+	if events := mustAdvance(t, c, next, 0); len(events) != 1 {
+		t.Errorf("got %d events, want 1", len(events))
+	}
 }

@@ -11,7 +11,7 @@ import (
 // last returns the last event of [watch.Cursor.Advance].
 func last(t *testing.T, c *watch.Cursor, s *catalog.State) (e watch.Event) {
 	t.Helper()
-	for _, e = range c.Advance(s, 0) {
+	for _, e = range mustAdvance(t, c, s, 0) {
 	}
 	if e.Data == nil {
 		t.Fatal("got no event; want one")

@@ -110,7 +110,7 @@ func BenchmarkSelect(b *testing.B) {
 			b.Run(fmt.Sprintf("%s of %d", c.name, n), func(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
-					if got := service.Select(c.query); len(got) != n/2 {
+					if got, _ := service.Select(b.Context(), c.query); len(got) != n/2 {
 						b.Fatalf("selected %d", len(got))
 					}
 				}

@@ -84,6 +84,26 @@ func (s *State) ChangedSince(index uint64) []*Service {
 	return changed
 }
 
+// ChangedAmong returns those of the sorted names whose services may have changed after an index. Its cost depends on the number of
+// changes or of names, whichever is smaller.
+func (s *State) ChangedAmong(names []string, index uint64) []string {
+	if index < s.log.floor || !s.log.changed.reaches(index) {
+		return names
+	}
+	var changed []string
+	steps := len(names)
+	for _, name := range s.log.changed.since(index) {
+		if steps--; steps < 0 {
+			return names
+		}
+		if _, found := slices.BinarySearch(names, name); found {
+			changed = append(changed, name)
+		}
+	}
+	slices.Sort(changed)
+	return slices.Compact(changed)
+}
+
 // DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the change log does not reach
 // back to the index.
 func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {

@@ -1,16 +1,31 @@
 package catalog
 
-import "sync"
+import (
+	"crypto/sha256"
+	"slices"
+	"sync"
+	"weak"
+)
 
-// Encoded returns the result of encode and keeps it until the service changes. All callers must pass the same function.
-// The first callers may call it concurrently. Do not change the result.
-func (s *Service) Encoded(encode func(*Service) []byte) []byte {
-	if b := s.encoded.Load(); b != nil {
-		return *b
+// Encoding is a version of a service, or its changes, in a form that many readers share. Do not change it.
+type Encoding struct {
+	Data []byte
+
+	mu   sync.Mutex // held while Data is created
+	done bool
+}
+
+// Encoded returns the result of encode and keeps it until the service changes. All callers must pass an equivalent function.
+// The first callers may call it concurrently. An error is not kept.
+func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
+	if e := s.encoded.Load(); e != nil {
+		return e, nil
 	}
-	b := encode(s)
-	s.encoded.Store(&b)
-	return b
+	e, err := encode()
+	if err == nil {
+		s.encoded.Store(e)
+	}
+	return e, err
 }
 
 // Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The value should
@@ -24,62 +39,58 @@ func Summary[T any](s *Service, summarize func(*Service) T) T {
 	return summary
 }
 
-// The encodings that a version of a service keeps are limited in number and size. But one is always kept: for a service
-// with large instances, many watchers may wait for the same snapshot.
-const (
-	maxEncodings             = 64
-	maxEncodedBytes          = 8 << 10
-	maxEncodedBytesPerMember = 2 << 10
-)
+// maxEncodings limits the encodings of a version of a service that readers can find.
+const maxEncodings = 64
 
 // EncodingKey identifies an encoding of a service. Equal keys must stand for equal bytes.
 type EncodingKey struct {
 	Kind  string
-	From  uint64 // the index at which a delta begins
-	Query string // in a canonical form
+	From  uint64            // the index at which a delta begins
+	Query [sha256.Size]byte // the hash of a canonical form
 }
 
 type encodings struct {
-	mu    sync.Mutex
-	byKey map[EncodingKey]func() []byte
-	bytes int
+	mu      sync.Mutex
+	entries []encodingEntry
 }
 
-// EncodedAs is like [Service.Encoded] for several encodings. Concurrent calls with the same key wait for one result.
-func (s *Service) EncodedAs(key EncodingKey, encode func(*Service) []byte) []byte {
-	if s.len == 0 { // A tombstone never changes, so it would keep its encodings for a long time.
-		return encode(s)
-	}
-	e := &s.encodings
-	e.mu.Lock()
-	get, ok := e.byKey[key]
-	if !ok {
-		keep := len(e.byKey) < maxEncodings
-		get = sync.OnceValue(func() []byte {
-			b := encode(s)
-			if keep {
-				e.encoded(key, len(b), maxEncodedBytes+maxEncodedBytesPerMember*s.len)
-			}
-			return b
-		})
-		if e.byKey == nil {
-			e.byKey = map[EncodingKey]func() []byte{}
-		}
-		if keep {
-			e.byKey[key] = get
-		}
-	}
-	e.mu.Unlock()
-	return get()
+type encodingEntry struct {
+	key      EncodingKey
+	encoding weak.Pointer[Encoding]
 }
 
-// encoded counts a new encoding, or removes it if it is too large to be kept.
-func (e *encodings) encoded(key EncodingKey, size, maxBytes int) {
+// EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one result. Clients
+// choose the keys, so the service keeps an encoding only while a reader has it, and then until the next garbage collection.
+func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
+	e := s.encodings.find(key)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.bytes > 0 && e.bytes+size > maxBytes {
-		delete(e.byKey, key)
-		return
+	if !e.done {
+		if e.Data, err = encode(); err != nil {
+			return nil, err
+		}
+		e.done = true
 	}
-	e.bytes += size
+	return e, nil
+}
+
+// find returns the encoding with a key, or a new one.
+func (es *encodings) find(key EncodingKey) *Encoding {
+	es.mu.Lock()
+	defer es.mu.Unlock()
+	for _, entry := range es.entries {
+		if entry.key == key {
+			if e := entry.encoding.Value(); e != nil {
+				return e
+			}
+		}
+	}
+	e := new(Encoding)
+	// The oldest entry makes room, so that a client with many queries can't keep others from sharing.
+	if len(es.entries) == maxEncodings {
+		es.entries = slices.Delete(es.entries, 0, 1)
+	}
+	es.entries = append(slices.DeleteFunc(es.entries, func(entry encodingEntry) bool { return entry.encoding.Value() == nil }),
+		encodingEntry{key, weak.Make(e)})
+	return e
 }

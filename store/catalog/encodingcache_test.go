@@ -1,7 +1,10 @@
 package catalog_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,10 +19,11 @@ func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
 	want := func(calledBefore int) {
 		t.Helper()
 		for range 3 {
-			got := string(s.Service("a").Encoded(func(s *catalog.Service) []byte {
+			e, _ := s.Service("a").Encoded(func() (*catalog.Encoding, error) {
 				calls++
-				return []byte(s.Name())
-			}))
+				return &catalog.Encoding{Data: []byte("a")}, nil
+			})
+			got := string(e.Data)
 			if got != "a" || calls != calledBefore {
 				t.Errorf("got %q after %d calls, want %d", got, calls, calledBefore)
 			}
@@ -35,69 +39,63 @@ func TestEncodedIsKeptUntilServiceChanges(t *testing.T) {
 func TestEncodedAsIsCalledOnceForEachKey(t *testing.T) {
 	s := stateAfter(t, sample.Register(sample.Named("a", "1")))
 	var calls atomic.Int32
+	var readers sync.Map // keep the encodings
 	check := func(s *catalog.State, key catalog.EncodingKey) {
-		got := string(s.Service("a").EncodedAs(key, func(s *catalog.Service) []byte {
+		e, _ := s.Service("a").EncodedAs(key, func() ([]byte, error) {
 			calls.Add(1)
-			return fmt.Append(nil, s.Name(), key)
-		}))
+			return fmt.Append(nil, "a", key), nil
+		})
+		readers.Store(e, true)
+		got := string(e.Data)
 		if want := fmt.Sprint("a", key); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 	var wg sync.WaitGroup
 	for n := range 100 {
-		wg.Go(func() { check(s, catalog.EncodingKey{Kind: "delta", From: uint64(n % 3), Query: "q"}) })
+		wg.Go(func() { check(s, catalog.EncodingKey{Kind: "delta", From: uint64(n % 3), Query: [32]byte{1}}) })
 	}
 	wg.Wait()
 	if calls.Load() != 3 {
 		t.Errorf("got %d calls for 3 keys; want 3", calls.Load())
 	}
-	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: "q"})
+	check(s, catalog.EncodingKey{Kind: "snapshot", From: 1, Query: [32]byte{1}})
 	check(s, catalog.EncodingKey{Kind: "delta", From: 1})
 	next, _ := apply(t, s, sample.Register(sample.Named("a", "2")))
-	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: "q"})
+	check(next, catalog.EncodingKey{Kind: "delta", From: 1, Query: [32]byte{1}})
 	if calls.Load() != 6 {
 		t.Errorf("got %d calls for 6 keys; want 6", calls.Load())
 	}
 }
 
-func TestEncodingsAreLimited(t *testing.T) {
-	service := stateAfter(t, sample.Register(sample.Named("a", "1"))).Service("a")
-	for _, c := range []struct {
-		kind          string
-		size, keys    int
-		callsForTwice int
-	}{
-		{"large", 4_096, 3, 4},             // Two of them are kept.
-		{"small", 10, 100, 100 + 100 - 62}, // 64 are kept in all.
-		{"huge", 1 << 20, 1, 2},
-	} {
-		calls := 0
-		for range 2 {
-			for n := range c.keys {
-				key := catalog.EncodingKey{Kind: c.kind, From: uint64(n)}
-				b := service.EncodedAs(key, func(*catalog.Service) []byte {
-					calls++
-					return make([]byte, c.size)
-				})
-				if len(b) != c.size {
-					t.Fatalf("got %d bytes, want %d", len(b), c.size)
-				}
-			}
-		}
-		if calls != c.callsForTwice {
-			t.Errorf("%s: got %d calls, want %d", c.kind, calls, c.callsForTwice)
-		}
-	}
-
+func TestEncodingIsKeptOnlyWhileAReaderHasIt(t *testing.T) {
 	service, calls := stateAfter(t, sample.Register(sample.Named("a", "1"))).Service("a"), 0
-	for range 2 {
-		service.EncodedAs(catalog.EncodingKey{}, func(*catalog.Service) []byte {
+	get := func() *catalog.Encoding {
+		e, _ := service.EncodedAs(catalog.EncodingKey{}, func() ([]byte, error) {
 			calls++
-			return make([]byte, 1<<20)
+			return make([]byte, 1<<20), nil
 		})
+		return e
 	}
-	if calls != 1 {
-		t.Error("the first encoding was not kept")
+	held := get()
+	runtime.GC()
+	if get() != held || calls != 1 {
+		t.Errorf("encoded %d times while a reader had the result; want once", calls)
+	}
+	runtime.GC()
+	if get(); calls != 2 {
+		t.Error("the service has kept an encoding without a reader")
+	}
+}
+
+func TestFailedEncodingIsNotShared(t *testing.T) {
+	service := stateAfter(t, sample.Register(sample.Named("a", "1"))).Service("a")
+	canceled := func() ([]byte, error) { return []byte("half"), context.Canceled }
+	if _, err := service.EncodedAs(catalog.EncodingKey{}, canceled); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the error of the encoding", err)
+	}
+	e, err := service.EncodedAs(catalog.EncodingKey{}, func() ([]byte, error) { return []byte("whole"), nil })
+	if err != nil || string(e.Data) != "whole" {
+		t.Errorf("the next reader got %v, %v; want its own result", e, err)
 	}
 }

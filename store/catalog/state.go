@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"context"
 	"fmt"
 	"iter"
 	"sync"
@@ -16,6 +17,8 @@ import (
 type State struct {
 	index     uint64
 	instances int
+	size      int             // of the instances; see [State.Size]
+	largest   int             // see [State.LargestService]
 	services  *tree[*Service] // by name; none is empty
 	log       stateLog
 	retained  []*RetainedMaintenance
@@ -64,7 +67,7 @@ type Service struct {
 	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this version or an earlier one
 	decoding  sync.Mutex                                     // held by readers while they replace decoded
 	summary   atomic.Value
-	encoded   atomic.Pointer[[]byte]
+	encoded   atomic.Pointer[Encoding]
 	encodings encodings
 }
 
@@ -74,6 +77,7 @@ type serviceInfo struct {
 	changedAt registry.Time
 	hash      codec.Hash // of its record in the table of services; zero without instances
 	len       int
+	size      int // of the instances; see [State.Size]
 	healthy   int
 	preserved int
 	leases    int
@@ -118,16 +122,20 @@ func (s *Service) Get(id string) *registry.Instance {
 // Instances yields the instances with any status, sorted by ID.
 func (s *Service) Instances() iter.Seq[*registry.Instance] { return s.decodeAll }
 
-// Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in JSON.
-func (s *Service) Select(q registry.Query) []*registry.Instance {
+// Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in JSON. A filter
+// stops when ctx ends. Then the error is the cause of ctx.
+func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Instance, error) {
 	selected := []*registry.Instance{}
 	if q.IsZero() {
 		selected = make([]*registry.Instance, 0, s.healthy)
 	}
 	for i := range s.decodeAll {
+		if q.Filter != nil && ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
 		if q.Match(i) {
 			selected = append(selected, i)
 		}
 	}
-	return selected
+	return selected, nil
 }

@@ -86,7 +86,7 @@ func TestQuery(t *testing.T) {
 			Metadata: map[string]string{"version": "2.0"}, Filter: filter(`port == 8080`)}, "h2"},
 	} {
 		sample.WantInvalid(t, c.query.Validate(), "")
-		selected := service.Select(c.query)
+		selected, _ := service.Select(t.Context(), c.query)
 		if got := ids(selected); got != c.want || selected == nil {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

@@ -214,14 +214,17 @@ func (t *Txn) store(c operation.Change) (s *Service, old record) {
 	s.count(c.Old, -1)
 	s.count(c.New, 1)
 	t.next.instances += s.len
+	var r record
 	if c.New != nil {
-		id, r := encode(c.New)
+		var id string
+		id, r = encode(c.New)
 		t.next.hashes.instances.AddAll(r.hash())
 		old, _ = s.instances.Set(id, r)
 	} else {
 		old, _ = s.instances.Delete(c.Old.ID)
 	}
 	t.next.hashes.instances.RemoveAll(old.hash())
+	t.resize(s, instanceSize(c.New, r)-instanceSize(c.Old, old))
 	return s, old
 }
 

@@ -228,7 +228,8 @@ func (w *watcher) follow(ctx context.Context) {
 	defer subscription.Close()
 	defer w.replica.Interrupt()
 	for p.checkKilled(nil) == nil {
-		for _, e := range cursor.Advance(p.state(), 0) {
+		events, _ := cursor.Advance(context.Background(), p.state(), 0) // fails only with a filter
+		for _, e := range events {
 			if w.random.IntN(200) == 0 {
 				return // The connection breaks between two events.
 			}

@@ -1,7 +1,9 @@
 package watchreplay
 
 import (
+	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -35,13 +37,9 @@ func (r replica) add(service string, instances []*registry.Instance) {
 func selected(state *catalog.State, s watch.Selection) replica {
 	r := replica{}
 	for service := range state.Services() {
-		for _, name := range s.Services {
-			if name == service.Name() {
-				r.add(name, service.Select(s.Query))
-			}
-		}
-		if s.All {
-			r.add(service.Name(), service.Select(s.Query))
+		if s.All || slices.Contains(s.Services, service.Name()) {
+			instances, _ := service.Select(context.Background(), s.Query) // fails only when the context ends
+			r.add(service.Name(), instances)
 		}
 	}
 	return r
@@ -96,7 +94,11 @@ func (w *watcher) read(t *rapid.T, limit int) {
 		return
 	}
 	state := w.node.state()
-	for _, e := range w.cursor.Advance(state, 0) {
+	events, err := w.cursor.Advance(t.Context(), state, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range events {
 		if limit == 0 {
 			w.disconnect()
 			return

@@ -1,0 +1,70 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// shortText is the length of an output or a reason that even a full registry takes.
+const shortText = 128
+
+// SetCapacity sets the size in bytes at which the registry is full while this node leads; see [catalog.State.Size]. 0 means no
+// limit. Call it before Raft starts.
+func (m *Machine) SetCapacity(bytes int) { m.capacity = bytes }
+
+// CapacityRefusals returns how often [Machine.CheckCapacity] has refused an operation.
+func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
+
+// CheckCapacity returns an error if the registry is full and a valid operation would make it larger. The leader calls it before the
+// operation enters the log. So nodes with less memory still apply the same writes. Writes that are already on their way can exceed
+// the capacity a little.
+func (m *Machine) CheckCapacity(op Operation) error {
+	if m.capacity == 0 {
+		return nil
+	}
+	state := m.catalog.State()
+	switch op := op.(type) {
+	case Write:
+		for n, o := range op.Operations {
+			if advice := m.exceeds(state, o); advice != "" {
+				m.refusals.Add(1)
+				return operation.ErrorAt(n, op.Operations, fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
+					fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice))
+			}
+		}
+	case restoreStep:
+		// Each node has the chunks in memory beside the old and the new state. A backup of a full registry is smaller than its size.
+		if op.kind == stepChunk && op.number >= uint64(m.capacity/maxChunkSize) {
+			m.refusals.Add(1)
+			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",
+				registry.ErrInvalid, humanize.IBytes(uint64(m.capacity)))
+		}
+	}
+	return nil
+}
+
+// exceeds returns what a client can do if there is no room for an operation, or "".
+func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice string) {
+	var text string
+	switch op := op.(type) {
+	case operation.Register:
+		if state.Size() >= m.capacity && state.Grows(&op.Instance) {
+			return "deregister instances, or give all nodes more memory"
+		}
+	case operation.ReportHealth:
+		text = op.Report.Output
+	case operation.SetMaintenance:
+		text = op.Maintenance.Reason
+	}
+	// Long texts have a quarter more, so that they still fit after registrations have filled the registry.
+	if len(text) > shortText && state.Size() >= m.capacity+m.capacity/4 {
+		return fmt.Sprintf("send an output or a reason of at most %d bytes", shortText)
+	}
+	return ""
+}

@@ -1,0 +1,100 @@
+package quota
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// Gate limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in the
+// queue of all clients. So a client with a long queue delays the others only by its own limit. A Gate is safe for concurrent use.
+type Gate struct {
+	name      string
+	perClient int
+	all       *semaphore.Weighted
+	refusals  atomic.Uint64
+
+	mu      sync.Mutex
+	clients map[Client]*clientQueue
+}
+
+type clientQueue struct {
+	*semaphore.Weighted
+	users int // in progress or waiting
+}
+
+// NewGate returns a gate with a name for its errors. The limits are sums of weights.
+func NewGate(name string, perClient, all int) *Gate {
+	return &Gate{name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
+}
+
+// Refusals returns how often work has waited too long.
+func (g *Gate) Refusals() uint64 { return g.refusals.Load() }
+
+// Do waits for its turn and calls work. A weight above the limit of a client counts as that limit. After maxWait, the error is
+// [api.ErrRateLimited] if the work has waited for its own client, and otherwise [fault.ErrOverloaded]. A maxWait of 0 waits until
+// ctx ends.
+func (g *Gate) Do(ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error) error {
+	n, own := int64(min(weight, g.perClient)), g.join(c)
+	defer g.leave(c, own)
+	var deadline time.Time
+	if maxWait > 0 {
+		deadline = time.Now().Add(maxWait)
+	}
+	if !acquire(ctx, own.Weighted, n, deadline) {
+		return g.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at once")
+	}
+	defer own.Release(n)
+	if !acquire(ctx, g.all, n, deadline) {
+		return g.refusal(ctx, fault.ErrOverloaded, maxWait, "requests of other clients; retry later or ask another node")
+	}
+	defer g.all.Release(n)
+	return work()
+}
+
+func acquire(ctx context.Context, s *semaphore.Weighted, n int64, deadline time.Time) bool {
+	if s.TryAcquire(n) {
+		return true
+	}
+	if !deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+	return s.Acquire(ctx, n) == nil
+}
+
+func (g *Gate) refusal(ctx context.Context, kind error, waited time.Duration, behind string) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	g.refusals.Add(1)
+	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, g.name, waited, behind)
+}
+
+func (g *Gate) join(c Client) *clientQueue {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	own := g.clients[c]
+	if own == nil {
+		own = &clientQueue{Weighted: semaphore.NewWeighted(int64(g.perClient))}
+		g.clients[c] = own
+	}
+	own.users++
+	return own
+}
+
+func (g *Gate) leave(c Client, own *clientQueue) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if own.users--; own.users == 0 {
+		delete(g.clients, c)
+	}
+}

@@ -1,0 +1,52 @@
+package catalog
+
+import "github.com/musterhq/muster/registry"
+
+// The estimates of memory besides the records, in bytes.
+const (
+	instanceBytes = 256 // its place in the tree, the names of its fields in JSON, and its lease
+	checkBytes    = 512 // the state of its scheduler, and its output
+	serviceBytes  = 384
+)
+
+// instanceSize returns the estimated memory of an instance. The record counts twice, because the answer to a discovery is kept too.
+func instanceSize(i *registry.Instance, r record) int {
+	if i == nil {
+		return 0
+	}
+	return instanceBytes + checkBytes*len(i.Checks) + 2*len(r)
+}
+
+// resize changes the size of a service and of the state.
+func (t *Txn) resize(s *Service, by int) {
+	s.size += by
+	t.next.size += by
+	t.next.largest = min(max(t.next.largest, s.size), t.next.size)
+}
+
+// Size returns the estimated memory of the instances and services in bytes. It does not include the change log.
+func (s *State) Size() int { return s.size + serviceBytes*s.services.Len() }
+
+// LargestService returns a size in bytes that no service exceeds.
+func (s *State) LargestService() int { return s.largest }
+
+// RecordSize returns the length of an instance in bytes as it is stored, or 0 if it does not exist.
+func (s *State) RecordSize(service, id string) int {
+	found := s.Service(service)
+	if found == nil {
+		return 0
+	}
+	r, _ := found.instances.Get(id)
+	return len(r)
+}
+
+// Grows reports whether a normalized registration is new, or larger than the one that it replaces.
+func (s *State) Grows(next *registry.Instance) bool {
+	old, err := s.Instance(next.Service, next.ID)
+	if err != nil {
+		return true
+	}
+	_, oldRecord := encode(new(old.Normalize()))
+	_, nextRecord := encode(next)
+	return instanceSize(next, nextRecord) > instanceSize(old, oldRecord)
+}
