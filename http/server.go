@@ -128,6 +128,9 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	defer h.observe(w, r, time.Now())
 	defer h.handlePanic(w, r)
 	h.setCommonHeaders(w)
+	if h.refuseHealthCheck(w, r) {
+		return
+	}
 	if headerTooLarge(r) {
 		w.Header().Set("Connection", "close")
 		nethttp.Error(w, "431 Request Header Fields Too Large", nethttp.StatusRequestHeaderFieldsTooLarge)

@@ -83,6 +83,7 @@ const (
 	HeaderIndex   = "Muster-Index"   // index of the state that a read shows, or at which a write was committed
 	HeaderAge     = "Muster-Age"     // of a read: milliseconds since the node last confirmed its state with the leader
 	HeaderDigest  = "Muster-Digest"  // of a registration: digest of the stored document, for heartbeats
+	HeaderCheck   = "Muster-Check"   // marks the request of a health check, which the API refuses
 
 	HeaderIdempotencyKey = "Idempotency-Key" // a write that is repeated with the same key is applied once
 	HeaderLastEventID    = "Last-Event-ID"   // position from which a watch continues; browsers send it by themselves
