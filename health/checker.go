@@ -55,7 +55,7 @@ func (c *Checker) Start(ctx context.Context) error {
 		return errors.New("the checker is already running")
 	}
 	defer c.running.Store(false)
-	prober := probe.New(probe.Config{Guard: probe.Guard{Loopback: true}})
+	prober := probe.New(probe.Config{Guard: probe.Guard{Loopback: true, AnyBody: true}})
 	defer prober.Close()
 	scheduler := check.NewScheduler(check.SchedulerConfig{Prober: prober, Report: c.report, Default: &c.check})
 	var updating sync.WaitGroup

@@ -71,7 +71,8 @@ type Config struct {
 
 	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of [probe.Guard].
 	// CheckDeny wins. If loopback or link-local addresses are allowed, clients that register instances can reach services
-	// there, for example the metadata service of a cloud.
+	// there, for example the metadata service of a cloud. Checks with expect_body work only in CheckAllow, and let these
+	// clients read the answers of all HTTP servers there.
 	CheckAllow, CheckDeny []netip.Prefix
 
 	Zone       string

@@ -23,6 +23,7 @@ const (
 )
 
 // ownEndpoints are the addresses on which the nodes of this cluster listen. Health checks must not connect to them.
+// The API also refuses checks by their header, but that covers neither tcp checks nor the peer and gossip ports.
 type ownEndpoints struct {
 	local    []string // addresses of this node
 	resolved atomic.Pointer[[]netip.AddrPort]

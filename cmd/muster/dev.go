@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -200,6 +201,7 @@ func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			Datacenter:      "dc1",
 			Version:         currentBuild().Version,
 			Logger:          log.With("node", nodeName(i)),
+			CheckAllow:      []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}, // for expect_body
 		}
 		c.HTTPAddr, c.PeerAddr, c.GossipAddr = d.addresses(i)
 		if d.secure {

@@ -170,7 +170,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0, "log entries between two Raft snapshots (default 8192)")
 	flags.Uint64Var(&c.TrailingLogs, "trailing-logs", 0, "log entries to keep after a snapshot (default 10240)")
 	flags.Var((*networks)(&c.CheckAllow), "check-allow",
-		"network that health checks may reach even if it is denied by default; can be repeated")
+		"network that health checks may reach even if it is denied by default, and in which expect_body works; can be repeated")
 	flags.Var((*networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")

@@ -46,9 +46,9 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	switch r.Result.Outcome {
 	case probe.Error, probe.Forbidden:
 		// The output explains the unknown status. An instance may have failed the check before its address was forbidden, for
-		// example because a new node of the registry has the address.
-		if r.Check.Status == registry.Unknown && r.Check.Output == "" ||
-			r.Check.Status == registry.Unhealthy && r.Result.Outcome == probe.Forbidden {
+		// example because a new node of the registry has the address. A check that may no longer read the body must not stay healthy.
+		outdated := r.Check.Status == registry.Unhealthy || r.Check.Status != registry.Unknown && r.Check.ExpectBody != ""
+		if r.Check.Status == registry.Unknown && r.Check.Output == "" || outdated && r.Result.Outcome == probe.Forbidden {
 			result.Status = registry.Unknown
 			c.report(result)
 		} else if r.Check.Status == registry.Unknown {

@@ -52,6 +52,15 @@ func TestForbiddenCheckIsNoLongerUnhealthy(t *testing.T) {
 	})
 }
 
+func TestCheckThatMayNotReadTheBodyIsNoLongerHealthy(t *testing.T) {
+	runCluster(t, 3, func(c *testCluster) {
+		c.register(1, registry.Check{Type: registry.CheckHTTP, ExpectBody: "ok"})
+		c.setFirst(1, probe.Result{Outcome: probe.Forbidden, Output: "forbidden"})
+		time.Sleep(2 * checkInterval)
+		c.expect(registry.Unknown, 1)
+	})
+}
+
 func TestOutputFollowsTheCurrentReason(t *testing.T) {
 	notFound := probe.Result{Outcome: probe.Failed, Output: "404 Not Found"}
 	for name, results := range map[string][2]probe.Result{

@@ -1,12 +1,10 @@
 package probe
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
-	"syscall"
 )
 
 // Guard decides which addresses may be probed. It checks the address of every connection after name resolution, so that a
@@ -18,9 +16,14 @@ import (
 //
 // All others are allowed, including private networks. If an IPv6 address embeds an IPv4 address, as those of NAT64 and
 // tunnels do, both must be allowed.
+//
+// A check with expect_body may only use the networks in Allow. Many such checks can read a body byte by byte.
 type Guard struct {
 	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its own machine.
 	Loopback bool
+
+	// AnyBody lets checks compare the body at all allowed addresses. Set it only if no other program can register checks.
+	AnyBody bool
 
 	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for all addresses of this
 	// machine. Own is called for every new connection and must not block. It may be nil.
@@ -42,8 +45,7 @@ func (e *ForbiddenError) Error() string {
 
 // Check returns a [ForbiddenError] if the address must not be probed.
 func (g *Guard) Check(to netip.AddrPort) error {
-	address := to.Addr().WithZone("").Unmap()
-	for _, a := range append(embeddedIPv4(address), address) {
+	for _, a := range destinations(to.Addr()) {
 		if reason := g.forbids(a, to.Port()); reason != "" {
 			return &ForbiddenError{Address: to, Reason: reason}
 		}
@@ -51,13 +53,12 @@ func (g *Guard) Check(to netip.AddrPort) error {
 	return nil
 }
 
-// control checks the address that a [net.Dialer] is about to connect to.
-func (g *Guard) control(_ context.Context, _, address string, _ syscall.RawConn) error {
-	to, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return err
-	}
-	return g.Check(to)
+func (g *Guard) allowsBody(a netip.Addr) bool { return g.AnyBody || contains(g.Allow, a) }
+
+// destinations returns the addresses at which a connection to an address may arrive, each in its canonical form.
+func destinations(a netip.Addr) []netip.Addr {
+	a = a.WithZone("").Unmap()
+	return append(embeddedIPv4(a), a)
 }
 
 // forbids returns why an address is forbidden, or "".

@@ -2,16 +2,19 @@ package probe
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -71,6 +74,7 @@ func (p *Prober) roundTrip(
 	if err != nil {
 		return nil, err
 	}
+	header.Set(api.HeaderCheck, "1") // This replaces a header of the check with the same name.
 	request.URL, request.Host, request.Header = to, t.host(), header
 	request.Close = t.Close || t.Check.Type == registry.CheckGRPC || time.Duration(t.Check.Interval) > maxReuseInterval
 	if header["Idempotency-Key"] == nil {
@@ -92,9 +96,19 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 	for name, value := range t.Check.Headers {
 		header.Set(name, value)
 	}
+	// A reused connection is not dialed, and another check may have opened it. Closing it keeps the request from being sent.
+	var denied error
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
+		if denied = nil; c.Reused {
+			denied = p.admit(t, c.Conn.RemoteAddr().(*net.TCPAddr).AddrPort())
+		}
+		if denied != nil {
+			_ = c.Conn.Close()
+		}
+	}})
 	response, err := p.roundTrip(ctx, t, t.Check.Method, t.Check.Path, header, nil)
 	if err != nil {
-		return Result{}, err
+		return Result{}, cmp.Or(denied, err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	r := evaluateStatus(response.StatusCode, t.Check.ExpectStatus)

@@ -27,7 +27,7 @@ func TestHTTPStatusAndBody(t *testing.T) {
 			fmt.Fprint(w, strings.Repeat(" ", padding), "all is well, secretly")
 		}
 	})
-	p := newProber(t, probe.Config{})
+	p := newProber(t, probe.Config{Guard: probe.Guard{Allow: loopback}})
 	for _, c := range []struct {
 		query, body string
 		status      int
@@ -70,6 +70,9 @@ func TestHTTPRequest(t *testing.T) {
 	}
 	if r = send(registry.Check{Method: "HEAD", Headers: map[string]string{"user-agent": "mine"}}); r.UserAgent() != "mine" {
 		t.Errorf("%+v; want the user agent mine", r)
+	}
+	if r = send(registry.Check{Headers: map[string]string{"muster-check": ""}}); r.Header.Get("Muster-Check") != "1" {
+		t.Errorf("%+v; want the header Muster-Check: 1, which a check can't replace", r)
 	}
 	if r = send(registry.Check{Interval: registry.Duration(time.Minute)}); !r.Close {
 		t.Error("the connection is kept for a minute")

@@ -5,10 +5,13 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -23,6 +26,10 @@ type Target struct {
 	// Close closes the connection after an HTTP check. Set it now and then: a process may still serve its old
 	// connections although it accepts no new ones.
 	Close bool
+
+	// Admit is asked before anything is sent to an address, after name resolution. If it returns false, the address is not used.
+	// It must not block, and must be safe for concurrent use. It may be nil.
+	Admit func(netip.AddrPort) bool `json:"-"`
 }
 
 func (t *Target) hostPort() string {
@@ -55,7 +62,7 @@ type transportKind struct{ grpc, skipVerify bool }
 func New(c Config) *Prober {
 	c.UserAgent = cmp.Or(c.UserAgent, "muster")
 	p := &Prober{config: c, transports: map[transportKind]*http.Transport{}}
-	p.dialer = net.Dialer{Resolver: c.Resolver, KeepAlive: -1, ControlContext: p.config.Guard.control}
+	p.dialer = net.Dialer{Resolver: c.Resolver, KeepAlive: -1, ControlContext: p.control}
 	for _, kind := range []transportKind{{}, {skipVerify: true}, {grpc: true}, {grpc: true, skipVerify: true}} {
 		p.transports[kind] = p.newTransport(kind)
 	}
@@ -72,7 +79,7 @@ func (p *Prober) Close() {
 // Probe checks the target once. It returns after the timeout of the check at the latest.
 func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	deadline := time.Now().Add(t.timeout())
-	probeCtx, cancel := context.WithDeadline(context.WithValue(ctx, dialDeadline{}, deadline), deadline)
+	probeCtx, cancel := context.WithDeadline(context.WithValue(ctx, probeKey{}, runningProbe{&t, deadline}), deadline)
 	defer cancel()
 	var r Result
 	var err error
@@ -105,17 +112,47 @@ func (p *Prober) probeTCP(ctx context.Context, t *Target) (Result, error) {
 	return Result{Passed, "connected"}, nil
 }
 
-// dialDeadline is the context key of a probe's deadline. [http.Transport] dials with the values of the request's
-// context, but without its deadline.
-type dialDeadline struct{}
+// probeKey is the context key of a [runningProbe]. [http.Transport] dials with the values of the request's context, but without
+// its deadline.
+type probeKey struct{}
+
+type runningProbe struct {
+	target   *Target
+	deadline time.Time
+}
+
+// control checks the address that a [net.Dialer] is about to connect to.
+func (p *Prober) control(ctx context.Context, _, address string, _ syscall.RawConn) error {
+	to, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return err
+	}
+	return p.admit(ctx.Value(probeKey{}).(runningProbe).target, to)
+}
+
+var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("the check may not run now")}
+
+// admit returns an error unless both the guard and [Target.Admit] let a check use an address.
+func (p *Prober) admit(t *Target, to netip.AddrPort) error {
+	if err := p.config.Guard.Check(to); err != nil {
+		return err
+	}
+	for _, a := range destinations(to.Addr()) {
+		if t.Check.ExpectBody != "" && !p.config.Guard.allowsBody(a) {
+			return &ForbiddenError{Address: to, Reason: "expect_body works only in networks that --check-allow lists; " +
+				"remove expect_body, or ask the operator to add the network"}
+		}
+		if t.Admit != nil && !t.Admit(netip.AddrPortFrom(a, to.Port())) {
+			return errNotAdmitted
+		}
+	}
+	return nil
+}
 
 // dial opens a connection before the deadline of the probe. It uses TLS unless secure is nil.
 func (p *Prober) dial(ctx context.Context, address string, secure *tls.Config) (net.Conn, error) {
-	if deadline, ok := ctx.Value(dialDeadline{}).(time.Time); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline)
-		defer cancel()
-	}
+	ctx, cancel := context.WithDeadline(ctx, ctx.Value(probeKey{}).(runningProbe).deadline)
+	defer cancel()
 	conn, err := p.dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
