@@ -62,6 +62,7 @@ func (s *Server) registerMetrics() error {
 			s.evaluator.Preserved),
 		metric.Counter("muster_check_damped_total", "Results that were rejected because the instance was flapping.", nil,
 			s.evaluator.Damped),
+		metric.Refusals("check_rate", s.checker.Delayed),
 	}
 	for _, outcome := range probe.Outcomes {
 		labels := prometheus.Labels{"result": outcome.String()}

@@ -40,6 +40,8 @@ type Checker struct {
 	config     Config
 	assignment *assignment
 
+	confirmLimit rateLimit // separate from that of the scheduler, whose waiting checks would take all tokens
+
 	mu          sync.Mutex
 	pending     map[checkKey]Result  // not yet reported
 	unreachable map[string]time.Time // addresses that only other nodes can reach, and until when this is believed
@@ -79,6 +81,9 @@ func (c *Checker) callAll(
 
 // Outcomes returns how many runs had an outcome.
 func (c *Checker) Outcomes(o probe.Outcome) uint64 { return c.outcomes[o].Load() }
+
+// Delayed returns how many checks and confirmations the rate limit of their address has delayed.
+func (c *Checker) Delayed() uint64 { return c.limit.delayed.Load() + c.confirmLimit.delayed.Load() }
 
 // Reports returns how many results this node had to report to the leader.
 func (c *Checker) Reports() uint64 { return c.reports.Load() }

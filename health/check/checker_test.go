@@ -287,6 +287,9 @@ func (n *testNode) CallLeaderIdempotent(ctx context.Context, name string, reques
 }
 
 func (n *testNode) Probe(ctx context.Context, t probe.Target) probe.Result {
+	if !admitted(t) {
+		return probe.Result{Outcome: probe.Error}
+	}
 	n.mu.Lock()
 	answer := n.answer
 	n.probes[t.Address] = append(n.probes[t.Address], time.Now())

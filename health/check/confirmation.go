@@ -84,7 +84,9 @@ func (c *Checker) HandleConfirm(ctx context.Context, request []byte) ([]byte, er
 		return nil, fmt.Errorf("invalid request to confirm a check: %w", err)
 	}
 	target.Close = true // The next confirmation must not use this connection: the instance may accept no new ones by then.
-	return json.Marshal(confirmation{Node: c.config.Name, Result: c.config.Prober.Probe(ctx, target)})
+	// A confirmation above the limit does not wait. The other node asks again after its next run.
+	result, _ := c.confirmLimit.probe(ctx, c.config.Prober, target, nil)
+	return json.Marshal(confirmation{Node: c.config.Name, Result: result})
 }
 
 // setUnreachable records for how long to believe that only other nodes can reach an address.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -95,6 +96,7 @@ type Scheduler struct {
 	fast, slow chan struct{} // one element for each running check
 	due        chan *task    // for goroutines that have finished another run
 	waiting    atomic.Int64  // checks that are due and wait until fewer others are running
+	limit      rateLimit
 
 	mu        sync.Mutex
 	instances map[instanceKey]*scheduledInstance // those that have checks
@@ -122,6 +124,9 @@ type task struct {
 	runs    uint64
 
 	refreshed time.Time // of the last run with [Run.RefreshDue]
+
+	granted    []netip.AddrPort // for which the next run has waited in the rate limit
+	cancelWait func()           // nil unless the check has ever waited there
 }
 
 // NewScheduler returns a scheduler without checks.
@@ -358,9 +363,10 @@ func (s *Scheduler) work(ctx context.Context, t *task) {
 func (s *Scheduler) run(ctx context.Context, t *task) {
 	s.mu.Lock()
 	t.runs++
-	target, slots := t.target, s.fast
+	target, granted, slots := t.target, t.granted, s.fast
+	t.granted = nil
 	target.Close = t.runs%runsPerConnection == 0
-	if t.slow {
+	if t.slow || granted != nil { // Thousands of delayed checks of one address may all turn out to be slow.
 		slots = s.slow
 	}
 	s.mu.Unlock()
@@ -374,8 +380,12 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 	s.waiting.Add(-1)
 
 	start := time.Now()
-	result := s.config.Prober.Probe(ctx, target)
+	result, busy := s.limit.probe(ctx, s.config.Prober, target, granted)
 	if ctx.Err() != nil {
+		return
+	}
+	if busy != nil {
+		s.delay(t, *busy, granted)
 		return
 	}
 	if r, ok := s.record(t, start, result); ok {
@@ -387,6 +397,21 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 		// A run that was late by less than half an interval does not delay the next one.
 		t.timer.Reset(time.Until(t.next(start.Add(time.Duration(t.target.Check.Interval) / 2))))
 	}
+}
+
+// delay runs a check again when the rate limit of an address allows it.
+func (s *Scheduler) delay(t *task, busy netip.AddrPort, granted []netip.AddrPort) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t.removed {
+		return
+	}
+	t.granted = append(slices.Clip(granted), busy)
+	t.cancelWait = s.limit.wait(busy, t.of.instance.Service, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		t.timer.Reset(0) // The timer ignores a task that was removed.
+	})
 }
 
 // record counts a result. It returns false if the task was removed in the meantime.
@@ -415,6 +440,9 @@ func (t *task) stop() {
 	t.removed = true
 	if t.timer != nil {
 		t.timer.Stop()
+	}
+	if t.cancelWait != nil {
+		t.cancelWait()
 	}
 }
 

@@ -72,6 +72,9 @@ func (s *schedulerTest) start(config SchedulerConfig, limit int) {
 }
 
 func (s *schedulerTest) Probe(ctx context.Context, t probe.Target) probe.Result {
+	if !admitted(t) {
+		return probe.Result{Outcome: probe.Error}
+	}
 	s.mu.Lock()
 	s.probes = append(s.probes, probed{t.Address, time.Since(s.begin), t.Close})
 	check := t.Address + t.Check.Name

@@ -1,0 +1,128 @@
+package check
+
+import (
+	"container/list"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/health/probe"
+)
+
+// targetRate is how many checks a node sends to one address and port in a second, and how many it may send at once.
+const targetRate = 100
+
+// rateLimit limits the checks of each address and port. The zero value is ready to use. It is safe for concurrent use.
+//
+// A check that waits has no goroutine, because one client can make very many checks wait.
+type rateLimit struct {
+	delayed atomic.Uint64
+
+	mu      sync.Mutex
+	targets map[netip.AddrPort]*targetQueue
+	cleaned time.Time
+}
+
+// targetQueue holds the checks that wait for one address and port. Their services take turns, so a service with many checks
+// does not starve the others.
+type targetQueue struct {
+	tokens  *rate.Limiter
+	turns   []string              // the keys of waiting; a timer is set while there are any
+	waiting map[string]*list.List // of func(), by service
+}
+
+// probe runs a check, unless that would exceed the limit of an address. Then it returns this address and the outcome
+// [probe.Error]. Granted lists the addresses for which the check has already waited.
+func (l *rateLimit) probe(ctx context.Context, p Prober, t probe.Target, granted []netip.AddrPort) (probe.Result, *netip.AddrPort) {
+	var busy atomic.Pointer[netip.AddrPort]
+	t.Admit = func(to netip.AddrPort) bool {
+		if busy.Load() == nil && !slices.Contains(granted, to) && !l.allow(to) {
+			busy.Store(new(to))
+		}
+		return busy.Load() == nil
+	}
+	result := p.Probe(ctx, t)
+	// If a name has several addresses, the result may be the failure of another one. That must not count either.
+	if to := busy.Load(); to != nil && !result.Outcome.Good() {
+		l.delayed.Add(1)
+		return probe.Result{Outcome: probe.Error, Output: "delayed by the limit check_rate"}, to
+	}
+	return result, nil
+}
+
+// allow takes a token if there is one. While checks wait, [rateLimit.schedule] has taken the next token.
+func (l *rateLimit) allow(to netip.AddrPort) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.queue(to).tokens.Allow()
+}
+
+func (l *rateLimit) queue(to netip.AddrPort) *targetQueue {
+	if now := time.Now(); now.Sub(l.cleaned) > time.Minute {
+		l.cleaned = now
+		maps.DeleteFunc(l.targets, func(_ netip.AddrPort, q *targetQueue) bool {
+			return len(q.turns) == 0 && q.tokens.Tokens() >= targetRate
+		})
+	}
+	if l.targets == nil {
+		l.targets = map[netip.AddrPort]*targetQueue{}
+	}
+	if l.targets[to] == nil {
+		l.targets[to] = &targetQueue{tokens: rate.NewLimiter(targetRate, targetRate), waiting: map[string]*list.List{}}
+	}
+	return l.targets[to]
+}
+
+// wait calls grant in another goroutine when the check may run. Cancel removes the check from the queue, if it is still there.
+func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cancel func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	q := l.queue(to)
+	checks := q.waiting[service]
+	if checks == nil {
+		checks = list.New()
+		q.waiting[service] = checks
+		if q.turns = append(q.turns, service); len(q.turns) == 1 {
+			l.schedule(q)
+		}
+	}
+	element := checks.PushBack(grant)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		checks.Remove(element)
+	}
+}
+
+// schedule takes the next token, and passes it to a waiting check when it is due.
+func (l *rateLimit) schedule(q *targetQueue) {
+	time.AfterFunc(q.tokens.Reserve().Delay(), func() {
+		l.mu.Lock()
+		grant := q.pop()
+		if len(q.turns) > 0 {
+			l.schedule(q)
+		}
+		l.mu.Unlock()
+		grant()
+	})
+}
+
+// pop removes the first check of the service whose turn it is.
+func (q *targetQueue) pop() (grant func()) {
+	for len(q.turns) > 0 {
+		service := q.turns[0]
+		q.turns = q.turns[1:]
+		if checks := q.waiting[service]; checks.Len() > 0 {
+			q.turns = append(q.turns, service)
+			return checks.Remove(checks.Front()).(func())
+		}
+		delete(q.waiting, service)
+	}
+	return func() {}
+}
