@@ -20,6 +20,7 @@ type logStore struct {
 	path  string
 	bolt  raft.LogStore
 	fatal *fatalError
+	sizes logSizes
 }
 
 func checksum(entry *raft.Log) uint32 {
@@ -92,11 +93,13 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	for i, entry := range entries {
 		copies[i] = withChecksum(entry)
 	}
+	s.sizes.add(entries...)
 	return s.write(func() error { return s.bolt.StoreLogs(copies) })
 }
 
 // DeleteRange implements [raft.LogStore].
 func (s *logStore) DeleteRange(first, last uint64) error {
+	s.sizes.remove(first, last)
 	return s.write(func() error { return s.bolt.DeleteRange(first, last) })
 }
 

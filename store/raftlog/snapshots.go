@@ -41,6 +41,7 @@ type snapshotStore struct {
 	config Config
 	fatal  *fatalError
 	opened atomic.Pointer[raft.SnapshotMeta] // the last snapshot that was opened
+	latest atomic.Pointer[raft.SnapshotMeta] // the result of newest, from the last start or the last finished snapshot
 }
 
 // checksumFile is the content of the checksum file.
@@ -232,6 +233,9 @@ func (s *snapshotStore) reap() error {
 	snapshots, err := s.List()
 	if err != nil {
 		return err
+	}
+	if len(snapshots) > 0 {
+		s.latest.Store(snapshots[0])
 	}
 	for _, old := range snapshots[min(retainedSnapshots, len(snapshots)):] {
 		if err := os.RemoveAll(filepath.Join(s.path, old.ID)); err != nil {

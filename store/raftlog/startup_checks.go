@@ -78,6 +78,7 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	s.snapshots.latest.Store(snapshot)
 	if err := s.dropDivergentLog(snapshot); err != nil {
 		return false, err
 	}
@@ -95,14 +96,17 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
 }
 
-// checkEntries verifies all entries of the log. It deletes corrupted entries, and those before them, if the snapshot
-// includes them. Otherwise this node would fail as soon as a follower needs them.
+// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and those before them,
+// if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
 func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	var corrupted uint64
+	s.log.sizes.remove(0, log.Last)
 	for index := log.First; index <= log.Last && index > 0; index++ {
-		err := s.log.read(index, new(raft.Log))
+		var entry raft.Log
+		err := s.log.read(index, &entry)
 		switch {
 		case err == nil:
+			s.log.sizes.add(&entry)
 		case index > snapshot:
 			return s.fatal.set(refuse(ErrCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
