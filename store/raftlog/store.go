@@ -120,11 +120,13 @@ func (s *Store) StartRaft(config *raft.Config, fsm raft.BatchingFSM, transport r
 	if err != nil {
 		return nil, err
 	}
+	paced := &pacedLog{LogStore: cached}
 	done := make(chan struct{})
 	go func() { // failStopStore ends this goroutine if the storage fails.
 		defer close(done)
 		err = boltfile.WithRecover(func() error {
-			r, err = raft.NewRaft(config, restoreChecker{fsm, s}, cached, failStop, s.snapshots, transport)
+			r, err = raft.NewRaft(config, restoreChecker{fsm, s}, paced, failStop, s.snapshots, transport)
+			paced.raft.Store(r)
 			return err
 		})
 	}()
