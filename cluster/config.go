@@ -63,7 +63,7 @@ type Config struct {
 	// Run describes this process, for the events.
 	Run Run
 
-	// Disk returns the space on the disk of the data directory, for [Member.Nodes]. Nil means that it is unknown.
+	// Disk returns the space on the disk of the data directory, for [Member.Nodes] and the limit of the log. Nil means unknown.
 	Disk func() diskspace.Usage
 
 	// StateHash returns the hash of the newest state, for [Member.Nodes]. Nil means that it is unknown.

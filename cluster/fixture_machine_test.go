@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -22,6 +24,8 @@ type testMachine struct {
 	applied chan struct{} // closed when an entry is applied
 	held    chan struct{} // gets a value when an entry waits for release
 	release chan struct{} // entries wait until it is closed; nil if they need not wait
+
+	noSnapshots atomic.Bool // Snapshot fails
 }
 
 type machineState struct {
@@ -69,7 +73,7 @@ func (j *testMachine) ApplyBatch(entries []*raft.Log) []any {
 		if entry.Type != raft.LogCommand || entry.Index <= j.state.Applied {
 			continue
 		}
-		j.state.Entries = append(j.state.Entries, string(entry.Data))
+		j.state.Entries = append(j.state.Entries, strings.TrimRight(string(entry.Data), padding))
 		j.state.Applied = entry.Index
 		responses[i] = entry.Index
 		if commands, ok := bytes.CutPrefix(entry.Data, []byte(commandPrefix)); ok {
@@ -78,7 +82,7 @@ func (j *testMachine) ApplyBatch(entries []*raft.Log) []any {
 				if strings.HasPrefix(c, refusedPrefix) {
 					results = append(results, fault.AtIndex(registry.ErrPreconditionFailed, entry.Index))
 				} else {
-					results = append(results, "applied "+c)
+					results = append(results, "applied "+strings.TrimRight(c, padding))
 				}
 			}
 			responses[i] = results
@@ -95,6 +99,7 @@ const commandPrefix = "commands:"
 const (
 	refusedPrefix = "refused" // starts a command that the state machine refuses
 	newerPrefix   = "newer"   // starts a command of version 2
+	padding       = "~"       // is dropped from the end of a command
 )
 
 func (j *testMachine) CheckCommand(data []byte) (keys []string, version int, err error) {
@@ -146,6 +151,9 @@ func (j *testMachine) WaitForIndex(ctx context.Context, want uint64) error {
 }
 
 func (j *testMachine) Snapshot() (raft.FSMSnapshot, error) {
+	if j.noSnapshots.Load() {
+		return nil, errors.New("no snapshots")
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	b, err := json.Marshal(j.state)

@@ -32,6 +32,7 @@ type Member struct {
 	*proposer
 	*reader
 	*eventRecorder
+	*logLimiter
 
 	port         *peer.Port
 	resigner     *resigner
@@ -146,6 +147,9 @@ func (m *Member) assemble() {
 	}{m.identity, m.leadership, m.directory, m.transferrer}}
 	m.appender = &appender{raft: m.raft, gate: gate, resigner: m.resigner, name: c.Name}
 	m.batcher = newEntryBatcher(c.Machine, self.RaftID, m.appender.appendEntry)
+	sized, _ := m.raft.storage.(sizedLog)
+	m.logLimiter = &logLimiter{raft: m.raft, log: sized, applied: c.Machine.Applied, disk: c.Disk}
+	m.batcher.send = m.guard(m.batcher.send)
 
 	// Requests to the leader.
 	m.diagnosis = &diagnosis{
@@ -238,7 +242,7 @@ func (m *Member) Start() error {
 	for _, run := range []func(context.Context){
 		m.watchLeadership, m.elector.run, m.batcher.run, m.forwarder.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
 		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
-		m.finder.run, m.removalWatcher.run, m.voteWatcher.run,
+		m.finder.run, m.removalWatcher.run, m.voteWatcher.run, m.logLimiter.run,
 	} {
 		m.wait.Go(func() { run(ctx) })
 	}

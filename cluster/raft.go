@@ -21,7 +21,8 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Storage keeps the log, the term, the vote and the snapshots of Raft. Only Log is called concurrently.
+// Storage keeps the log, the term, the vote and the snapshots of Raft. Only Log is called concurrently. The log is limited in
+// bytes if the storage is also a [sizedLog].
 type Storage interface {
 	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
 	// snapshot. See [raftlog.Store.Recover].
@@ -196,7 +197,7 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- b
 	config.NoSnapshotRestoreOnStart = skipSnapshot
 	config.NoLegacyTelemetry = true
 	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
-	config.MaxAppendEntries = 16
+	config.MaxAppendEntries = min(max(c.MemoryLimit.LogBatch()>>20, 4), 16)
 	config.NotifyCh = leadership
 	config.Logger = raftLogger(c.Log.With("part", "raft"))
 	if c.TuneRaft != nil {

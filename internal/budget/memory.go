@@ -26,3 +26,6 @@ func (m Memory) Encoding() int { return m.share(2) }
 
 // Connections returns how many connections of clients may be open. Each takes about 20 KiB, and twice that with TLS.
 func (m Memory) Connections() int { return m.share(64 << 10) }
+
+// LogBatch returns the bytes for one batch of Raft log entries. A node that catches up has about five batches in memory.
+func (m Memory) LogBatch() int { return m.share(24) }
