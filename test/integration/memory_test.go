@@ -21,7 +21,7 @@ var memorySizes = []struct{ instances, watches, mebibytes int }{
 	{1_000, 100, 64},
 	{20_000, 10, 128},
 	{20_000, 1_000, 192},
-	{100_000, 1_000, 512},
+	{100_000, 5_000, 512},
 }
 
 // BenchmarkMemory measures how much memory a node needs if all instances are registered anew several times, as by deployments.
@@ -51,7 +51,7 @@ func BenchmarkMemory(b *testing.B) {
 			reportDurations(b, "deployment", durations)
 			most := 0
 			for _, p := range c.Nodes {
-				most = max(most, maxMemory(b, p))
+				most = max(most, memoryOf(b, p, "VmHWM"))
 			}
 			b.ReportMetric(float64(size.mebibytes), "MiB-limit")
 			b.ReportMetric(float64(most), "MiB-used")
@@ -85,13 +85,13 @@ func readWatch(b *testing.B, url string) {
 	b.Cleanup(reading.Wait)
 }
 
-// maxMemory returns the most memory in MiB that a node has used since its start. It includes pages of files, which the kernel can
-// remove from memory.
-func maxMemory(b *testing.B, p *testcluster.Process) int {
+// memoryOf returns a field of a node's status in MiB. VmHWM is the most that it has used since its start. It includes pages of files,
+// which the kernel can remove from memory.
+func memoryOf(b *testing.B, p *testcluster.Process, field string) int {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-	match := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(status)
+	match := regexp.MustCompile(field + `:\s*(\d+) kB`).FindSubmatch(status)
 	if err != nil || match == nil {
-		b.Fatalf("no VmHWM in the status of %s: %v", p.Name, err)
+		b.Fatalf("no %s in the status of %s: %v", field, p.Name, err)
 	}
 	kibibytes, _ := strconv.Atoi(string(match[1]))
 	return kibibytes / 1024

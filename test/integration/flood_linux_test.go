@@ -1,0 +1,282 @@
+package integration
+
+import (
+	"errors"
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
+)
+
+const (
+	floodMemory = 256 // MiB of each node
+	floodTime   = 20 * time.Second
+	floodLeases = 100 // of the other client, with a TTL of 3 s
+)
+
+// floods are what a client at 127.0.0.9 does. It ignores refusals. Each function starts its goroutines and returns.
+var floods = map[string]func(f *flood){
+	"writes": func(f *flood) {
+		metadata := ""
+		for key := range 58 {
+			metadata += fmt.Sprintf(`"%d": "%01000d",`, key, 0)
+		}
+		f.repeat(32, func(connection, n int) string {
+			operations := make([]string, 15)
+			for id := range operations {
+				operations[id] = fmt.Sprintf(`{"register": {"service": "large", "id": "%d", "address": "127.0.0.1", "port": 80,
+					"metadata": {%s "version": "%d-%d"}}}`, id, metadata, connection, n)
+			}
+			return request("POST", api.PathBatch, `{"operations": [`+strings.Join(operations, ",")+"]}")
+		})
+		f.repeat(200, func(connection, n int) string {
+			body := fmt.Sprintf(`{"address": "127.0.0.1", "port": %d}`, 1+n%1000)
+			return request("PUT", api.PathInstance("small", strconv.Itoa(connection)), body)
+		})
+	},
+	"filters": func(f *flood) {
+		f.repeat(200, func(connection, n int) string {
+			filter := strings.Repeat(fmt.Sprintf(`id matches "^.*%d.*%d$" or `, connection, n), 60) + "port == 1"
+			return request("GET", api.PathServices+"?filter="+url.QueryEscape(filter), "")
+		})
+	},
+	"watches": func(f *flood) {
+		names := ""
+		for n := range 999 {
+			names += fmt.Sprint("&service=w", n)
+		}
+		f.repeat(500, func(connection, _ int) string {
+			return request("GET", fmt.Sprint(api.PathWatch, "?service=good&ack=", connection, names), "")
+		})
+		f.repeat(1000, func(connection, _ int) string {
+			return request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+==+", 10_000+connection), "")
+		})
+	},
+	"unread answers": func(f *flood) {
+		f.stall(200, func(connection int) string {
+			return request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+!=+", connection), "")
+		})
+		f.stall(200, func(connection int) string { // several, so that the buffers of the kernel are full
+			return strings.Repeat(request("GET", fmt.Sprint(api.PathServices, "/s01?filter=port+!=+", connection), ""), 100)
+		})
+	},
+	"small requests": func(f *flood) { // without waiting for the answers
+		f.repeat(500, func(int, int) string { return strings.Repeat(request("GET", api.PathHealthz, ""), 500) })
+	},
+	"connections": func(f *flood) { f.stall(5_000, func(int) string { return "" }) },
+}
+
+// BenchmarkFlood floods the leader of three nodes with 20,000 instances from one client, in each way and then in all together.
+// Another client writes, reads, watches and sends heartbeats at the same node. The benchmark fails if one of its requests fails, a
+// lease expires, the leader changes, or a node exceeds its memory. It reports the p99 of the other client.
+func BenchmarkFlood(b *testing.B) {
+	kinds := slices.Sorted(maps.Keys(floods))
+	for _, name := range slices.Concat([]string{"none"}, kinds, []string{"all"}) {
+		b.Run(name, func(b *testing.B) {
+			b.Setenv("GOMEMLIMIT", fmt.Sprintf("%dKiB", floodMemory*1024*85/100))
+			c := testcluster.StartProcesses(b, 3)
+			deploy(b, c, 20_000, 0)
+			leader := c.Leader()
+			elections := sumOfMetric(b, leader, "muster_elections_total")
+
+			ctx, cancel := context.WithTimeout(b.Context(), floodTime)
+			defer cancel()
+			other := startOtherClient(ctx, b, leader.HTTP)
+			f := &flood{ctx: ctx, address: strings.TrimPrefix(leader.HTTP, "http://")}
+			for _, kind := range kinds {
+				if name == kind || name == "all" {
+					floods[kind](f)
+				}
+			}
+			memory := 0
+			for pause.For(ctx, 50*time.Millisecond) {
+				for _, p := range c.Nodes {
+					memory = max(memory, memoryOf(b, p, "RssAnon")) // The kernel can remove pages of files.
+				}
+			}
+			f.running.Wait()
+			other.report()
+
+			if now := sumOfMetric(b, leader, "muster_elections_total"); now != elections {
+				b.Errorf("%v elections, want none", now-elections)
+			}
+			if expired := sumOfMetric(b, leader, "muster_leases_expired_total"); expired > 0 {
+				b.Errorf("%v leases have expired, want none", expired)
+			}
+			if memory > floodMemory {
+				b.Errorf("a node has used %d MiB, want at most %d", memory, floodMemory)
+			}
+			b.ReportMetric(float64(memory), "MiB-used")
+			b.ReportMetric(sumOfMetric(b, leader, "muster_refusals_total"), "refusals")
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// flood sends requests until its context ends.
+type flood struct {
+	ctx     context.Context
+	address string
+	running sync.WaitGroup
+}
+
+func request(method, target, body string) string {
+	return fmt.Sprintf("%s %s HTTP/1.1\r\nHost: n\r\nContent-Length: %d\r\n\r\n%s", method, target, len(body), body)
+}
+
+// each uses a number of connections. It opens one again a second after it was closed.
+func (f *flood) each(connections int, use func(connection int, conn net.Conn)) {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
+	for connection := range connections {
+		f.running.Go(func() {
+			for ok := true; ok; ok = pause.For(f.ctx, time.Second) {
+				if conn, err := dialer.DialContext(f.ctx, "tcp", f.address); err == nil {
+					stop := context.AfterFunc(f.ctx, func() { _ = conn.Close() })
+					use(connection, conn)
+					stop()
+					_ = conn.Close()
+				}
+			}
+		})
+	}
+}
+
+// repeat sends the next requests as soon as the last ones are answered.
+func (f *flood) repeat(connections int, requests func(connection, n int) string) {
+	f.each(connections, func(connection int, conn net.Conn) {
+		answers := bufio.NewReader(conn)
+		for n := 0; ; n++ {
+			text := requests(connection, n)
+			if _, err := io.WriteString(conn, text); err != nil {
+				return
+			}
+			for range strings.Count(text, " HTTP/1.1\r\n") {
+				response, err := http.ReadResponse(answers, nil)
+				if err != nil {
+					return
+				}
+				_, _ = io.Copy(io.Discard, response.Body)
+				_ = response.Body.Close()
+			}
+		}
+	})
+}
+
+// stall sends requests and reads nothing.
+func (f *flood) stall(connections int, requests func(connection int) string) {
+	f.each(connections, func(connection int, conn net.Conn) {
+		_, _ = io.WriteString(conn, requests(connection))
+		<-f.ctx.Done()
+	})
+}
+
+// otherClient uses a node in the usual ways, and repeats no request.
+type otherClient struct {
+	b       *testing.B
+	running sync.WaitGroup
+
+	mu        sync.Mutex
+	durations map[string][]time.Duration
+}
+
+func startOtherClient(ctx context.Context, b *testing.B, node string) *otherClient {
+	leased := make([]registry.Instance, floodLeases)
+	heartbeats := make([]string, floodLeases)
+	for n := range leased {
+		leased[n] = registry.Instance{Service: "good", ID: strconv.Itoa(n), Address: "127.0.0.1", Port: 80}
+		leased[n].Lease = &registry.Lease{TTL: registry.Duration(3 * time.Second)}
+		heartbeats[n] = fmt.Sprintf(`{"service": "good", "id": "%d"}`, n)
+	}
+	retry(b, node, api.RegisterAll(leased...))
+
+	c := &otherClient{b: b, durations: map[string][]time.Duration{}}
+	for kind, next := range map[string]func(n int) (method, target, body string){
+		"write": func(n int) (string, string, string) {
+			return "PUT", api.PathInstance("good", "changing"), fmt.Sprintf(`{"address": "127.0.0.1", "port": %d}`, 1+n)
+		},
+		"discover": func(n int) (string, string, string) { return "GET", fmt.Sprint(api.PathServices, "/good?filter=port+!=+", n), "" },
+		"heartbeat": func(int) (string, string, string) {
+			return "POST", api.PathHeartbeats, `{"instances": [` + strings.Join(heartbeats, ",") + "]}"
+		},
+		"watch": func(int) (string, string, string) { return "GET", api.PathWatch + "?service=good&ack=good", "" },
+	} {
+		c.running.Go(func() {
+			client := &http.Client{Transport: &http.Transport{}, Timeout: 20 * time.Second}
+			defer client.CloseIdleConnections()
+			for n := 0; pause.For(ctx, 20*time.Millisecond); n++ {
+				method, target, body := next(n)
+				c.call(client, kind, method, node+target, body)
+			}
+		})
+	}
+	return c
+}
+
+// call measures a request. Of a watch it reads only the first snapshot.
+func (c *otherClient) call(client *http.Client, kind, method, url, body string) {
+	start := time.Now()
+	r, err := http.NewRequestWithContext(c.b.Context(), method, url, strings.NewReader(body))
+	var response *http.Response
+	if err == nil {
+		response, err = client.Do(r)
+	}
+	if err != nil {
+		c.b.Errorf("%s: %v", kind, err)
+		return
+	}
+	defer func() { _ = response.Body.Close() }()
+	var last string
+	for lines := bufio.NewReader(response.Body); err == nil && last != "event: snapshot\n"; {
+		var line string
+		if line, err = lines.ReadString('\n'); line != "" {
+			last = line
+		}
+	}
+	if response.StatusCode >= 300 || err != nil && (kind == "watch" || !errors.Is(err, io.EOF)) {
+		c.b.Errorf("%s: status %d, %v: %.200s", kind, response.StatusCode, err, last)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.durations[kind] = append(c.durations[kind], time.Since(start))
+}
+
+func (c *otherClient) report() {
+	c.running.Wait()
+	for kind, durations := range c.durations {
+		slices.Sort(durations)
+		c.b.ReportMetric(float64(durations[len(durations)*99/100].Microseconds())/1000, "p99-"+kind+"-ms")
+	}
+}
+
+// sumOfMetric adds the values of a metric with any labels.
+func sumOfMetric(b *testing.B, p *testcluster.Process, name string) (sum float64) {
+	response, err := testcluster.Get(b.Context(), p.HTTP+api.PathMetrics)
+	if err != nil {
+		b.Fatal(err)
+	}
+	matches := regexp.MustCompile(`(?m)^`+name+`(?:\{.*\})? (\S+)$`).FindAllStringSubmatch(string(response.Body), -1)
+	if len(matches) == 0 {
+		b.Fatalf("%s has no metric %s", p.Name, name)
+	}
+	for _, match := range matches {
+		value, _ := strconv.ParseFloat(match[1], 64)
+		sum += value
+	}
+	return sum
+}
