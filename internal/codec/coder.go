@@ -31,6 +31,7 @@ type Coder struct {
 	decoding bool
 	in       []byte // the whole record
 	at       cursor
+	elements int   // that [List] has decoded
 	err      error // the first one
 }
 

@@ -120,6 +120,10 @@ func optional[T any](c *Coder, number protowire.Number, name string, p **T, fiel
 	}
 }
 
+// maxElements limits the elements in all lists of a record, because two bytes can become a struct of hundreds of bytes. The
+// largest valid write has less than 9,000.
+const maxElements = 1 << 16
+
 // List describes a list with a message for each element.
 func List[T any](c *Coder, number protowire.Number, name string, list *[]T, fields func(*T)) {
 	if !c.decoding {
@@ -128,6 +132,10 @@ func List[T any](c *Coder, number protowire.Number, name string, list *[]T, fiel
 		}
 	}
 	for c.reads(number, name, protowire.BytesType) {
+		if c.elements++; c.elements > maxElements {
+			c.failField(name, "the record has more than %d elements", maxElements)
+			return
+		}
 		*list = append(*list, *new(T))
 		c.readMessage(name, func() { fields(&(*list)[len(*list)-1]) })
 	}
