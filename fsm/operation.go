@@ -33,8 +33,8 @@ type Operation interface {
 	Idempotent() bool
 
 	// Validate checks the operation without a state. Call it before the operation is proposed. The machine does not call it
-	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk] and [createToken] are the
-	// exceptions.
+	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk], [readStaged] and
+	// [createToken] are the exceptions.
 	Validate() error
 
 	// Command encodes the operation for [Machine.EncodeEntry].
@@ -143,12 +143,13 @@ func (d decoders) fields(b []byte, e *logEntry) error {
 // CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns the
 // [Operation.Keys] and the [Operation.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
+	// The data becomes a part of the entry, where other fields would replace the header that the leader has written.
+	if number, _, size := protowire.ConsumeField(data); number != entryOperation || size != len(data) {
+		return nil, 0, errors.New("a command must consist of exactly one operation")
+	}
 	var e logEntry
 	if err := m.decoders.fields(data, &e); err != nil {
 		return nil, 0, err
-	}
-	if len(e.operations) != 1 {
-		return nil, 0, fmt.Errorf("a command has %d operations instead of one", len(e.operations))
 	}
 	op := e.operations[0]
 	if err := op.Validate(); err != nil {

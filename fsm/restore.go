@@ -2,12 +2,15 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/codec"
@@ -192,7 +195,12 @@ func (s restoreStep) Validate() error {
 	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
 		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
 	}
-	return nil
+	return cmp.Or(s.by.Validate(), s.event(math.MaxInt).Validate())
+}
+
+// event returns the event of the cluster for a commit.
+func (s restoreStep) event(instances int) store.ClusterEvent {
+	return store.ClusterEvent{Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s", instances, s.by)}
 }
 
 func (s restoreStep) Command() []byte { return command(kindRestoreStep, codec.Append(nil, s.fields)) }
@@ -278,11 +286,14 @@ func (s restoreStep) commit(t *txn) error {
 	store.Set(&t.state, tokens)
 	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
-	t.addEvents(store.ClusterEvent{Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s", instances, s.by)})
+	t.addEvents(s.event(instances))
 	return nil
 }
 
 // readStaged returns the state in the staged snapshot. All indexes in its registry are those of the entry.
+//
+// It validates the records like [Inspect], because another node can stage any bytes. So other rules for a stored record need a new
+// command version.
 func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
 	sum := sha256.New()
 	var readers []io.Reader
@@ -313,7 +324,9 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	if err != nil {
 		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
-	txn.RestoreRetained(backup.Registry.Retained())
+	// A maintenance that is retained for a registered instance would be stored twice after the deregistration.
+	registered := func(m *catalog.RetainedMaintenance) bool { return txn.Instance(m.Service, m.ID) != nil }
+	txn.RestoreRetained(slices.DeleteFunc(slices.Clone(backup.Registry.Retained()), registered))
 	backup.Registry = txn.Commit()
 	return backup, nil
 }

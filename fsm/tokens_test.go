@@ -82,16 +82,3 @@ func TestInvalidTokenIsNotStored(t *testing.T) {
 		t.Errorf("got %v, want ErrInvalid", err)
 	}
 }
-
-func FuzzDecodeToken(f *testing.F) {
-	f.Add(store.EncodeToken(numberedToken(30)))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		token, err := store.DecodeToken(b)
-		if err != nil {
-			return
-		}
-		if again, err := store.DecodeToken(store.EncodeToken(token)); err != nil || !cmp.Equal(token, again) {
-			t.Errorf("%+v is decoded again as %+v, %v", token, again, err)
-		}
-	})
-}

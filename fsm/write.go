@@ -1,11 +1,15 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const kindWrite = 'W'
@@ -46,14 +50,24 @@ func (w Write) Keys() []string {
 // Idempotent reports whether the write has an idempotency key.
 func (w Write) Idempotent() bool { return w.Key != "" }
 
-// Validate validates the operations. If there are several, the error is an [operation.Error].
+// maxKeyBytes limits [Write.Key]. That is enough for the key of a client together with the name of its token.
+const maxKeyBytes = 256
+
+// Validate validates all fields that the state stores. The error of one among several operations is an [operation.Error].
 func (w Write) Validate() error {
+	if count := len(w.Operations); count == 0 || count > api.MaxOperations {
+		reason := fmt.Sprintf("must have 1 to %d elements, not %d", api.MaxOperations, count)
+		return &registry.InvalidError{Field: "operations", Reason: reason}
+	}
+	if len(w.Key) > maxKeyBytes {
+		return &registry.InvalidError{Field: "key", Reason: fmt.Sprintf("must have at most %d bytes", maxKeyBytes)}
+	}
 	for n, op := range w.Operations {
 		if err := op.Validate(); err != nil {
 			return operation.ErrorAt(n, w.Operations, err)
 		}
 	}
-	return nil
+	return cmp.Or(catalog.ValidateTargets(w.Operations), w.By.Validate())
 }
 
 var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"errors"
 	"testing"
 	"time"
@@ -50,23 +49,4 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 	if r, i := decided(70, 2); r.err != nil || !i.Expired || i.Status != registry.Unhealthy {
 		t.Errorf("decided and applied in term 2: error %v, %+v; want an expired instance", r.err, i)
 	}
-}
-
-func FuzzDecodeWrite(f *testing.F) {
-	f.Add(writeOf(registerOp("orders", "i1", "1")).encode())
-	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).encode())
-	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.encode())
-	f.Fuzz(func(t *testing.T, b []byte) {
-		w, err := decodeWrite(b)
-		if err != nil {
-			return
-		}
-		again, err := decodeWrite(w.(Write).encode())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(w.(Write).encode(), again.(Write).encode()) {
-			t.Fatal("a write that was read is written otherwise the second time")
-		}
-	})
 }

@@ -64,7 +64,7 @@ func TestStaleSnapshot(t *testing.T) {
 func (n *network) registerMany() {
 	for id := range 3000 {
 		n.apply(operation.Register{Instance: registry.Instance{
-			Service: "payments", ID: fmt.Sprintf("p%04d", id), Address: "10.0.0.7", Port: 80,
+			Service: "payments", ID: fmt.Sprintf("p%04d", id), Address: "10.0.0.7", Port: 80, Weight: 1,
 			Metadata: map[string]string{"padding": strings.Repeat("v", 200)},
 		}})
 	}

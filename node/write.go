@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.
@@ -52,7 +51,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if owner := caller.owner(); r.Key != "" && owner != "" {
 		write.Key += " of " + owner // A key has no spaces, so no other caller can send this one.
 	}
-	err := cmp.Or(n.authorizeWrite(caller, write.Operations), r.validate(), write.Validate(), catalog.ValidateTargets(write.Operations))
+	err := cmp.Or(n.authorizeWrite(caller, write.Operations), r.validate(), write.Validate())
 	if err := cmp.Or(err, n.usable()); err != nil {
 		return WriteResult{}, err
 	}
@@ -123,12 +122,10 @@ func (n *Node) authorizeWrite(caller Caller, ops []operation.Operation) error {
 	return nil
 }
 
-// validate checks the limits of a request. The operations have rules of their own.
+// validate checks the limits of a request. [fsm.Write.Validate] checks the operations.
 func (r WriteRequest) validate() error {
 	invisible := func(c rune) bool { return c <= ' ' || c > '~' }
 	switch count := len(r.Operations); {
-	case count == 0 || count > api.MaxOperations:
-		return invalid("operations", "must have 1 to %d elements, not %d", api.MaxOperations, count)
 	case len(r.Key) > api.MaxIdempotencyKey || strings.ContainsFunc(r.Key, invisible):
 		return invalid(api.HeaderIdempotencyKey, "must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
 	case r.Drain > api.MaxDrain:

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -129,6 +131,20 @@ type Client struct {
 // String describes the client for people.
 func (c Client) String() string {
 	return strings.TrimSpace(c.Identity + " " + c.UserAgent + " " + c.Address)
+}
+
+// maxClientBytes limits each text of a [Client].
+const maxClientBytes = 256
+
+// Validate returns a [registry.InvalidError] unless the history and the events of the cluster can store the client.
+func (c Client) Validate() error {
+	for _, text := range [...]string{c.Address, c.UserAgent, c.Identity} {
+		if len(text) > maxClientBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+			reason := fmt.Sprintf("must have texts of at most %d bytes, in UTF-8 and without control characters", maxClientBytes)
+			return &registry.InvalidError{Field: "by", Reason: reason}
+		}
+	}
+	return nil
 }
 
 // Sender describes a field with the client that requested an operation.

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -126,6 +127,9 @@ func (t maintenanceTable) Segments() iter.Seq[table.Segment] {
 // the instances must come before the services.
 type Loader struct {
 	// If Visit is set, it gets the instances and may keep and change them. The state then has no instances and services.
+	//
+	// Visit is for backups, which come from outside, so the loader then validates all fields. It does not for the files of the
+	// node: a stricter rule in a later version must not keep the node from starting.
 	Visit func(*registry.Instance)
 
 	txn       *Txn
@@ -174,10 +178,13 @@ func (l *Loader) AddInstance(key, value []byte) error {
 	l.instances++
 	if l.Visit == nil {
 		l.txn.store(operation.Change{New: i})
-	} else {
-		l.visited.Add(i)
-		l.Visit(i)
+		return nil
 	}
+	if err := validateStored(i); err != nil {
+		return fmt.Errorf("instance %q of service %q: %w", i.ID, i.Service, err)
+	}
+	l.visited.Add(i)
+	l.Visit(i)
 	return nil
 }
 
@@ -215,6 +222,11 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 	m := new(RetainedMaintenance)
 	if err := codec.Decode(value, m.fields); err != nil {
 		return err
+	}
+	if l.Visit != nil {
+		if err := cmp.Or(registry.Maintenance{Reason: m.Reason}.Validate(), validateTime("until", m.Until)); err != nil {
+			return fmt.Errorf("instance %q of service %q: %w", m.ID, m.Service, err)
+		}
 	}
 	if l.retainedBytes += m.size(); l.retainedBytes > budget.Maintenances.Bytes(budget.MaxInstances) {
 		return errors.New("there are too many retained maintenances")

@@ -1,0 +1,379 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/checkpoint"
+	"github.com/musterhq/muster/store/history"
+)
+
+// FuzzCommands sends valid and invalid commands to a leader. Nothing may panic, and every state must be loaded again with the same
+// hash. The script chooses the commands and what is wrong with them. The text is used for wrong fields and as a raw command.
+func FuzzCommands(f *testing.F) {
+	for _, script := range seedScripts() {
+		f.Add(script, "text")
+	}
+	f.Fuzz(func(t *testing.T, script []byte, text string) { runScript(t, script, text) })
+}
+
+func seedScripts() [][]byte {
+	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 160)
+	for n := range scripts {
+		scripts[n] = make([]byte, 64+n)
+		_, _ = random.Read(scripts[n])
+	}
+	return scripts
+}
+
+func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
+	rules, tables := map[history.Rule]bool{}, map[string]bool{}
+	for _, script := range seedScripts() {
+		state := runScript(t, script, "text")
+		for _, transition := range state.History().Since(0) {
+			rules[transition.Cause.Rule] = true
+		}
+		for table, content := range state.Tables() {
+			tables[table.Name] = tables[table.Name] || content.Hash() != codec.Hash{}
+		}
+	}
+	for rule := history.Rule(1); rule < history.NumRules; rule++ {
+		if !rules[rule] {
+			t.Errorf("no seed causes a transition with the rule %s", rule)
+		}
+	}
+	for name, filled := range tables {
+		if !filled {
+			t.Errorf("no seed fills the table %s", name)
+		}
+	}
+}
+
+// scriptRun is one run of [FuzzCommands].
+type scriptRun struct {
+	*testing.T
+	script           []byte // the choices that are left
+	text             string
+	leader, follower *Machine // the follower is replaced by a snapshot from time to time
+	index            uint64
+}
+
+// runScript returns the last state.
+func runScript(t *testing.T, script []byte, text string) store.State {
+	r := &scriptRun{T: t, script: script[:min(len(script), 256)], text: text, leader: newMachine(), follower: newMachine()}
+	for len(r.script) > 0 {
+		r.step()
+	}
+	r.installSnapshot()
+	if len(script)%64 == 0 { // A checkpoint is slow, because it syncs a file.
+		r.loadCheckpoint()
+	}
+	return r.leader.State()
+}
+
+// pick uses a byte of the script to choose one of the values.
+func pick[T any](r *scriptRun, values ...T) T { return values[r.choose(len(values))] }
+
+func (r *scriptRun) choose(n int) (choice int) {
+	if len(r.script) > 0 {
+		choice, r.script = int(r.script[0])%n, r.script[1:]
+	}
+	return choice
+}
+
+func (r *scriptRun) step() {
+	switch r.choose(24) {
+	default:
+		w := Write{Key: pick(r, "", "", "", "k1", "k2"), Term: pick[uint64](r, 0, 0, 0, 1)}
+		for range pick(r, 1, 1, 1, 1, 1, 1, 2, 0) {
+			w.Operations = append(w.Operations, r.operation())
+		}
+		r.propose(damaged(r, w, 8).Command())
+	case 17:
+		r.propose(CreateToken(damaged(r, numberedToken(r.choose(4)), 2)).Command())
+	case 18:
+		r.propose(RevokeToken(damaged(r, numberedToken(r.choose(4)).ID(), 2)).Command())
+	case 19:
+		event := store.ClusterEvent{Type: pick(r, store.LeaderElected, store.NodeStarted), StartedAt: time.Unix(1, 0)}
+		r.propose(damaged(r, recordEvents{Events: []store.ClusterEvent{event}}, 2).Command())
+	case 20, 21:
+		r.restore()
+	case 22:
+		r.installSnapshot()
+	case 23:
+		valid := writeOf(r.operation()).Command()
+		changed := bytes.Clone(valid)
+		changed[r.choose(len(changed))] = byte(r.choose(256))
+		r.propose(pick(r, changed, append(valid, r.text...), []byte(r.text), command(pick[byte](r, 'W', 'R', 'E', 'T'), []byte(r.text))))
+	}
+}
+
+// instance returns one of a few valid registrations.
+func (r *scriptRun) instance() registry.Instance {
+	n := r.choose(256)
+	i := registerOp([]string{"a", "a", "a", "b"}[n&3], []string{"1", "1", "1", "2"}[n>>2&3], []string{"1", "2"}[n>>4&1]).Instance
+	i.Tags, i.RegistrationID = []string{"tag"}, pick(r, "", "", "p1", "p2")
+	if n>>5 != 0 {
+		i.Lease = &registry.Lease{TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Second)}
+	}
+	if n>>5 != 1 {
+		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"A": "b"}}}
+	}
+	return i.Normalize()
+}
+
+// operation returns an operation that fits the state, unless the script damages it.
+func (r *scriptRun) operation() operation.Operation {
+	i := r.instance()
+	stored, err := r.leader.Catalog().State().Instance(i.Service, i.ID)
+	if err != nil && r.choose(4) > 0 {
+		return damaged(r, operation.Register{Instance: i}, 4)
+	} else if err != nil {
+		stored = &i
+	}
+	lease := operation.LeaseName{Service: i.Service, ID: i.ID, Index: stored.LeaseIndex}
+	cause := operation.Cause{Evidence: "evidence", SeenBy: []string{"n1"}}
+	report := registry.Report{Status: pick(r, registry.Healthy, registry.Unhealthy, registry.Unknown), Output: "output"}
+	yes := pick(r, true, false)
+	kind := r.choose(9)
+	if stored.Expired && kind > 5 { // Otherwise few scripts would reach the end of a lease.
+		kind = 5
+	}
+	switch kind {
+	case 0:
+		return damaged(r, operation.Register{Instance: i, Again: yes}, 3)
+	case 1:
+		return damaged(r, operation.Deregister{Service: i.Service, ID: i.ID}, 3)
+	case 2:
+		return damaged(r, operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)
+	case 3:
+		return damaged(r, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
+	case 4, 5:
+		switch {
+		case !stored.Expired:
+			return damaged(r, operation.ExpireLease{LeaseName: lease, Cause: cause}, 3)
+		case yes:
+			return damaged(r, operation.ReviveLease{LeaseName: lease, Cause: cause}, 3)
+		}
+		return damaged(r, operation.DeregisterExpired{LeaseName: lease, Cause: cause}, 3)
+	default:
+		return damaged(r, operation.UpdateCheck{
+			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, TimedOut: yes, Cause: cause,
+		}, 3)
+	}
+}
+
+// damaged returns the value, in one of n cases with an extreme value in one field. It finds the fields by reflection, so it
+// includes new ones.
+func damaged[T any](r *scriptRun, value T, n int) T {
+	if r.choose(n) != 1 {
+		return value
+	}
+	field := pick(r, fieldsOf(reflect.ValueOf(&value).Elem())...)
+	switch field.Kind() {
+	case reflect.String:
+		field.SetString(r.extremeText())
+	case reflect.Bool:
+		field.SetBool(!field.Bool())
+	case reflect.Int, reflect.Int64:
+		field.SetInt(pick[int64](r, 0, -1, 1, 65_536, math.MaxInt64, math.MinInt64))
+	case reflect.Uint64:
+		field.SetUint(pick(r, 0, 1, r.index, math.MaxUint64))
+	case reflect.Map:
+		field.Set(reflect.ValueOf(map[string]string{pick(r, "key", r.extremeText()): r.extremeText()}))
+	case reflect.Slice:
+		repeated := reflect.Zero(field.Type())
+		for range pick(r, 0, 2, 9, 17, 513) {
+			repeated = reflect.AppendSlice(repeated, field)
+		}
+		field.Set(repeated)
+	default:
+		field.SetZero()
+	}
+	return value
+}
+
+// fieldsOf returns the parts of a value that can be changed.
+func fieldsOf(v reflect.Value) (fields []reflect.Value) {
+	switch {
+	case !v.CanSet(), v.Kind() == reflect.Interface:
+	case v.Kind() == reflect.Struct:
+		for _, field := range v.Fields() {
+			fields = append(fields, fieldsOf(field)...)
+		}
+	case v.Kind() == reflect.Pointer && !v.IsNil():
+		return fieldsOf(v.Elem())
+	case v.Kind() == reflect.Slice && v.Len() > 0:
+		return append(fieldsOf(v.Index(0)), v)
+	default:
+		return []reflect.Value{v}
+	}
+	return fields
+}
+
+// extremeText returns a text whose length is near a limit.
+func (r *scriptRun) extremeText() string {
+	unit := pick(r, "a", "a", "\x80", "\x80", "€", "<", "\x00", r.text+"a")
+	size := pick(r, 0, 1, 49, 128, 129, 256, 257, 257, 1024, 1025, 4096, 4097)
+	if r.choose(16) == 1 { // rarely, because it is slow
+		size = pick(r, maxRecordSize-512, maxRecordSize+1)
+	}
+	return strings.Repeat(unit, size/len(unit)+1)[:size]
+}
+
+// propose applies a command if the leader accepts it. It returns the result of the leader, or nil.
+func (r *scriptRun) propose(data []byte) any {
+	_, version, err := r.leader.CheckCommand(data)
+	if err != nil {
+		return nil
+	}
+	r.index++
+	entry := &raft.Log{Index: r.index, Term: 1, Data: encodeEntry(version, time.Unix(int64(r.index), 0), "leader", [][]byte{data})}
+	results, _ := r.leader.Apply(entry).([]any)
+	if r.follower.Apply(entry); len(results) != 1 {
+		r.Fatalf("an accepted command has %d results, want 1: %v", len(results), r.leader.Healthy())
+	}
+	if got, want := r.follower.State().Hash(), r.leader.State().Hash(); got != want {
+		r.Fatalf("after entry %d the follower has the hash %s, want %s", r.index, got, want)
+	}
+	if _, err := r.leader.DecodeResult(r.leader.EncodeResult(results[0])); err != nil {
+		r.Fatal(err)
+	}
+	return results[0]
+}
+
+// restore stages a backup with valid checksums and possibly invalid records, as another node can do without [Inspect].
+func (r *scriptRun) restore() {
+	r.installSnapshot() // The restore would hide an invalid state.
+	var instances []*registry.Instance
+	for service := range r.leader.Catalog().State().Services() {
+		for i := range service.Instances() {
+			if r.choose(4) > 0 {
+				i = i.Clone()
+				i.Maintenance.Enabled = pick(r, true, false)
+				instances = append(instances, damaged(r, i, 3))
+			}
+		}
+	}
+	var retained []*catalog.RetainedMaintenance
+	if r.choose(2) == 1 {
+		i := r.instance()
+		retained = append(retained, damaged(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
+	}
+	state := stateWith(instances, retained)
+	if r.choose(4) == 1 {
+		store.Set(&state, state.Tokens().Add(damaged(r, numberedToken(1), 2)))
+	}
+	var backup bytes.Buffer
+	if writeSnapshot(&backup, state) != nil {
+		return
+	}
+	steps := stepsOf(damaged(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(), max(backup.Len()/pick(r, 5, 6), 500))
+	commit := &steps[len(steps)-1]
+	commit.by, commit.tokens = damaged(r, codec.Client{}, 3), pick(r, KeepTokens, RestoreTokens, NoTokenChoice)
+	switch n := r.choose(len(steps)); r.choose(12) {
+	case 1:
+		steps = slices.Delete(steps, n, n+1)
+	case 2:
+		steps = slices.Insert(steps, n, steps[n])
+	case 3:
+		steps[n].kind = stepKind(r.choose(5))
+	}
+	_, invalid := Inspect(&backup)
+	for _, step := range steps {
+		if result, _ := r.propose(step.Command()).(Result); result.Restored && result.Index == r.index && invalid != nil {
+			r.Fatalf("a backup was restored although Inspect refuses it: %v", invalid)
+		}
+	}
+}
+
+// stateWith returns a state with records that were not validated.
+func stateWith(instances []*registry.Instance, retained []*catalog.RetainedMaintenance) store.State {
+	state := store.NewState()
+	txn := state.Registry.Txn()
+	for _, i := range instances {
+		txn.Restore(i)
+	}
+	txn.RestoreRetained(retained)
+	state.Registry = txn.Commit()
+	return state
+}
+
+// installSnapshot replaces the state of the follower. It also checks that operators and clients can read the state.
+func (r *scriptRun) installSnapshot() {
+	if err := r.follower.Restore(io.NopCloser(bytes.NewReader(stateBytes(r, r.leader)))); err != nil {
+		r.Fatal(err)
+	}
+	if got, want := r.follower.State().Hash(), r.leader.State().Hash(); got != want {
+		r.Fatalf("the snapshot has the hash %s, want %s", got, want)
+	}
+	if _, err := Inspect(bytes.NewReader(backupOf(r, r.leader))); err != nil {
+		r.Fatalf("the backup of the leader is refused: %v", err)
+	}
+	for service := range r.leader.Catalog().State().Services() {
+		for i := range service.Instances() {
+			if b, _ := json.Marshal(i); json.Unmarshal(b, new(registry.Instance)) != nil {
+				r.Fatalf("clients can't read the instance %s", b)
+			}
+		}
+	}
+}
+
+func (r *scriptRun) loadCheckpoint() {
+	file, err := checkpoint.Open(filepath.Join(r.TempDir(), "state.db"))
+	if err != nil {
+		r.Fatal(err)
+	}
+	defer func() { _ = file.Close() }()
+	if _, err = file.Load(); err == nil {
+		err = file.Save(r.leader.State())
+	}
+	if err != nil {
+		r.Fatal(err)
+	}
+	if got, err := file.Load(); err != nil || got.Hash() != r.leader.State().Hash() {
+		r.Fatalf("the checkpoint is loaded with the error %v, want the state with the hash %s", err, r.leader.State().Hash())
+	}
+}
+
+// FuzzDecodeCommand decodes the bytes of a command, and of its result.
+func FuzzDecodeCommand(f *testing.F) {
+	register := registerOp("orders", "i1", "1")
+	f.Add(writeOf(register).Command())
+	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).Command())
+	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.Command())
+	f.Add(CreateToken(numberedToken(30)).Command())
+	f.Add(RevokeToken(numberedToken(30).ID()).Command())
+	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Command())
+	f.Add(recordEvents{Events: []store.ClusterEvent{{Type: store.NodeStarted, StartedAt: time.Unix(1, 0).UTC()}}}.Command())
+	m := newMachine()
+	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _ = m.DecodeResult(b)
+		if _, _, err := m.CheckCommand(b); err != nil {
+			return
+		}
+		var first, second logEntry
+		_ = m.decoders.fields(b, &first)
+		encoded := first.operations[0].Command()
+		if err := m.decoders.fields(encoded, &second); err != nil || !bytes.Equal(encoded, second.operations[0].Command()) {
+			t.Fatalf("the command %q is encoded otherwise the second time, or not decoded: %v", encoded, err)
+		}
+	})
+}
