@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/registry"
 )
 
 // callJoin asks the leader to add this node to the cluster. The request is a [Server], and the answer the id of the cluster.
@@ -68,6 +69,10 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 func (m *membership) checkJoin(node Server) error {
 	if err := validateName(node.Name); err != nil {
 		return err
+	}
+	// The configuration and the events of the cluster store these texts.
+	if len(node.Name)+len(node.RaftID) > registry.MaxNameBytes || len(node.PeerAddr) > maxMeta || parseServer(node.String()) != node {
+		return errors.New("its name, Raft id or address is too long, or contains a separator")
 	}
 	if other, taken := m.nameHolder(node.Name, node.RaftID); taken {
 		return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -90,6 +91,23 @@ func TestJoinWithAnOldCommandVersionIsRejected(t *testing.T) {
 		late.logs.waitFor(t, "start a newer muster")
 		if late.joinedCluster() != "" {
 			t.Error("the node has joined")
+		}
+	})
+}
+
+func TestJoinWithTextsThatCannotBeStoredIsRejected(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		leader, long := w.startCluster(1).leader(), strings.Repeat("a", 2000)
+		for _, s := range []Server{
+			{RaftID: "r2", Name: long, PeerAddr: "127.0.0.9:1"},
+			{RaftID: "r2", Name: "n2", PeerAddr: long + ":1"},
+			{RaftID: "r2/7", Name: "n2", PeerAddr: "127.0.0.9:1"},
+		} {
+			s.CommandVersion = 1
+			if _, err := leader.membership.handleJoin(testContext(t), s); err == nil || !strings.Contains(err.Error(), "too long") {
+				t.Errorf("%.40s joins with the error %v, want one about its texts", s, err)
+			}
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -80,7 +81,12 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answer
 // HandleConfirm answers [CallConfirm].
 func (c *Checker) HandleConfirm(ctx context.Context, request []byte) ([]byte, error) {
 	var target probe.Target
-	if err := json.Unmarshal(request, &target); err != nil {
+	err := json.Unmarshal(request, &target)
+	// Another node must not make this one send a request that no client could register.
+	registered := registry.Instance{
+		Service: "s", ID: "i", Address: target.Address, Port: target.Port, Weight: 1, Checks: []registry.Check{target.Check},
+	}
+	if err := cmp.Or(err, registered.Validate()); err != nil {
 		return nil, fmt.Errorf("invalid request to confirm a check: %w", err)
 	}
 	target.Close = true // The next confirmation must not use this connection: the instance may accept no new ones by then.

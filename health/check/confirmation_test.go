@@ -74,13 +74,25 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 
 type proberFunc func(t probe.Target) probe.Result
 
+func confirmRequest(method string) []byte {
+	return []byte(`{"Address": "10.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "` + method + `",
+		"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`)
+}
+
+func TestConfirmationOfAnInvalidCheckIsRefused(t *testing.T) {
+	c := NewChecker(Config{Cluster: &testNode{id: "n1"}, Prober: proberFunc(func(probe.Target) probe.Result { return passed })})
+	if _, err := c.HandleConfirm(t.Context(), confirmRequest("DELETE")); err == nil {
+		t.Error("a check with the method DELETE was run, want an error")
+	}
+}
+
 func TestConfirmationKeepsNoConnection(t *testing.T) {
 	var probed probe.Target
 	c := NewChecker(Config{Cluster: &testNode{id: "n1"}, Prober: proberFunc(func(t probe.Target) probe.Result {
 		probed = t
 		return passed
 	})})
-	if _, err := c.HandleConfirm(t.Context(), []byte(`{"Address": "10.0.0.1"}`)); err != nil {
+	if _, err := c.HandleConfirm(t.Context(), confirmRequest("GET")); err != nil {
 		t.Fatal(err)
 	}
 	if probed.Address != "10.0.0.1" || !probed.Close {

@@ -51,6 +51,9 @@ func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, e
 	if err := json.Unmarshal(request, &results); err != nil {
 		return nil, fmt.Errorf("invalid report of check results: %w", err)
 	}
+	if len(results) > maxBatch { // Each result can need a log entry of its own, and all other reports wait meanwhile.
+		return nil, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	term, err := e.config.Term()

@@ -199,3 +199,13 @@ func TestProposalsAreValidForAnyResult(t *testing.T) {
 		}
 	}
 }
+
+func TestReportWithTooManyResultsIsRefused(t *testing.T) {
+	e := NewEvaluator(EvaluatorConfig{
+		Term: func() (uint64, error) { return 1, nil }, State: catalog.NewState,
+	})
+	request, _ := json.Marshal(make([]Result, maxBatch+1))
+	if _, err := e.HandleReport(t.Context(), request); err == nil {
+		t.Errorf("a report with %d results is accepted, want an error", maxBatch+1)
+	}
+}

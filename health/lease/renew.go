@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/internal/api"
@@ -108,6 +109,9 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	var r renewRequest
 	if err := json.Unmarshal(request, &r); err != nil {
 		return nil, err
+	}
+	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes { // The leader keeps the ID for its term, and the history keeps the name.
+		return nil, fmt.Errorf("%w: the name or the Raft ID of the forwarding node is too long", registry.ErrInvalid)
 	}
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))
 	for n, h := range r.Heartbeats {

@@ -1,0 +1,146 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/health/check"
+	"github.com/musterhq/muster/health/lease"
+	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/memlog"
+	"github.com/musterhq/muster/registry"
+)
+
+// FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the answer to its own calls with this
+// name. Nothing may panic or hang, and the state must stay valid. The clock, the network and the health checks are simulated.
+func FuzzPeerCall(f *testing.F) {
+	seeds := map[string][]string{
+		lease.CallRenew: {
+			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`, "\x01",
+		},
+		lease.CallPing: {""},
+		lease.CallHandOver: {
+			"3", `[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
+		},
+		drain.CallProgress: {
+			`{"service": "web", "index": 1, "wait": 1000, "names": ["w"]}`, `{"acknowledged": 1, "pending": ["v"], "lost": ["w"]}`,
+		},
+		traffic.CallCalls: {
+			"web", `[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", "count": 3}]}]`,
+		},
+		traffic.CallWatchers: {"web", `{"shop": 2}`},
+		"node-self":          {`{"id": "n2"}`},
+		"node-diagnose":      {"{}"},
+		"watch-update":       {`{"id": "w", "owner": "", "index": 1, "end": false}`},
+		check.CallReport: {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", "seen_by": ["n2"]},
+			{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "unhealthy", "output": "no", "timed_out": true}]`},
+		check.CallConfirm: {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "GET",
+			"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`},
+	}
+	calls := slices.Sorted(maps.Keys(seeds))
+	for n, name := range calls {
+		for _, message := range seeds[name] {
+			f.Add(uint8(n), []byte(message))
+		}
+	}
+	f.Fuzz(func(t *testing.T, call uint8, message []byte) {
+		synctest.Test(t, func(t *testing.T) { exchange(t, calls[int(call)%len(calls)], message) })
+	})
+}
+
+func exchange(t *testing.T, call string, message []byte) {
+	log := memlog.New("c1")
+	t.Cleanup(log.Close)
+	other := log.Join("n2", "")
+	leader := log.Join("n1", "", func(c *node.Config) { c.Peers = fixedAnswer{c.Peers, call, message} })
+	leader.Handle(check.CallConfirm, check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}}).HandleConfirm)
+	leader.Handle(check.CallReport, check.NewEvaluator(check.EvaluatorConfig{
+		Term:  func() (uint64, error) { return leader.Term(), nil },
+		State: leader.Machine.Catalog().State, History: leader.Machine.History, Propose: leader.Node.Decide,
+	}).HandleReport)
+	checked := registration("a").(operation.Register)
+	checked.Instance.Checks = []registry.Check{{Type: registry.CheckTCP}}
+	write(t, other, 0, checked, registration("b"), registration("c"))
+	log.SetLeader(leader) // It asks for the ages of the leases.
+
+	for range 2 { // The leases have expired in the second round.
+		time.Sleep(2 * lease.Tick)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		_, _ = other.Call(ctx, "n1", call, message)
+		cancel()
+		time.Sleep(ttl + time.Second)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	n, caller := leader.Node, node.Caller{}
+	_ = n.HeartbeatOne(ctx, caller, api.Heartbeat{Service: "web", ID: "c"})
+	_, _ = n.Calls(ctx, caller, "")
+	_, _ = n.Watchers(ctx, caller, "web")
+	_, _ = n.SelfOf(ctx, caller, "n2")
+	_, _ = n.Diagnose(ctx, caller, "n2")
+	write(t, leader, time.Second, operation.Deregister{Service: "web", ID: "c"})
+
+	var snapshot bytes.Buffer
+	backup, err := leader.Machine.Backup()
+	if err == nil {
+		_, _ = backup.WriteTo(&snapshot)
+		_, err = fsm.Inspect(&snapshot)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fixedAnswer answers all calls with one name in place of the other nodes.
+type fixedAnswer struct {
+	node.Peers
+	call   string
+	answer []byte
+}
+
+func (p fixedAnswer) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
+	if name == p.call {
+		time.Sleep(time.Millisecond) // Callers may repeat the call until their time is up.
+		return p.answer, nil
+	}
+	return p.Peers.Call(ctx, raftID, name, request)
+}
+
+func (p fixedAnswer) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
+	return p.Call(ctx, p.RaftID(), name, request)
+}
+
+func (p fixedAnswer) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
+	answer, err := p.Call(ctx, raftID, name, request)
+	return io.NopCloser(bytes.NewReader(answer)), err
+}
+
+// noProber opens no connections.
+type noProber struct{}
+
+func (noProber) Probe(context.Context, probe.Target) probe.Result { return probe.Result{} }
+
+func TestRenewalFromANodeWithALongNameIsRefused(t *testing.T) {
+	c := newCluster(t)
+	for _, field := range []string{"via", "node"} {
+		request := fmt.Appendf(nil, `{%q: "%0200d"}`, field, 0)
+		if _, err := c.follower.Call(t.Context(), "n1", lease.CallRenew, request); !errors.Is(err, registry.ErrInvalid) {
+			t.Errorf("a long %s: got %v, want ErrInvalid", field, err)
+		}
+	}
+}
