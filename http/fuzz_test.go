@@ -1,8 +1,12 @@
 package http
 
 import (
+	"context"
+	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster/internal/api"
 )
@@ -52,44 +56,88 @@ func FuzzRegister(f *testing.F) {
 	})
 }
 
-func FuzzBatch(f *testing.F) {
-	f.Add(batchBody(register2, `{"deregister": {"service": "payments", "id": "payments-2"}}`))
-	f.Add(batchBody(`{"health": {"service": "payments", "id": "payments-2", "status": "healthy"}}`, "null", "[]"))
-	shared := newFixture(f)
-	f.Fuzz(func(t *testing.T, body string) {
-		f := &fixture{t, shared.node, shared.server}
-		before := f.node.Machine.State().Hash()
-		r := f.call("POST", api.PathBatch, body)
-		wantValidResponse(t, r)
-		if r.Code >= 400 && f.node.Machine.State().Hash() != before {
-			t.Fatalf("applied in spite of the error %s; want no change", r.Body)
-		}
-	})
-}
-
-func FuzzPath(f *testing.F) {
+// FuzzRequest sends a request with any method, path, query, header and body to a node with one instance. Time is virtual, so
+// watches and waits end at once.
+func FuzzRequest(f *testing.F) {
 	for _, target := range []string{
 		"/v1/services", "/v1/services/payments", instance1, instance1 + "/health", "/v1/batch", "/metrics", "*", "//", "/..",
 		"/v1/services/..%2f..", "/v1/services/a%2Fb/instances/%00", "http://x/v1/services", "/v1/services?filter=((a",
 		"/v1/services?tag=a&meta.k=v&zone=z&max_stale=1s&min_index=1&wait=0s&consistency=linearizable&cluster=c",
 	} {
 		for _, method := range []string{"GET", "PUT", "DELETE", "CONNECT"} {
-			f.Add(method, target)
+			f.Add(method, target, "Accept: */*", minimalInstance)
 		}
 	}
-	shared := newFixture(f)
-	shared.register("payments", "payments-1")
-	f.Fuzz(func(t *testing.T, method, target string) {
-		if strings.Contains(target, "min_index") && !strings.Contains(target, "wait=0s") {
-			t.Skip("the request would wait")
-		}
-		request, err := parseRequest(method, target, minimalInstance)
+	for _, target := range []string{
+		"/v1/services/payments?index=1&wait=1s&status=any", "/v1/services/payments/watchers", instance1 + "/history",
+		api.PathWatch + "?service=payments&ack=w&caller=shop", api.PathWatch + "?all&transitions&index=1",
+		api.PathTransitions + "?service=payments&id=payments-1&since=1h&until=2030-01-01T00:00:00Z&limit=5",
+		api.PathEvents + "?since=1h&limit=1", api.PathCalls + "?service=payments", api.PathMaintenances, api.PathSelf + "?node=n1",
+		api.PathCluster + "?addresses", api.PathSnapshot + "?stale", api.PathTokens, "/ui/",
+	} {
+		f.Add("GET", target, "Accept: text/event-stream", "")
+	}
+	f.Add("GET", api.PathWatch+"?service=payments", api.HeaderLastEventID+": 1", "")
+	f.Add("GET", instance1, `If-None-Match: W/"1", "2"`, "")
+	f.Add("GET", instance1, "Authorization: Bearer muster_a", "")
+	f.Add("DELETE", instance1+"?drain=1s&registration_id=p", `If-Match: "1"`, "")
+	f.Add("DELETE", api.PathNodes+"/n1?force", "Origin: http://node.example", "")
+	f.Add("PUT", api.PathSnapshot+"?tokens=keep", "Content-Type: application/octet-stream", "snapshot")
+	for _, write := range jsonWrites {
+		f.Add(write.method, write.target, api.HeaderIdempotencyKey+": k", write.body)
+		f.Add(write.method, write.target, "Content-Type: application/json; charset=utf-8", write.body)
+	}
+	f.Add("POST", api.PathBatch, "User-Agent: \xff", batchBody(register2, "null", "[]"))
+	f.Fuzz(func(t *testing.T, method, target, header, body string) {
+		request, err := parseRequest(method, target, body, header)
 		if err != nil {
 			t.Skip("net/http refuses the request")
 		}
-		f := &fixture{t, shared.node, shared.server}
-		if r := f.serve(request); r.Code != api.CodeIndexNotReached.Status() {
-			wantValidResponse(t, r)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.register("payments", "payments-1")
+			before := f.node.State().Index()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			r := f.serve(request.WithContext(ctx))
+			if ctx.Err() != nil || r.Code == api.CodeIndexNotReached.Status() || r.Code == 302 || r.Code == 304 {
+				return
+			}
+			if wantValidResponse(t, r); r.Code >= 400 && f.node.State().Service("payments").Index() != before {
+				t.Fatalf("applied in spite of the error %s; want no change", r.Body)
+			}
+		})
 	})
+}
+
+// jsonWrites has a valid body for each route that decodes JSON.
+var jsonWrites = []struct{ method, target, body string }{
+	{"POST", "/v1/services/payments/instances", minimalInstance},
+	{"PUT", instance1, `{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "1s"}, "checks": [{"type": "tcp"}]}`},
+	{"PUT", instance1 + "/health", `{"status": "unhealthy", "output": "no"}`},
+	{"PUT", instance1 + "/maintenance", `{"enabled": true, "reason": "upgrade"}`},
+	{"POST", instance1 + "/heartbeat", `{"registration_id": "p", "digest": "d"}`},
+	{"POST", api.PathHeartbeats, `{"instances": [{"service": "payments", "id": "payments-1"}],
+		"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 1, "latencies": [{"up_to": "5ms", "count": 1}]}]}`},
+	{"POST", api.PathBatch, batchBody(register2, `{"deregister": {"service": "payments", "id": "payments-1"}}`)},
+	{"POST", api.PathBatch, batchBody(`{"health": {"service": "payments", "id": "payments-1", "status": "healthy"}}`)},
+	{"POST", api.PathWatchAck("w"), `{"index": 1}`},
+	{"POST", api.PathCluster, `{"force": true}`},
+	{"POST", api.PathLeadership, `{"to": "n1"}`},
+	{"POST", api.PathTokens, `{"name": "shop", "rights": {"read": ["pay*"], "checks": true}, "expires_in": "1h"}`},
+}
+
+func TestFieldNamesAreExactOnAllRoutes(t *testing.T) {
+	f := newFixture(t)
+	defer f.wantNoWrite()()
+	for _, write := range jsonWrites {
+		for _, at := range regexp.MustCompile(`"(\w+)":`).FindAllStringSubmatchIndex(write.body, -1) {
+			name := write.body[at[2]:at[3]]
+			for _, other := range []string{strings.ToUpper(name), strings.ReplaceAll(name, "s", "ſ")} {
+				if body := write.body[:at[2]] + other + write.body[at[3]:]; other != name {
+					f.call(write.method, write.target, body).wantProblem(api.CodeInvalidRequest, other+": is not a known field")
+				}
+			}
+		}
+	}
 }
