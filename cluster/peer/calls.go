@@ -110,7 +110,16 @@ const (
 	// maxStreams limits how many calls of one node are in progress.
 	maxStreams = 4096
 
-	// streamStallTimeout is how long the receiver of a stream may take for the next part.
+	// callOverhead is what a call takes in addition to its request: its headers, its buffers and a goroutine.
+	callOverhead = 8 << 10
+
+	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small ones.
+	smallRequest = 256 << 10
+
+	// requestTimeout is how long a caller may take to send its request.
+	requestTimeout = 10 * time.Second
+
+	// streamStallTimeout is how long a caller may take to read an answer, or the next part of a stream.
 	streamStallTimeout = 10 * time.Second
 
 	// stopTimeout is how long running handlers may delay a stop.
@@ -184,6 +193,9 @@ func (p *Port) startHandler() bool {
 // answer answers one call: a POST with the name of the call in the path and the request in the body. The status 421
 // (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
 func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
+	from := parseProcess(r.Header.Get(headerFrom))
+	receive, finish := p.limitCall(w, r, p.config.IsMember != nil && p.config.IsMember(from))
+	defer finish()
 	if isUntrusted(r.Context()) {
 		w.Header().Set("Connection", "close") // The caller opens a new connection, with its present certificate.
 	}
@@ -205,7 +217,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
 		return
 	}
-	if err := p.config.Admit(r.Context(), parseProcess(r.Header.Get(headerFrom)), name); err != nil {
+	if err := p.config.Admit(r.Context(), from, name); err != nil {
 		writeError(w, http.StatusForbidden, err)
 		return
 	}
@@ -214,7 +226,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer p.running.Done()
-	request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
+	request, err := receive()
 	if err != nil {
 		writeError(w, http.StatusBadRequest, err)
 		return
@@ -224,6 +236,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answer, err := handler(r.Context(), request)
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(streamStallTimeout))
 	switch {
 	case errors.Is(err, fault.ErrNotLeader):
 		writeError(w, http.StatusMisdirectedRequest, err)
@@ -231,6 +244,50 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusInternalServerError, err)
 	default:
 		_, _ = w.Write(answer) // fails if the caller is gone
+	}
+}
+
+// limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
+//
+// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process can be ended
+// until its answer is sent, by closing the connection. A refusal would not free its memory if the caller does not read.
+func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
+	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
+	size, keepUpTo := maxRequest, p.CallMemory.capacity
+	if r.ContentLength >= 0 {
+		size = int(min(r.ContentLength, maxRequest))
+	}
+	if size > smallRequest {
+		keepUpTo /= 2
+	}
+	deadline := time.Now().Add(requestTimeout)
+	if size > 0 {
+		_ = control.SetReadDeadline(deadline) // HTTP/2 supports deadlines.
+	}
+	end := func() { _ = conn.Close() }
+	if isMember {
+		conn.uncount()
+		end = func() { _ = control.SetReadDeadline(time.Unix(1, 0)) }
+	}
+	memory := p.CallMemory.take(r.RemoteAddr, size+callOverhead, end)
+	receive = func() ([]byte, error) {
+		request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
+		switch {
+		case err != nil && !time.Now().Before(deadline):
+			p.SlowCalls.Add(1)
+			return nil, fmt.Errorf("%w: the time for a peer call is over: its request was not complete after %s",
+				fault.ErrOverloaded, requestTimeout)
+		case isMember && !p.CallMemory.keep(memory, keepUpTo):
+			return nil, fmt.Errorf("%w: the memory for peer calls (%d MiB) of node %s is in use",
+				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
+		}
+		return request, err
+	}
+	return receive, func() {
+		defer p.CallMemory.release(memory)
+		if !isMember {
+			_ = control.Flush() // It blocks if the caller does not read, and must count until then.
+		}
 	}
 }
 

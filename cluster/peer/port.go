@@ -11,13 +11,15 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
-// Config is the configuration of a [Port]. All fields but Advertise and TLS are required. The functions are called concurrently.
+// Config is the configuration of a [Port]. All fields but Advertise, TLS, IsMember and CallBytes are required. The functions are
+// called concurrently.
 type Config struct {
 	Network   Network
 	TLS       *auth.NodeDir // the certificates for mutual TLS; nil means no TLS
@@ -32,6 +34,11 @@ type Config struct {
 
 	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of Hear.
 	Admit func(ctx context.Context, from Process, call string) error
+
+	// IsMember reports whether a process has been admitted as a member. It must not block. Nil means that none is.
+	IsMember func(Process) bool
+
+	CallBytes int // the memory for calls from other nodes; at least 12 MiB are used
 
 	Log *slog.Logger
 }
@@ -60,6 +67,10 @@ type Address struct {
 
 // Port is the peer port of a node. Its methods can be called concurrently, unless they say otherwise.
 type Port struct {
+	Connections *Limit        // accepted connections that no member has used yet
+	CallMemory  *Limit        // the bytes of calls that are being received or handled
+	SlowCalls   atomic.Uint64 // calls that were refused after requestTimeout
+
 	config      Config
 	self        Process
 	connections *connections
@@ -81,6 +92,9 @@ type Port struct {
 
 const processIDLength = 10 // 50 bits
 
+// maxUnusedConnections is the capacity of [Port.Connections]. It is enough for all members to connect at the same time.
+const maxUnusedConnections = 128
+
 // Open opens a port. Calls of other nodes wait for [Port.Serve]. The context is only for Open itself.
 func Open(ctx context.Context, c Config) (*Port, error) {
 	listener, err := c.Network.Listen(ctx, c.Listen)
@@ -93,6 +107,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
 		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
 		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
+		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),
 	}
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
@@ -100,14 +115,16 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		Handler:           http.HandlerFunc(p.answer),
 		Protocols:         protocols,
 		ReadHeaderTimeout: 5 * time.Second,
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10},
+		MaxHeaderBytes:    callOverhead / 2,
 		ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(ctx, connKey{}, conn)
 		},
 	}
 	p.client = &http.Client{Transport: &http.Transport{
-		Protocols: protocols,
+		Protocols:       protocols,
+		IdleConnTimeout: time.Minute, // Gossip may have named the address only once.
 		// Pings detect a node that no longer answers. Otherwise calls would queue on a dead connection.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
@@ -135,7 +152,8 @@ func (p *Port) accept() {
 			time.Sleep(50 * time.Millisecond) // There are probably no free file descriptors.
 			continue
 		}
-		p.accepting.Go(func() { p.handshake(conn) })
+		conn, uncount := p.Connections.Count(conn)
+		p.accepting.Go(func() { p.handshake(conn, uncount) })
 	}
 }
 

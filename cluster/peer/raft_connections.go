@@ -27,7 +27,7 @@ const (
 // The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection unless
 // both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose votes and
 // entries are lost. The preamble also names the sender, for [Config.Admit].
-func (p *Port) handshake(conn net.Conn) {
+func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if p.config.TLS != nil {
 		secured := p.acceptTLS(conn)
 		if secured == nil {
@@ -43,7 +43,7 @@ func (p *Port) handshake(conn net.Conn) {
 	}
 	if first[0] != raftPreamble {
 		_ = conn.SetReadDeadline(time.Time{})
-		p.calls.put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn)})
+		p.calls.put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn), uncount: uncount})
 		return
 	}
 	clusterID, raftID, from, err := readPreamble(conn)
@@ -60,6 +60,7 @@ func (p *Port) handshake(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
+	uncount()
 	p.raft.put(&stallConn{Conn: p.senders.add(parseProcess(from).RaftID, conn)})
 }
 
@@ -140,7 +141,8 @@ func readString(r io.Reader) (string, error) {
 // replayConn is a connection whose first bytes were already read.
 type replayConn struct {
 	net.Conn
-	all io.Reader // these bytes, and then the connection
+	all     io.Reader // these bytes, and then the connection
+	uncount func()    // takes the connection out of [Port.Connections]
 }
 
 func (c *replayConn) Read(b []byte) (int, error) { return c.all.Read(b) }

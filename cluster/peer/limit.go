@@ -1,0 +1,100 @@
+package peer
+
+import (
+	"container/list"
+	"net"
+	"sync"
+	"sync/atomic"
+)
+
+// A Limit bounds what other hosts use of a resource, such as connections or bytes. If it is reached, the oldest use of the host that
+// uses most is ended. So idle and slow senders can't lock out others. Its methods can be called concurrently.
+type Limit struct {
+	Refusals atomic.Uint64 // uses that were ended or refused
+
+	capacity int
+
+	mu         sync.Mutex
+	used, kept int
+	byHost     map[string]int
+	endable    list.List // of *use, the oldest first
+}
+
+// use is a part of a [Limit].
+type use struct {
+	host    string
+	size    int
+	end     func()
+	element *list.Element // in Limit.endable; nil after keep or release
+}
+
+// NewLimit returns a limit with a capacity in the unit of its resource.
+func NewLimit(capacity int) *Limit { return &Limit{capacity: capacity, byHost: map[string]int{}} }
+
+// take adds a use of the sender at an address. It calls end if that use, or later another one, does not fit. The function end must not
+// block or use the limit. It is not called after keep or release.
+func (l *Limit) take(address string, size int, end func()) *use {
+	host, _, _ := net.SplitHostPort(address)
+	u := &use{host: host, size: size, end: end}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	u.element = l.endable.PushBack(u)
+	l.used += size
+	l.byHost[host] += size
+	for l.used > l.capacity {
+		ended := l.endable.Front().Value.(*use)
+		for e := ended.element.Next(); e != nil && len(l.byHost) > 1; e = e.Next() {
+			if other := e.Value.(*use); l.byHost[other.host] > l.byHost[ended.host] {
+				ended = other
+			}
+		}
+		l.remove(ended)
+		l.Refusals.Add(1)
+		ended.end()
+	}
+	return u
+}
+
+// keep protects a use from being ended. It fails if the use has ended, or if the protected uses would exceed a size.
+func (l *Limit) keep(u *use, upTo int) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if u.element == nil {
+		return false
+	}
+	if l.kept+u.size > upTo {
+		l.Refusals.Add(1)
+		return false
+	}
+	l.endable.Remove(u.element)
+	u.element = nil
+	l.kept += u.size
+	return true
+}
+
+// release removes a use. It can be called more than once.
+func (l *Limit) release(u *use) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.remove(u)
+}
+
+func (l *Limit) remove(u *use) {
+	if u.element != nil {
+		l.endable.Remove(u.element)
+	} else {
+		l.kept -= u.size
+	}
+	l.used -= u.size
+	if l.byHost[u.host] -= u.size; l.byHost[u.host] == 0 {
+		delete(l.byHost, u.host)
+	}
+	u.element, u.size = nil, 0
+}
+
+// Count counts an accepted connection until the returned one is closed, or until uncount is called. The limit may close it before.
+func (l *Limit) Count(conn net.Conn) (counted net.Conn, uncount func()) {
+	u := l.take(conn.RemoteAddr().String(), 1, func() { _ = conn.Close() })
+	uncount = sync.OnceFunc(func() { l.release(u) })
+	return countedConn{conn, uncount}, uncount
+}
