@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"strings"
@@ -44,7 +45,7 @@ type admission struct {
 	mu      sync.Mutex
 	members map[string]peer.Process // by Raft id
 	copies  map[string]refusedCopy  // the last one of each Raft id
-	claims  map[peer.Address]bool   // addresses that gossip has named for members, and that have not been checked yet
+	claims  map[string]string       // addresses that gossip has named for members, and that have not been checked yet
 }
 
 type refusedCopy struct {
@@ -54,7 +55,7 @@ type refusedCopy struct {
 
 func newAdmission(r *raftNode, log *slog.Logger) *admission {
 	return &admission{
-		raft: r, log: log, members: map[string]peer.Process{}, copies: map[string]refusedCopy{}, claims: map[peer.Address]bool{},
+		raft: r, log: log, members: map[string]peer.Process{}, copies: map[string]refusedCopy{}, claims: map[string]string{},
 	}
 }
 
@@ -126,7 +127,10 @@ func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Proc
 	if err != nil {
 		return p, err
 	}
-	return p, json.Unmarshal(answer, &p)
+	if json.Unmarshal(answer, &p) != nil || p.RaftID != at.RaftID {
+		return peer.Process{}, fmt.Errorf("the answer from %s does not confirm node %s", at.HostPort, at.RaftID)
+	}
+	return p, nil
 }
 
 func (a *admission) handleProcess(context.Context, []byte) ([]byte, error) {
@@ -143,21 +147,34 @@ func (a *admission) locate(s Server) Server {
 	return s
 }
 
-// acceptsAddress reports whether gossip may accept a node at a peer address. It refuses the new address of a member until
-// [admission.checkClaims] has admitted the process there. It does not block.
-func (a *admission) acceptsAddress(at peer.Address) bool {
+// isMember implements [peer.Config.IsMember].
+func (a *admission) isMember(p peer.Process) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	member, ok := a.members[p.RaftID]
+	return ok && member == p
+}
+
+// configuration returns the servers of Raft, and whether there is a leader. It does not wait until Raft has started.
+func (a *admission) configuration() (servers []raft.Server, hasLeader, started bool) {
 	select {
 	case <-a.raft.started:
+		_, leader := a.raft.LeaderWithID()
+		return a.raft.servers(), leader != "", true
 	default:
-		return false // Gossip repeats its messages.
+		return nil, false, false
 	}
-	s, isMember := serverIn(a.raft.servers(), raft.ServerID(at.RaftID))
-	if !isMember || a.locate(serverOf(s)).PeerAddr == at.HostPort {
+}
+
+// acceptsAddress reports whether gossip may accept a member at a peer address. It refuses a new address until
+// [admission.checkClaims] has admitted the process there. It does not block.
+func (a *admission) acceptsAddress(member Server, address string) bool {
+	if a.locate(member).PeerAddr == address {
 		return true
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.claims[at] = true
+	a.claims[member.RaftID] = address // One for each member, so that forged messages cause few connections.
 	return false
 }
 
@@ -170,9 +187,9 @@ func (a *admission) checkClaims(ctx context.Context) {
 		clear(a.claims)
 		a.mu.Unlock()
 		var checks sync.WaitGroup
-		for at := range claims {
+		for id, address := range claims {
 			checks.Go(func() {
-				if p, err := a.processAt(ctx, at); err == nil {
+				if p, err := a.processAt(ctx, peer.Address{RaftID: id, HostPort: address}); err == nil {
 					_ = a.admit(ctx, p, "") // It logs a refusal.
 				}
 			})

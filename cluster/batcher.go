@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -14,6 +15,9 @@ import (
 const (
 	// maxQueued limits how many commands wait in a batcher. Any more would wait longer than their callers do.
 	maxQueued = 16384
+
+	// A command above smallCommand bytes may only fill three quarters of the queue, so that it can't lock out small ones.
+	smallCommand = 16 << 10
 
 	// maxBatchSize limits the bytes of a batch with several commands.
 	maxBatchSize = 512 << 10
@@ -27,12 +31,16 @@ const (
 // batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An idle
 // batcher sends a command at once. On the leader a batch becomes a log entry, and on a follower a call to the leader.
 type batcher struct {
-	send    func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
-	maxKeys int                                          // limits the keys of a batch with several commands
-	where   string                                       // ends the errors about the queue, such as "on the leader"
+	send     func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
+	maxKeys  int                                          // limits the keys of a batch with several commands
+	maxBytes int                                          // limits the bytes in the queue; an empty queue takes any command
+	where    string                                       // ends the errors about the queue, such as "on the leader"
+
+	refusals atomic.Uint64 // because the queue was full
 
 	mu       sync.Mutex
 	queue    []*proposal
+	bytes    int                     // of the commands in the queue
 	inFlight map[*proposal]time.Time // the first command of each batch in progress, and when the batch was made
 	backlog  bool                    // the last batch has left commands in the queue
 	closed   bool
@@ -54,8 +62,10 @@ type proposalResult struct {
 // finish passes the result to the caller. It must be called once.
 func (p *proposal) finish(value any, err error) { p.done <- proposalResult{value, err} }
 
-func newBatcher(send func(context.Context, []*proposal), maxKeys int, where string) *batcher {
-	return &batcher{send: send, maxKeys: maxKeys, where: where, inFlight: map[*proposal]time.Time{}, wake: make(chan struct{}, 1)}
+func newBatcher(send func(context.Context, []*proposal), maxKeys, maxBytes int, where string) *batcher {
+	return &batcher{
+		send: send, maxKeys: maxKeys, maxBytes: maxBytes, where: where, inFlight: map[*proposal]time.Time{}, wake: make(chan struct{}, 1),
+	}
 }
 
 // propose waits until a command is applied, and returns its result.
@@ -70,13 +80,19 @@ func (b *batcher) enqueue(commands ...Command) []*proposal {
 	defer b.mu.Unlock()
 	for i, c := range commands {
 		p := &proposal{Command: c, done: make(chan proposalResult, 1)}
+		room := b.maxBytes - b.bytes
+		if len(c.Data) > smallCommand {
+			room -= b.maxBytes / 4
+		}
 		switch {
 		case b.closed:
 			p.finish(nil, fault.ErrNotLeader)
-		case len(b.queue) >= maxQueued:
-			p.finish(nil, fmt.Errorf("%w: %d writes are queued %s", fault.ErrOverloaded, maxQueued, b.where))
+		case len(b.queue) >= maxQueued || len(b.queue) > 0 && len(c.Data) > room:
+			b.refusals.Add(1)
+			p.finish(nil, fmt.Errorf("%w: the limit of queued writes is reached: %d writes with %d KiB are queued %s",
+				fault.ErrOverloaded, len(b.queue), b.bytes>>10, b.where))
 		default:
-			b.queue = append(b.queue, p)
+			b.queue, b.bytes = append(b.queue, p), b.bytes+len(c.Data)
 		}
 		proposals[i] = p
 	}
@@ -178,6 +194,7 @@ func (b *batcher) next() []*proposal {
 	used := map[string]bool{}
 	isUsed := func(key string) bool { return used[key] }
 	rest := b.queue[:0]
+	b.bytes = 0
 	for _, p := range b.queue {
 		if p.taken { // its caller gave up
 			continue
@@ -185,7 +202,7 @@ func (b *batcher) next() []*proposal {
 		tooLarge := size+len(p.Data) > maxBatchSize || keys+len(p.Keys) > b.maxKeys
 		full := len(batch) > 0 && (tooLarge || len(p.Keys) == 0 || len(batch[0].Keys) == 0)
 		if full || slices.ContainsFunc(p.Keys, isUsed) {
-			rest = append(rest, p)
+			rest, b.bytes = append(rest, p), b.bytes+len(p.Data)
 		} else {
 			p.taken = true
 			batch = append(batch, p)

@@ -50,7 +50,7 @@ func (l *batchLog) append(_ context.Context, entry []byte) (any, error) {
 
 func (l *batchLog) newBatcher() *batcher {
 	l.testMachine = newTestMachine()
-	return newEntryBatcher(l, "leader", l.append)
+	return newEntryBatcher(l, "leader", 1<<20, l.append)
 }
 
 // batching runs a batcher in fake time while f proposes commands.
@@ -279,7 +279,7 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 		machine := fsm.NewMachine(store.NewState(), func() string { return "cluster" })
 		var mu sync.Mutex
 		index := uint64(0)
-		b := newEntryBatcher(machine, "leader", func(_ context.Context, entry []byte) (any, error) {
+		b := newEntryBatcher(machine, "leader", 1<<30, func(_ context.Context, entry []byte) (any, error) {
 			time.Sleep(time.Millisecond)
 			mu.Lock()
 			defer mu.Unlock()
@@ -319,4 +319,22 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 		stop()
 		running.Wait()
 	})
+}
+
+func TestQueueIsLimitedInBytesAndKeepsRoomForSmallCommands(t *testing.T) {
+	t.Parallel()
+	b := new(batchLog).newBatcher() // 1 MiB
+	large := Command{Data: make([]byte, 256<<10)}
+	refused := b.enqueue(large, large, large, large, commandOf("small"))[3]
+	if len(b.queue) != 4 || len(refused.done) != 1 || b.refusals.Load() != 1 {
+		t.Fatalf("%d commands are queued and %d refused, want all but the fourth", len(b.queue), b.refusals.Load())
+	}
+	if err := (<-refused.done).err; !errors.Is(err, fault.ErrOverloaded) || fault.IsUnknown(err) {
+		t.Errorf("error %v, want ErrOverloaded with a known outcome", err)
+	}
+	b.next()
+	b.next()
+	if len(b.enqueue(large)[0].done) != 0 {
+		t.Error("a command is refused after others have left the queue, want room for it")
+	}
 }

@@ -28,20 +28,37 @@ type directory struct {
 
 // lookup returns the current name and address of a node. The error is a [peer.ErrUnreachable].
 //
-// Gossip has the current name, and the address of a node that is not in the configuration. It does not decide the address of
-// a member; see [admission].
+// Gossip only has the address of a node that is not in the configuration. It does not decide the address of a member; see
+// [admission].
 func (d *directory) lookup(raftID string) (Server, error) {
-	n, known := d.gossip.node(raftID)
-	s, isMember := serverIn(d.raft.servers(), raft.ServerID(raftID))
-	switch {
-	case isMember && raftID != d.raft.id:
-		member := d.admission.locate(serverOf(s))
-		member.Name = cmp.Or(n.Name, member.Name)
-		return member, nil
-	case known:
-		return n.server(), nil
+	s, _, err := d.find(raftID)
+	return s, err
+}
+
+// find is like lookup, and also reports whether only gossip has named the address.
+func (d *directory) find(raftID string) (s Server, isHint bool, err error) {
+	if listed, ok := serverIn(d.raft.servers(), raft.ServerID(raftID)); ok && raftID != d.raft.id {
+		n, _ := d.gossip.confirmedNode(raftID)
+		s = d.admission.locate(serverOf(listed))
+		s.Name = cmp.Or(n.Name, s.Name)
+		return s, false, nil
 	}
-	return Server{}, fmt.Errorf("%w: node %s is unknown", peer.ErrUnreachable, raftID)
+	if n, ok := d.gossip.node(raftID); ok {
+		return n.server(), raftID != d.raft.id, nil
+	}
+	return s, false, fmt.Errorf("%w: node %s is unknown", peer.ErrUnreachable, raftID)
+}
+
+// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first confirm its
+// id. A node without a cluster does not ask, because its requests only describe nodes.
+func (d *directory) receiver(ctx context.Context, raftID string) (peer.Address, error) {
+	s, isHint, err := d.find(raftID)
+	if isHint && d.gossip.localMeta().ClusterID != "" {
+		if _, err := d.admission.processAt(ctx, s.receiver()); err != nil {
+			return peer.Address{}, fmt.Errorf("node %s %w: %s", s.PeerAddr, peer.ErrUnreachable, err.Error())
+		}
+	}
+	return s.receiver(), err
 }
 
 // nameOf returns the name of a node, or its Raft id if the name is unknown.
@@ -77,10 +94,10 @@ func (d *directory) NodeNames() map[string]string {
 	return names
 }
 
-// NodeURLs returns the base URLs of the API of all nodes, read replicas included. A URL is "" if gossip does not know it.
+// NodeURLs returns the base URLs of the API of all nodes, read replicas included. A URL is "" until its node has told it.
 func (d *directory) NodeURLs() (urls []string) {
 	for _, s := range d.raft.servers() {
-		n, _ := d.gossip.node(string(s.ID))
+		n, _ := d.gossip.confirmedNode(string(s.ID))
 		urls = append(urls, n.url())
 	}
 	return urls
@@ -106,11 +123,11 @@ func (d *directory) Call(ctx context.Context, raftID, name string, request []byt
 	if raftID == d.raft.id {
 		return d.port.CallLocal(ctx, name, request)
 	}
-	to, err := d.lookup(raftID)
+	to, err := d.receiver(ctx, raftID)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := d.port.Call(ctx, to.receiver(), name, request)
+	answer, err := d.port.Call(ctx, to, name, request)
 	if errors.Is(err, peer.ErrRefused) && errors.Is(err, fault.ErrConflict) {
 		d.refusedAsCopy.CompareAndSwap(nil, &err)
 	}
@@ -119,11 +136,11 @@ func (d *directory) Call(ctx context.Context, raftID, name string, request []byt
 
 // Stream is like [Member.Call], for an answer of any length. The caller must close it.
 func (d *directory) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
-	to, err := d.lookup(raftID)
+	to, err := d.receiver(ctx, raftID)
 	if err != nil {
 		return nil, err
 	}
-	return d.port.Stream(ctx, to.receiver(), name, request)
+	return d.port.Stream(ctx, to, name, request)
 }
 
 // callJSON is like [Member.Call], for a request and an answer in JSON. It ignores the answer if that parameter is nil.

@@ -29,10 +29,10 @@ type forwarder struct {
 	calls   sync.WaitGroup
 }
 
-func newForwarder(r *router, c CommandCodec) *forwarder {
+func newForwarder(r *router, c CommandCodec, maxBytes int) *forwarder {
 	f := &forwarder{router: r, codec: c}
 	// The answer has each instance that was changed. With this limit, it is no larger than the answer to a single write can be.
-	f.batcher = newBatcher(f.send, api.MaxOperations, "for the leader")
+	f.batcher = newBatcher(f.send, api.MaxOperations, maxBytes, "for the leader")
 	return f
 }
 
@@ -75,7 +75,7 @@ func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposa
 	switch {
 	case err == nil:
 		outcomes, err = decodeOutcomes(answer, len(batch))
-	case !errors.Is(err, fault.ErrNotLeader) && !fault.IsUnknown(err):
+	case !errors.Is(err, fault.ErrNotLeader) && !errors.Is(err, fault.ErrOverloaded) && !fault.IsUnknown(err):
 		return false
 	}
 	for i, p := range batch {

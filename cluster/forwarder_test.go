@@ -136,7 +136,7 @@ func TestQueuedWriteGoesToTheNextLeaderAtOnce(t *testing.T) {
 
 func TestForwardedBatchChangesNoMoreInstancesThanOneWriteCan(t *testing.T) {
 	t.Parallel()
-	b := newForwarder(nil, nil).batcher
+	b := newForwarder(nil, nil, 1<<30).batcher
 	for i := range api.MaxOperations + 1 {
 		b.enqueue(commandOf(fmt.Sprint(i)))
 	}
@@ -159,4 +159,23 @@ func TestOutcomeKeepsItsMeaningOnTheWayToTheFollower(t *testing.T) {
 			t.Errorf("%v arrives as %v, unknown: %t", want, got, fault.IsUnknown(got))
 		}
 	}
+}
+
+func TestOverloadedLeaderDoesNotGetWritesOneByOne(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		leader := w.newNode("leader").open()
+		leader.Handle(callProposeBatch, func(context.Context, []byte) ([]byte, error) { return nil, fault.ErrOverloaded })
+		if err := leader.Start(); err != nil {
+			t.Fatal(err)
+		}
+		c := &testCluster{t: t, network: w, nodes: []*testNode{leader.waitForCluster()}}
+		b := c.add("follower", func(c *Config) { c.NonVoter = true }).start().forwarder.batcher
+		c.leader()
+		for _, p := range b.enqueue(commandOf("a"), commandOf("b")) {
+			if _, err := b.await(testContext(t), p); !errors.Is(err, fault.ErrOverloaded) || fault.IsUnknown(err) {
+				t.Errorf("error %v, want ErrOverloaded with a known outcome", err)
+			}
+		}
+	})
 }

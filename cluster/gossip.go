@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -86,6 +87,8 @@ type gossipNode struct {
 	nodeMeta
 	RaftID     string
 	GossipAddr string
+	leftAt     time.Time // zero while the node seems to be alive
+	hidden     bool      // see [gossip.forget]
 }
 
 func (n gossipNode) server() Server {
@@ -102,17 +105,23 @@ type gossip struct {
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
 	udp        udpMonitor
 	hear       func(clusterID, from string) // called for each member of a cluster
-	accepts    func(peer.Address) bool      // see [admission.acceptsAddress]
+	admission  *admission
+
+	connections *peer.Limit   // accepted over TCP
+	refusals    atomic.Uint64 // of messages about nodes that are no members
+	doubts      chan struct{} // has a value if doubted may not be empty
 
 	// list is nil while gossip does not run; see [advertiser]. A start and updateMeta hold starting, so that no update is lost.
 	list      atomic.Pointer[memberlist.Memberlist]
 	starting  sync.Mutex
 	startedAt atomic.Pointer[time.Time] // nil before the first start
 
-	mu     sync.Mutex
-	local  nodeMeta
-	known  map[string]gossipNode // by Raft id; includes this node and nodes that are gone
-	logged map[string]bool       // other clusters that were logged
+	mu        sync.Mutex
+	local     nodeMeta
+	known     map[string]gossipNode // by Raft id; includes this node and nodes that are gone
+	confirmed map[string]gossipNode // the answers of other members about themselves; see [gossip.recordAnswer]
+	doubted   map[string]bool       // members about which a message has differed from their answer
+	logged    map[string]bool       // other clusters that were logged
 }
 
 const (
@@ -131,9 +140,12 @@ var errGossipStopped = errors.New("gossip does not run on this node")
 
 func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
 	return &gossip{
-		log: log, raftID: raftID, hear: heard.hear, accepts: admission.acceptsAddress, local: local, logged: map[string]bool{},
+		log: log, raftID: raftID, hear: heard.hear, admission: admission, local: local, logged: map[string]bool{},
 		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
+
+		confirmed: map[string]gossipNode{}, doubted: map[string]bool{}, doubts: make(chan struct{}, 1),
+		connections: peer.NewLimit(maxGossipConnections),
 
 		libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
 	}
@@ -227,7 +239,7 @@ func (g *gossip) node(raftID string) (gossipNode, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n, ok := g.known[raftID]
-	return n, ok
+	return n, ok && !n.hidden
 }
 
 func (g *gossip) isAlive(raftID string) bool {
@@ -305,7 +317,14 @@ func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
 func (e gossipEvents) NotifyUpdate(n *memberlist.Node) { e.update(n) }
 
 // NotifyLeave keeps the node: it will probably come back at the same address.
-func (gossipEvents) NotifyLeave(*memberlist.Node) {}
+func (e gossipEvents) NotifyLeave(m *memberlist.Node) {
+	e.g.mu.Lock()
+	defer e.g.mu.Unlock()
+	if n, ok := e.g.known[m.Name]; ok && m.Name != e.g.raftID {
+		n.leftAt = time.Now()
+		e.g.known[m.Name] = n
+	}
+}
 
 func (e gossipEvents) update(m *memberlist.Node) {
 	n := gossipNode{nodeMeta: decodeMeta(m), RaftID: m.Name, GossipAddr: m.Address()}
@@ -335,27 +354,26 @@ func (g *gossip) withNames(text string) string {
 func (g *gossip) isNewCluster(id string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	first := !g.logged[id]
-	g.logged[id] = true
+	first := !g.logged[id] && len(g.logged) < maxMembers
+	if first {
+		g.logged[id] = true
+	}
 	return first
 }
 
-// Peer is a node of this cluster as gossip knows it.
+// Peer is a node of this cluster as it describes itself.
 type Peer struct {
 	RaftID, Name                   string
 	HTTPAddr, PeerAddr, GossipAddr string // host:port
 }
 
-// Peers returns the nodes of this cluster that gossip has found since the start, this one and dead ones included. No
-// decision may depend on it alone.
+// Peers returns the nodes of this cluster that have answered since the start, this one and dead ones included.
 func (g *gossip) Peers() []Peer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	peers := make([]Peer, 0, len(g.known))
-	for id, n := range g.known {
-		if id == g.raftID || g.local.ClusterID != "" && n.ClusterID == g.local.ClusterID {
-			peers = append(peers, Peer{RaftID: id, Name: n.Name, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
-		}
+	var peers []Peer
+	for _, n := range append(slices.Collect(maps.Values(g.confirmed)), g.known[g.raftID]) {
+		peers = append(peers, Peer{RaftID: n.RaftID, Name: n.Name, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
 	}
 	return peers
 }

@@ -102,24 +102,3 @@ func (t *secureTransport) Shutdown() error {
 	defer t.stop() // The other transport waits until its last packet was taken.
 	return t.Transport.Shutdown()
 }
-
-// create starts a memberlist, with a [secureTransport] if the node is closed. It opens the port unless the configuration has a
-// transport.
-func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
-	if g.tls == nil {
-		return memberlist.Create(config)
-	}
-	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
-	for try := 1; config.Transport == nil; try++ {
-		plain, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
-			BindAddrs: []string{config.BindAddr}, BindPort: config.BindPort, Logger: config.Logger,
-		})
-		if err == nil {
-			config.Transport = plain
-		} else if config.BindPort != 0 || try == 10 {
-			return nil, err
-		}
-	}
-	config.Transport = newSecureTransport(config.Transport, g.tls)
-	return memberlist.Create(config)
-}

@@ -3,27 +3,42 @@ package cluster
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/internal/pause"
 )
 
-// gossipRepairer joins the gossip of members that this node reaches at the peer port, but not by gossip. So gossip does not depend
-// on [Config.Join], which may name only nodes that are gone.
+// gossipRepairer asks members about themselves if gossip lacks them or differs from their last answer, and joins their gossip. So
+// gossip does not depend on [Config.Join], which may name only nodes that are gone.
 type gossipRepairer struct {
-	gossip    *gossip
-	directory *directory
+	gossip     *gossip
+	leadership *leadership
+	directory  *directory
 }
+
+// minRepairInterval limits the calls that forged messages can cause.
+const minRepairInterval = 100 * time.Millisecond
 
 // run looks for all other members until ctx ends.
 func (r *gossipRepairer) run(ctx context.Context) {
-	for pause.For(ctx, checkInterval) {
+	for {
+		_, leaderChanged := r.leadership.route()
 		var repairs sync.WaitGroup
 		for _, id := range r.directory.OtherNodes() {
-			if !r.gossip.isAlive(id) {
+			if r.gossip.takeDoubt(id) || !r.gossip.isAlive(id) {
 				repairs.Go(func() { r.repair(ctx, id) })
 			}
 		}
 		repairs.Wait()
+		if !pause.For(ctx, minRepairInterval) {
+			return
+		}
+		select {
+		case <-r.gossip.doubts:
+		case <-leaderChanged:
+		case <-time.After(checkInterval - minRepairInterval):
+		case <-ctx.Done():
+		}
 	}
 }
 

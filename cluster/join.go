@@ -15,6 +15,9 @@ import (
 // callJoin asks the leader to add this node to the cluster. The request is a [Server], and the answer the id of the cluster.
 const callJoin = "join"
 
+// maxMembers limits the servers in the configuration of Raft, and the nodes in gossip.
+const maxMembers = 64
+
 // joinVia asks the members of a cluster to add this node. Only the leader does.
 func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
 	for _, n := range members[1:] {
@@ -33,7 +36,7 @@ func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
 		if err == nil {
 			return f.bootstrapper.setCluster(clusterID)
 		}
-		if !errors.Is(err, fault.ErrNotLeader) {
+		if !errors.Is(err, fault.ErrNotLeader) && (len(errs) == 0 || errs[0].Error() != err.Error()) {
 			errs = append(errs, err)
 		}
 	}
@@ -50,6 +53,11 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 		return nil, err
 	}
 	defer m.unlockServers()
+	// Followers answer this too, because the gossip of the new node has no room for all members and may lack the leader.
+	if _, listed := serverIn(m.raft.servers(), raft.ServerID(node.RaftID)); !listed && len(m.raft.servers()) >= maxMembers {
+		m.refusals.Add(1)
+		return nil, refusef("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'", maxMembers)
+	}
 	if !m.raft.isLeader() || m.identity.joinedCluster() == "" {
 		return nil, fault.ErrNotLeader
 	}

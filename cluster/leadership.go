@@ -149,7 +149,7 @@ func (l *leadership) awaitReady(ctx context.Context) {
 // LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
 func (m *Member) LeaderURL() string {
 	to, _ := m.leadership.route()
-	n, _ := m.gossip.node(to.leader) // Gossip also knows this node.
+	n, _ := m.gossip.confirmedNode(to.leader)
 	return n.url()
 }
 

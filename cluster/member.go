@@ -90,7 +90,8 @@ func New(ctx context.Context, c Config) (*Member, error) {
 	m.admission = newAdmission(m.raft, c.Log)
 	m.port, err = peer.Open(ctx, peer.Config{
 		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
-		Hear: m.heard.hearPeer, Admit: m.admission.admit, Log: c.Log,
+		Hear: m.heard.hearPeer, Admit: m.admission.admit, IsMember: m.admission.isMember, Log: c.Log,
+		CallBytes: c.MemoryLimit.PeerCalls() / 2,
 	})
 	if err != nil {
 		return nil, errors.Join(err, storage.Close())
@@ -120,7 +121,7 @@ func (m *Member) assemble() {
 	// Finding a cluster, and leaving it.
 	m.advertiser = &advertiser{gossip: m.gossip, config: c, fail: m.fail, log: c.Log}
 	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, transport: c.GossipTransport, log: c.Log}
-	m.repairer = &gossipRepairer{gossip: m.gossip, directory: m.directory}
+	m.repairer = &gossipRepairer{gossip: m.gossip, leadership: m.leadership, directory: m.directory}
 	m.bootstrapper = &bootstrapper{
 		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
 		expect: c.BootstrapExpect, log: c.Log, deciding: semaphore.NewWeighted(1),
@@ -146,7 +147,8 @@ func (m *Member) assemble() {
 		*transferrer
 	}{m.identity, m.leadership, m.directory, m.transferrer}}
 	m.appender = &appender{raft: m.raft, gate: gate, resigner: m.resigner, name: c.Name}
-	m.batcher = newEntryBatcher(c.Machine, self.RaftID, m.appender.appendEntry)
+	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
+	m.batcher = newEntryBatcher(c.Machine, self.RaftID, queueBytes, m.appender.appendEntry)
 	sized, _ := m.raft.storage.(sizedLog)
 	m.logLimiter = &logLimiter{raft: m.raft, log: sized, applied: c.Machine.Applied, disk: c.Disk}
 	m.batcher.send = m.guard(m.batcher.send)
@@ -161,7 +163,7 @@ func (m *Member) assemble() {
 	}
 	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
 	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
-	m.forwarder = newForwarder(m.router, c.Machine)
+	m.forwarder = newForwarder(m.router, c.Machine, queueBytes)
 	m.receiver = &forwardReceiver{raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contacts.supportedCommands}
 	m.proposer = &proposer{
 		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contacts.supportedCommands,
@@ -261,6 +263,19 @@ func (m *Member) gossipMeta() nodeMeta {
 
 // PeerAddr returns the address at which other nodes reach the peer port.
 func (m *Member) PeerAddr() string { return m.port.Self().Addr }
+
+// Refusals returns the counters of what this node has refused or closed, by the name of the limit.
+func (m *Member) Refusals() map[string]func() uint64 {
+	return map[string]func() uint64{
+		"members":            m.membership.refusals.Load,
+		"gossip_members":     m.gossip.refusals.Load,
+		"gossip_connections": m.gossip.connections.Refusals.Load,
+		"peer_connections":   m.port.Connections.Refusals.Load,
+		"peer_call_memory":   m.port.CallMemory.Refusals.Load,
+		"peer_call_time":     m.port.SlowCalls.Load,
+		"queued_writes":      func() uint64 { return m.batcher.refusals.Load() + m.forwarder.batcher.refusals.Load() },
+	}
+}
 
 // Failed returns a channel with the error after which the process must end.
 func (m *Member) Failed() <-chan error { return m.failed }

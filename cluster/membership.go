@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,6 +27,7 @@ type membership struct {
 
 	changing *semaphore.Weighted // see lockServers
 	removals removals
+	refusals atomic.Uint64 // of nodes, because of maxMembers
 }
 
 // lockServers blocks other changes of the configuration until [membership.unlockServers]. Hold the lock from the decision

@@ -23,7 +23,8 @@ const callStatus = "status"
 type status struct {
 	Name           string        `json:"name"`
 	PeerAddr       string        `json:"peer"`
-	GossipAddr     string        `json:"gossip"` // "" until gossip has started
+	GossipAddr     string        `json:"gossip"`         // "" until gossip has started
+	Meta           *nodeMeta     `json:"meta,omitempty"` // nil from older versions
 	CommandVersion int           `json:"command_version,omitempty"`
 	Replica        bool          `json:"replica,omitempty"` // the node must not become a voter
 	State          string        `json:"state"`
@@ -57,6 +58,7 @@ func (m *Member) status() status {
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
 		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(), LastTerm: m.raft.lastTerm(),
 		Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(), Voters: m.Voters(), GossipAddr: m.GossipAddr(),
+		Meta: new(m.gossip.localMeta()),
 	}
 	if m.config.StateHash != nil {
 		st.StateHash = m.config.StateHash()
@@ -80,8 +82,12 @@ func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
 	return json.Marshal(m.status())
 }
 
+// fetchStatus asks a node for its status, and records what the node says about itself.
 func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
 	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
+	if err == nil && st.Meta != nil {
+		d.gossip.recordAnswer(gossipNode{nodeMeta: *st.Meta, RaftID: raftID, GossipAddr: st.GossipAddr})
+	}
 	return st, err
 }
 
@@ -126,14 +132,14 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 	return nodes
 }
 
-// describe returns what Raft and gossip know of a server.
+// describe returns what Raft and gossip know of a server, and what it has said about itself.
 func (d *directory) describe(s raft.Server) api.Node {
 	at, _ := d.lookup(string(s.ID))
 	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: api.StateUnknown, GossipState: "dead"}
 	if s.Suffrage == raft.Voter {
 		node.Role = "voter"
 	}
-	if n, ok := d.gossip.node(node.RaftID); ok {
+	if n, ok := d.gossip.confirmedNode(node.RaftID); ok {
 		node.HTTP, node.Gossip = n.url(), n.GossipAddr
 		node.Zone, node.Datacenter, node.Version, node.Meta = n.Zone, n.DC, n.Version, n.Extra
 	}

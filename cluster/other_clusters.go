@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"github.com/musterhq/muster/cluster/peer"
 )
 
 // heardClusters keeps a node from forming a cluster beside one that exists. The node may be a member that has lost its disk.
@@ -74,8 +72,8 @@ var errNotMember = errors.New("the node is not a member of this cluster")
 // would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
 type memberFilter struct{ g *gossip }
 
-// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and members at addresses where they have not been
-// admitted. A node without a cluster accepts all.
+// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and what [gossip.acceptsHint] refuses. A node without
+// a cluster accepts nodes of any cluster.
 func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 	m, own := decodeMeta(node), f.g.localMeta().ClusterID
 	if err := f.checkCluster(node); err != nil {
@@ -84,7 +82,9 @@ func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 		}
 		return err
 	}
-	if own == "" || node.Name == f.g.raftID || m.ClusterID == own && f.g.accepts(peer.Address{RaftID: node.Name, HostPort: m.PeerAddr}) {
+	hint := gossipNode{nodeMeta: m, RaftID: node.Name, GossipAddr: node.Address()}
+	valid := m.Name != "" && len(node.Meta) <= maxMeta && len(node.Name) <= maxMeta
+	if node.Name == f.g.raftID || valid && (own == "" || m.ClusterID == own) && f.g.acceptsHint(hint) {
 		return nil
 	}
 	return errNotMember
@@ -115,8 +115,12 @@ func (f memberFilter) checkCluster(node *memberlist.Node) error {
 	return fmt.Errorf("%w: it belongs to %s, not to %s", errNotMember, m.ClusterID, own)
 }
 
+// forget hides a node. It still counts for [maxMembers], because memberlist keeps it.
 func (g *gossip) forget(raftID string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.known, raftID)
+	if n, ok := g.known[raftID]; ok {
+		n.hidden, n.leftAt = true, time.Now()
+		g.known[raftID] = n
+	}
 }

@@ -80,7 +80,7 @@ func (p *proposer) ProposeAsLeader(ctx context.Context, c Command) (result any, 
 }
 
 // newEntryBatcher returns the batcher of a leader with a Raft id. It appends each batch to the log as one entry.
-func newEntryBatcher(codec CommandCodec, leader string, appendEntry func(context.Context, []byte) (any, error)) *batcher {
+func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error)) *batcher {
 	commit := func(ctx context.Context, batch []*proposal) {
 		commands := make([][]byte, len(batch))
 		version := 1
@@ -102,7 +102,7 @@ func newEntryBatcher(codec CommandCodec, leader string, appendEntry func(context
 			p.finish(results[i], refusal)
 		}
 	}
-	return newBatcher(commit, math.MaxInt, "on the leader")
+	return newBatcher(commit, math.MaxInt, maxBytes, "on the leader")
 }
 
 const (

@@ -88,6 +88,9 @@ func (s *Server) registerMetrics() error {
 		metrics = append(metrics, metric.Gauge("muster_checks", help, prometheus.Labels{"state": state},
 			func() float64 { return float64(count(s.checker.Stats())) }))
 	}
+	for limit, count := range s.member.Refusals() {
+		metrics = append(metrics, metric.Refusals(limit, count))
+	}
 	var errs []error
 	for _, m := range slices.Concat(metrics, s.certificateMetrics(), s.node.Metrics()) {
 		errs = append(errs, s.config.Metrics.Register(m))
