@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,10 +26,13 @@ const (
 
 	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake.
 	freeHeader = 8 << 10
+
+	// fewConnections is how many connections of one address can run without taking turns; see [address.yield].
+	fewConnections = 32
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
-// time, and then those of the address that has most. It is safe for concurrent use.
+// time, and then those of the address that has most. The connections of a busy address take turns. It is safe for concurrent use.
 type Connections struct {
 	limit   int
 	memory  *Pool
@@ -36,13 +40,33 @@ type Connections struct {
 	warning rate.Sometimes
 	closed  atomic.Uint64
 
-	mu   sync.Mutex
-	open map[*Conn]struct{}
+	mu        sync.Mutex
+	open      map[*Conn]struct{}
+	addresses map[string]*address
+}
+
+// address is the source of one or more connections.
+type address struct {
+	ip          string
+	connections atomic.Int64
+	turns       chan struct{}
+}
+
+// yield lets all other goroutines that are ready run first. Go's scheduler is fair to goroutines, not to clients: if thousands of
+// connections have data, Raft waits behind all of them and misses its timeouts. Here they wait outside the scheduler's queue, and
+// only one for each processor enters it at a time. On an idle node, yield returns at once.
+func (a *address) yield() {
+	a.turns <- struct{}{}
+	runtime.Gosched()
+	<-a.turns
 }
 
 // NewConnections returns a limit for a number of connections. Long headers of unfinished requests count in the pool.
 func NewConnections(limit int, memory *Pool, log *slog.Logger) *Connections {
-	return &Connections{limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute}, open: map[*Conn]struct{}{}}
+	return &Connections{
+		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
+		open: map[*Conn]struct{}{}, addresses: map[string]*address{},
+	}
 }
 
 // Refusals returns how many connections were closed because of the limit.
@@ -61,9 +85,9 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	address, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-	c := &Conn{Conn: conn, all: l.all, address: address, idle: true, since: time.Now(), header: l.all.memory.Claim(Client{Address: address})}
-	excess := l.all.add(c)
+	ip, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
+	c := &Conn{Conn: conn, all: l.all, idle: true, since: time.Now(), header: l.all.memory.Claim(Client{Address: ip})}
+	excess := l.all.add(c, ip)
 	for _, other := range excess {
 		_ = other.Close()
 	}
@@ -71,19 +95,38 @@ func (l listener) Accept() (net.Conn, error) {
 		l.all.closed.Add(uint64(len(excess)))
 		l.all.warning.Do(func() {
 			l.all.log.Warn("the API has too many connections and closes some: raise the limit of open files (ulimit -n) or the memory",
-				"limit", l.all.limit, "client", excess[len(excess)-1].address)
+				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip)
 		})
 	}
 	return c, nil
 }
 
 // add counts a connection, and returns those that must be closed.
-func (cs *Connections) add(added *Conn) (excess []*Conn) {
+func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.open[added] = struct{}{}; len(cs.open) <= cs.limit {
+	if cs.addresses[ip] == nil {
+		cs.addresses[ip] = &address{ip: ip, turns: make(chan struct{}, runtime.GOMAXPROCS(0))}
+	}
+	c.address = cs.addresses[ip]
+	c.address.connections.Add(1)
+	if cs.open[c] = struct{}{}; len(cs.open) <= cs.limit {
 		return nil
 	}
+	return cs.choose()
+}
+
+func (cs *Connections) remove(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if _, open := cs.open[c]; open && c.address.connections.Add(-1) == 0 {
+		delete(cs.addresses, c.address.ip)
+	}
+	delete(cs.open, c)
+}
+
+// choose returns the connections to close. The caller holds the lock.
+func (cs *Connections) choose() (excess []*Conn) {
 	type candidate struct {
 		*Conn
 		idle time.Duration // 0 if a request is in progress
@@ -102,7 +145,7 @@ func (cs *Connections) add(added *Conn) (excess []*Conn) {
 	}
 	// An address keeps its oldest requests, such as watches, and loses its oldest idle connections first.
 	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.idle, b.idle), cmp.Compare(b.age, a.age)) })
-	counts := map[string]int{}
+	counts := map[*address]int{}
 	for n := range all {
 		counts[all[n].address]++
 		if all[n].rank = counts[all[n].address]; all[n].idle >= minIdle {
@@ -120,7 +163,7 @@ func (cs *Connections) add(added *Conn) (excess []*Conn) {
 type Conn struct {
 	net.Conn
 	all     *Connections
-	address string
+	address *address
 
 	mu       sync.Mutex
 	idle     bool
@@ -133,9 +176,13 @@ type Conn struct {
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
 	c.header.Release()
+	c.mu.Unlock()
+	if pipelined {
+		c.address.yield()
+	}
 }
 
 // Read implements [net.Conn]. It closes the connection if its client holds too much memory in unfinished headers.
@@ -144,6 +191,9 @@ func (c *Conn) Read(b []byte) (int, error) {
 	if c.count(n) != nil {
 		_ = c.Close()
 		return 0, net.ErrClosed
+	}
+	if n > 0 && c.address.connections.Load() > fewConnections {
+		c.address.yield()
 	}
 	return n, err
 }
@@ -159,9 +209,7 @@ func (c *Conn) count(bytes int) error {
 
 // Close implements [net.Conn].
 func (c *Conn) Close() error {
-	c.all.mu.Lock()
-	delete(c.all.open, c)
-	c.all.mu.Unlock()
+	c.all.remove(c)
 	c.mu.Lock()
 	c.closed = true
 	c.header.Release()
