@@ -113,7 +113,8 @@ func TestIdleAddressesAreForgotten(t *testing.T) {
 
 func TestConfirmationsAreLimited(t *testing.T) {
 	runCluster(t, 1, func(c *testCluster) {
-		request, _ := json.Marshal(probe.Target{Address: busyAddress, Port: 80, Check: tcpCheck()})
+		registered := (&registry.Instance{Checks: []registry.Check{tcpCheck()}}).Normalize()
+		request, _ := json.Marshal(probe.Target{Address: busyAddress, Port: 80, Check: registered.Checks[0]})
 		outcomes := map[probe.Outcome]int{}
 		for range 1000 { // Each that runs takes 1 ms.
 			var answer confirmation

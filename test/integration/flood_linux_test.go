@@ -1,9 +1,9 @@
 package integration
 
 import (
-	"errors"
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -210,7 +210,9 @@ func startOtherClient(ctx context.Context, b *testing.B, node string) *otherClie
 		"write": func(n int) (string, string, string) {
 			return "PUT", api.PathInstance("good", "changing"), fmt.Sprintf(`{"address": "127.0.0.1", "port": %d}`, 1+n)
 		},
-		"discover": func(n int) (string, string, string) { return "GET", fmt.Sprint(api.PathServices, "/good?filter=port+!=+", n), "" },
+		"discover": func(n int) (string, string, string) {
+			return "GET", fmt.Sprint(api.PathServices, "/good?filter=port+!=+", n), ""
+		},
 		"heartbeat": func(int) (string, string, string) {
 			return "POST", api.PathHeartbeats, `{"instances": [` + strings.Join(heartbeats, ",") + "]}"
 		},
