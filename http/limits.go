@@ -1,6 +1,7 @@
 package http
 
 import (
+	"context"
 	"crypto/tls"
 	"io"
 	"net"
@@ -63,24 +64,46 @@ func headerSize(r *nethttp.Request, perHeader int) int {
 func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
 	const mapEntry = 16
 	body := r.ContentLength
-	if rt.maxBody > maxBatchBody {
-		body = 0 // A snapshot goes to the disk.
+	if rt.name == "restore_snapshot" {
+		body = 0 // It goes to the disk.
 	} else if body < 0 {
 		body = rt.maxBody
 	}
 	w.caller, err = h.node.Admit(w.caller, headerSize(r, mapEntry)+int(body), rt.name == "heartbeat" || rt.name == "heartbeats")
 	if err != nil {
 		_, _ = io.Copy(io.Discard, r.Body) // Otherwise a client that is still sending gets a reset instead of the refusal.
+	} else if w.conn.counted != nil {
+		w.conn.counted.Admitted()
 	}
 	return err
 }
 
+// connection has the layers of a request's connection. Requests in tests may have none.
+type connection struct {
+	counted  *quota.Conn
+	batching *batchingConn // nil without TLS
+}
+
+func layersOf(conn net.Conn) (c connection) {
+	if secured, ok := conn.(*tls.Conn); ok {
+		c.batching = secured.NetConn().(*batchingConn)
+		conn = c.batching.Conn
+	}
+	c.counted = conn.(*quota.Conn)
+	return c
+}
+
+// connectionKey is the key of the [connection] in the context of a request.
+type connectionKey struct{}
+
+// withConnection implements [nethttp.Server.ConnContext].
+func withConnection(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connectionKey{}, layersOf(conn))
+}
+
 // trackIdle implements [nethttp.Server.ConnState].
 func trackIdle(conn net.Conn, state nethttp.ConnState) {
-	if secured, ok := conn.(*tls.Conn); ok {
-		conn = secured.NetConn().(*batchingConn).Conn
-	}
 	if state == nethttp.StateActive || state == nethttp.StateIdle {
-		conn.(*quota.Conn).SetIdle(state == nethttp.StateIdle)
+		layersOf(conn).counted.SetIdle(state == nethttp.StateIdle)
 	}
 }

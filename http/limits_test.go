@@ -107,6 +107,7 @@ func TestUnreadAnswersAreLimitedAndHaveADeadline(t *testing.T) {
 				t.Errorf("%s: the client holds %d bytes, want almost half of 4 MiB", target, held)
 			}
 			n.get("/v1/services/large?status=any", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
+			n.get("/v1/watch?service=large", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
 			n.get("/v1/services/large?status=any", other).wantStatus(200)
 			n.call("POST", api.PathHeartbeats, heartbeatsOf(1000), greedy).wantStatus(200)
 
@@ -137,6 +138,31 @@ func TestReadersOfTheSameAnswerAreNotRefused(t *testing.T) {
 	}
 }
 
+func TestFullRegistryCanBeWatchedAsAWhole(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		services := 0
+		for ; n.node.State().Size() < 4<<20; services++ {
+			n.registerLarge(fmt.Sprint("s", services), 20)
+		}
+		all := n.watch("all=true")
+		defer all.close()
+		for all.id == 0 {
+			all.next()
+		}
+		n.wantRefusals("request_memory", 0)
+	}, withMemory(16<<20))
+}
+
+func TestHeadersOfRequestsWithoutAClientCount(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		defer closeAll(n.stall(1, "/healthz", "Content-Length: 10\r\nA: "+strings.Repeat("b", 10_000)))
+		if n.held("header_memory") == 0 {
+			t.Error("the headers do not count while the server waits for the body")
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestWatchThatKeepsReadingHasNoDeadline(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.registerLarge("large", 1000)
@@ -154,7 +180,7 @@ func TestWatchThatKeepsReadingHasNoDeadline(t *testing.T) {
 func TestUnfinishedBodiesAreLimited(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
 		greedy, other := n.twoClients()
-		for range 7 {
+		for range 8 {
 			conn := n.dial("PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 64000\r\n" + greedy + "\r\n\r\n{")
 			defer closeAll([]net.Conn{conn})
 		}
@@ -163,27 +189,28 @@ func TestUnfinishedBodiesAreLimited(t *testing.T) {
 		n.call("PUT", instance1, large, greedy).wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit request_memory")
 		n.call("PUT", instance1, large, other).wantStatus(201)
 		time.Sleep(requestTimeout)
-		n.wantRefusals("slow_client", 7)
+		n.wantRefusals("slow_client", 8)
 		n.call("PUT", instance1, large, greedy).wantStatus(200)
 	}, closed(), withMemory(16<<20))
 }
 
 func TestWatchesOfOneClientLeaveRoomForOthers(t *testing.T) {
-	target := "/v1/watch?ack=NUMBER"
-	for n := range maxWatchedServices {
-		target += fmt.Sprint("&service=s", n)
+	names := make([]string, maxWatchedServices)
+	for n := range names {
+		names[n] = fmt.Sprint("s", n)
 	}
+	target := "/v1/watch?ack=NUMBER&service=" + strings.Join(names, "&service=")
 	testNetwork(t, func(t *testing.T, n *network) {
 		greedy, other := n.twoClients()
 		conns := n.stall(10, target, greedy)
-		n.call("HEAD", target, "", greedy).wantProblem(api.CodeRateLimited, "limit watch_memory")
+		n.get(target, greedy).wantProblem(api.CodeRateLimited, "limit watch_memory")
 		before := n.held("watch_memory")
 		conns = append(conns, n.stall(1, target, other)...)
 		if n.held("watch_memory") == before {
 			t.Error("the watch of another client was refused")
 		}
 		closeAll(conns)
-		if n.held("watch_memory") < before {
+		if n.held("watch_memory") < before/2 {
 			t.Error("lost watches do not count, although drains remember them")
 		}
 		time.Sleep(drain.Retention + time.Second)

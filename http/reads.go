@@ -21,7 +21,7 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(ctx context.Context) (any, error) {
+	return h.answerInTurn(w, r, func(ctx context.Context) (any, error) {
 		summaries, err := state.Summaries(ctx, query)
 		return api.ServiceList{Index: state.Index(), Services: summaries}, err
 	})
@@ -53,7 +53,7 @@ func (h *handler) getInstance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(context.Context) (any, error) { return state.Instance(service, id) })
+	return h.answerInTurn(w, r, func(context.Context) (any, error) { return state.Instance(service, id) })
 }
 
 // instanceState returns the state for a read of the instance in the path, whose only parameters are those for the
@@ -72,7 +72,7 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(context.Context) (any, error) {
+	return h.answerInTurn(w, r, func(context.Context) (any, error) {
 		return api.MaintenanceList{Index: state.Index(), Instances: state.Maintenances()}, nil
 	})
 }
@@ -83,7 +83,7 @@ func (h *handler) history(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(context.Context) (any, error) {
+	return h.answerInTurn(w, r, func(context.Context) (any, error) {
 		transitions, err := state.History(service, id)
 		return api.History{Transitions: transitions}, err
 	})
@@ -96,7 +96,8 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	return h.compute(w, r, func(ctx context.Context) (any, error) { return h.node.Calls(ctx, w.caller, service) })
+	list, err := h.node.Calls(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
+	return h.answerInTurn(w, r, func(context.Context) (any, error) { return list, err })
 }
 
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
@@ -105,7 +106,8 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(ctx context.Context) (any, error) { return h.node.Watchers(ctx, w.caller, service) })
+	list, err := h.node.Watchers(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
+	return h.answerInTurn(w, r, func(context.Context) (any, error) { return list, err })
 }
 
 // transitions returns the transitions of all services, or of one, also of those without instances.
@@ -117,7 +119,7 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.compute(w, r, func(context.Context) (any, error) { return state.Transitions(query) })
+	return h.answerInTurn(w, r, func(context.Context) (any, error) { return state.Transitions(query) })
 }
 
 const (

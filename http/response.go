@@ -23,10 +23,11 @@ type response struct {
 	status int   // 0 until the response begins
 	bytes  int64 // of the body
 
+	streaming  bool // the handler sets the deadlines
 	slowClient bool // the client has missed a deadline
 
-	conn            *batchingConn // nil without TLS
-	closeConnection func() bool   // reports whether the connection must be closed after this response; nil means no
+	conn            connection
+	closeConnection func() bool // reports whether the connection must be closed after this response; nil means no
 }
 
 // Unwrap returns the original writer, for [nethttp.ResponseController].
@@ -35,7 +36,9 @@ func (w *response) Unwrap() nethttp.ResponseWriter { return w.ResponseWriter }
 func (w *response) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
-		w.renewDeadline()
+		if !w.streaming {
+			w.renewDeadline()
+		}
 		if w.closeConnection != nil && w.closeConnection() {
 			w.Header().Set("Connection", "close")
 		}
@@ -87,9 +90,9 @@ func (w *response) answer(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// compute answers with a result that may be large or take long. It calls result in the caller's turn, and the caller holds the
+// answerInTurn answers with a result that may be large or take long. It calls result in the caller's turn, and the caller holds the
 // answer until it has received it.
-func (h *handler) compute(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
+func (h *handler) answerInTurn(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
 		v, err := result(ctx)
@@ -118,11 +121,11 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 	header.Set("Content-Type", contentType)
 	header.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	if w.conn == nil || len(body) < minBatch {
+	if w.conn.batching == nil || len(body) < minBatch {
 		_, _ = w.Write(body)
 		return
 	}
-	w.conn.batch(func() {
+	w.conn.batching.batch(func() {
 		_, _ = w.Write(body)
 		_ = nethttp.NewResponseController(w).Flush()
 	})

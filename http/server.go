@@ -69,7 +69,7 @@ func New(c Config) (*Server, error) {
 		handler: handler,
 		http: &nethttp.Server{
 			Handler:           handler,
-			ConnContext:       withBatching,
+			ConnContext:       withConnection,
 			ConnState:         trackIdle,
 			ReadHeaderTimeout: headerTimeout,
 			ReadTimeout:       requestTimeout,
@@ -123,7 +123,8 @@ type handler struct {
 
 // ServeHTTP answers a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
-	w := &response{ResponseWriter: rw, route: routeUnmatched, conn: batchingConnOf(r), closeConnection: h.node.ShuttingDown}
+	conn, _ := r.Context().Value(connectionKey{}).(connection)
+	w := &response{ResponseWriter: rw, route: routeUnmatched, conn: conn, closeConnection: h.node.ShuttingDown}
 	h.metrics.inFlight.Inc()
 	defer h.observe(w, r, time.Now())
 	defer h.handlePanic(w, r)

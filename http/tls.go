@@ -2,10 +2,8 @@ package http
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"net"
-	nethttp "net/http"
 	"sync"
 )
 
@@ -72,21 +70,4 @@ func (c *batchingConn) Write(b []byte) (int, error) {
 		}
 	}
 	return c.pending.Write(b)
-}
-
-// batchingKey is the key of the [batchingConn] in the context of a request.
-type batchingKey struct{}
-
-// withBatching implements [nethttp.Server.ConnContext].
-func withBatching(ctx context.Context, conn net.Conn) context.Context {
-	if secured, ok := conn.(*tls.Conn); ok {
-		return context.WithValue(ctx, batchingKey{}, secured.NetConn())
-	}
-	return ctx
-}
-
-// batchingConnOf returns nil for a request without TLS.
-func batchingConnOf(r *nethttp.Request) *batchingConn {
-	conn, _ := r.Context().Value(batchingKey{}).(*batchingConn)
-	return conn
 }

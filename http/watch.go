@@ -95,8 +95,8 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	w.setAge(opened.Age)
 	w.Header().Set("Content-Type", format)
 	w.Header().Set("X-Accel-Buffering", "no") // tells nginx not to buffer events
-	w.WriteHeader(nethttp.StatusOK)
 	if r.Method == nethttp.MethodHead {
+		w.WriteHeader(nethttp.StatusOK)
 		return nil
 	}
 	h.metrics.streams.Inc()
@@ -104,14 +104,18 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 
 	// A deadline ends the watch when the client does not read, the server stops or the token is revoked. Writers in tests have none.
 	s := &stream{w: w, control: nethttp.NewResponseController(w), format: format, metrics: h.metrics}
+	w.streaming = true
 	_ = s.control.SetWriteDeadline(time.Time{})
 	interrupt := func() { _ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay)) }
 	s.stalled = time.AfterFunc(eventTimeout, interrupt)
 	s.stalled.Stop()
 	defer h.node.OnShutdown(interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { interrupt() })()
-	_ = opened.Run(r.Context(), s.send) // The client resumes after the end of a stream, whatever the reason was.
-	return nil
+	err = opened.Run(r.Context(), s.send)
+	if w.streaming = false; w.status == 0 {
+		return err // A limit has refused the first events.
+	}
+	return nil // The client resumes after the end of a stream, whatever the reason was.
 }
 
 // stream writes the events of one watch.
@@ -128,6 +132,9 @@ type stream struct {
 func (s *stream) send(events ...watch.Event) error {
 	s.stalled.Reset(eventTimeout)
 	defer s.stalled.Stop()
+	if s.w.status == 0 {
+		s.w.WriteHeader(nethttp.StatusOK)
+	}
 	nextPiece := s.w.bytes + pieceSize
 	for _, e := range events {
 		var end string
@@ -146,7 +153,7 @@ func (s *stream) send(events ...watch.Event) error {
 		s.metrics.events.WithLabelValues(string(e.Kind)).Inc()
 	}
 	err := s.control.Flush()
-	s.w.slowClient = errors.Is(err, os.ErrDeadlineExceeded)
+	s.w.slowClient = s.w.slowClient || errors.Is(err, os.ErrDeadlineExceeded)
 	return err
 }
 

@@ -30,9 +30,9 @@ type Caller struct {
 	operator string                // the name in the certificate
 	chains   [][]*x509.Certificate // of an operator
 
-	memory     *quota.Claim // nil until [Node.Admit]
-	bodyBytes  int          // the memory of the decoded request
-	heartbeats bool
+	memory        *quota.Claim // nil until [Node.Admit]
+	requestMemory int          // bytes of the decoded headers and body
+	heartbeats    bool
 }
 
 // Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.

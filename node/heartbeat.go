@@ -75,7 +75,8 @@ func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartb
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	err = n.limits.heartbeats.Do(ctx, caller.account(), len(heartbeats), maxHeartbeatQueueTime, func() (err error) {
+	limits := n.limits.heartbeats
+	err = limits.leader.Do(ctx, caller.account(), len(heartbeats), limits.maxWait, func() (err error) {
 		response, err = n.heartbeats.Send(ctx, heartbeats)
 		return err
 	})
@@ -110,7 +111,7 @@ func validateHeartbeat(h api.Heartbeat) error {
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
 // the name is empty. It shows a call only if the caller may read both sides. It needs neither a leader nor the state.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
-	if err := n.authorizeFilter(caller, service); err != nil {
+	if err := cmp.Or(n.authorizeFilter(caller, service), caller.Hold(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
 	}
 	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)

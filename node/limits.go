@@ -21,17 +21,14 @@ import (
 
 // docs/limits.md describes these limits for operators.
 const (
-	// maxQueueTime is how long a request waits for its turn.
-	maxQueueTime = 5 * time.Second
-
-	// maxHeartbeatQueueTime is shorter, so that the client can still renew its leases at another node.
-	maxHeartbeatQueueTime = 2 * time.Second
-
 	// maxFilterTime is how long a filter may run for one answer.
 	maxFilterTime = 5 * time.Second
 
 	// smallRequest is the memory of a request that its connection includes.
 	smallRequest = 4 << 10
+
+	// reportMemory is the memory of a request that collects reports from all nodes.
+	reportMemory = 1 << 20
 
 	// decodedSize is how many bytes of memory a received byte takes: it is decoded, copied, and encoded for the log and the answer.
 	decodedSize = 4
@@ -49,51 +46,69 @@ const (
 
 // limits keeps one client from hurting the others.
 type limits struct {
-	requests    *quota.Pool // headers, bodies and answers
-	watches     *quota.Pool
-	connections *quota.Connections
+	requests, heartbeats requestLimits // Heartbeats have limits of their own, so no other request can cost a lease.
 
-	cpu          *quota.Gate // a turn has the weight of its temporary memory, and at least minTurn
-	heartbeatCPU *quota.Gate // so heartbeats never wait behind filters
-	minTurn      int
-	writes       *quota.Gate
-	heartbeats   *quota.Gate
+	headers, watches *quota.Pool
+	connections      *quota.Connections
+	minTurn          int // the least weight of a turn at the processors
 
 	slowFilters, slowClients atomic.Uint64
 }
 
+// requestLimits are the limits of one kind of request.
+type requestLimits struct {
+	memory  *quota.Pool   // bodies and answers
+	cpu     *quota.Gate   // A turn has the weight of its temporary memory.
+	leader  *quota.Gate   // for what is on its way to the leader
+	maxWait time.Duration // at a gate
+}
+
 func newLimits(n *Node) *limits {
-	memory, cores := n.config.Memory, runtime.GOMAXPROCS(0)
+	memory := n.config.Memory
 	l := &limits{
-		requests:     quota.NewPool("request_memory", func() int { return memory.Requests(n.state().Size()) }, smallRequest),
-		watches:      quota.NewPool("watch_memory", memory.Watches, 0),
-		cpu:          quota.NewGate("cpu", memory.Encoding()/2, memory.Encoding()),
-		heartbeatCPU: quota.NewGate("heartbeats", cores, 2*cores),
-		minTurn:      memory.Encoding() / 2 / cores,
-		writes:       quota.NewGate("writes", writeBytes, busyClients*writeBytes),
-		heartbeats:   quota.NewGate("heartbeats", heartbeatCount, busyClients*heartbeatCount),
+		requests: requestLimits{
+			memory:  quota.NewPool("request_memory", func() int { return memory.Requests(n.state().Size()) }, smallRequest),
+			cpu:     quota.NewGate("cpu", memory.Encoding()/2, memory.Encoding()),
+			leader:  quota.NewGate("writes", writeBytes, busyClients*writeBytes),
+			maxWait: 5 * time.Second,
+		},
+		heartbeats: requestLimits{
+			memory:  quota.NewPool("heartbeat_memory", memory.Heartbeats, smallRequest),
+			cpu:     quota.NewGate("heartbeat_cpu", memory.Encoding()/2, memory.Encoding()),
+			leader:  quota.NewGate("heartbeats", heartbeatCount, busyClients*heartbeatCount),
+			maxWait: 2 * time.Second, // The client can still renew its leases at another node.
+		},
+		headers: quota.NewPool("header_memory", memory.Headers, 0),
+		watches: quota.NewPool("watch_memory", memory.Watches, 0),
+		minTurn: memory.Encoding() / 2 / runtime.GOMAXPROCS(0),
 	}
-	l.connections = quota.NewConnections(min(memory.Connections(), cmp.Or(n.config.MaxConnections, math.MaxInt)), l.requests, n.config.Logger)
+	connections := min(memory.Connections(), cmp.Or(n.config.MaxConnections, math.MaxInt))
+	l.connections = quota.NewConnections(connections, l.headers, n.config.Logger)
 	return l
 }
 
-func (l *limits) metrics() []prometheus.Collector {
-	held := func(limit string, pool *quota.Pool) prometheus.Collector {
-		return metric.Gauge("muster_client_memory_bytes", "Memory that clients hold on this node.", prometheus.Labels{"limit": limit},
-			func() float64 { return float64(pool.Used()) })
+func (l *limits) of(c Caller) *requestLimits {
+	if c.heartbeats {
+		return &l.heartbeats
 	}
-	return []prometheus.Collector{
-		held("request_memory", l.requests),
-		held("watch_memory", l.watches),
-		metric.Refusals("request_memory", l.requests.Refusals),
-		metric.Refusals("watch_memory", l.watches.Refusals),
+	return &l.requests
+}
+
+func (l *limits) metrics() []prometheus.Collector {
+	metrics := []prometheus.Collector{
 		metric.Refusals("connections", l.connections.Refusals),
-		metric.Refusals("cpu", l.cpu.Refusals),
-		metric.Refusals("writes", l.writes.Refusals),
-		metric.Refusals("heartbeats", func() uint64 { return l.heartbeats.Refusals() + l.heartbeatCPU.Refusals() }),
 		metric.Refusals("filter_time", l.slowFilters.Load),
 		metric.Refusals("slow_client", l.slowClients.Load),
 	}
+	for _, gate := range []*quota.Gate{l.requests.cpu, l.requests.leader, l.heartbeats.cpu, l.heartbeats.leader} {
+		metrics = append(metrics, metric.Refusals(gate.Name, gate.Refusals))
+	}
+	for _, pool := range []*quota.Pool{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
+		metrics = append(metrics, metric.Refusals(pool.Name, pool.Refusals),
+			metric.Gauge("muster_client_memory_bytes", "Memory that clients hold on this node.", prometheus.Labels{"limit": pool.Name},
+				func() float64 { return float64(pool.Used()) }))
+	}
+	return metrics
 }
 
 // LimitConnections returns a listener that closes connections if the node has too many. Each connection is a [*quota.Conn], which
@@ -103,21 +118,20 @@ func (n *Node) LimitConnections(l net.Listener) net.Listener { return n.limits.c
 // CountSlowClient counts a request that a front end has ended because its client sent or read too slowly.
 func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 
-// Admit begins a request of an authenticated caller, with the bytes that the front end has received or will receive. Heartbeats have
-// an account of their own, and are refused last. The front end must call [Caller.Release] after it has sent the answer, also after an
-// error.
+// Admit begins a request of an authenticated caller, with the bytes that the front end has received or will receive. It tells
+// whether the request has heartbeats. It must call [Caller.Release] after it has sent the answer, also after an error.
 //
 // The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All methods with a
 // caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
-	c.bodyBytes, c.heartbeats = bytes*decodedSize, heartbeats
-	c.memory = new(n.limits.requests.Claim(c.account()))
-	return c, c.Hold(nil, c.bodyBytes)
+	c.requestMemory, c.heartbeats = bytes*decodedSize, heartbeats
+	c.memory = new(n.limits.of(c).memory.Claim(c.account()))
+	return c, c.Hold(nil, c.requestMemory)
 }
 
 // account returns the client for the limits: the address with the token, or the address alone.
 func (c Caller) account() quota.Client {
-	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator), Heartbeats: c.heartbeats}
+	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
 // Hold counts memory until the request ends, for example an answer before it is sent. If other requests may hold the same memory,
@@ -129,7 +143,7 @@ func (c Caller) Hold(shared any, bytes int) error {
 	return c.memory.Share(shared, bytes)
 }
 
-// Release ends a request.
+// Release frees all that the caller holds.
 func (c Caller) Release() {
 	if c.memory != nil {
 		c.memory.Release()
@@ -140,18 +154,16 @@ func (c Caller) Release() {
 // large body or a filter. The work must not wait for the caller. It must pass its context to filters: the context ends with the
 // request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
-	return n.compute(ctx, c, maxQueueTime, func() error { return n.limitFilterTime(ctx, work) })
+	return n.inTurn(ctx, c, n.limits.of(c).maxWait, func() error { return n.limitFilterTime(ctx, work) })
 }
 
-func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, work func() error) error {
-	if c.heartbeats {
-		return n.limits.heartbeatCPU.Do(ctx, c.account(), 1, maxHeartbeatQueueTime, work)
-	}
+// inTurn calls work in the caller's turn at the processors. A maxWait of 0 waits until ctx ends.
+func (n *Node) inTurn(ctx context.Context, c Caller, maxWait time.Duration, work func() error) error {
 	// To encode a service takes about twice its size in temporary buffers.
-	return n.limits.cpu.Do(ctx, c.account(), max(n.limits.minTurn, 2*n.state().LargestService()), maxWait, work)
+	return n.limits.of(c).cpu.Do(ctx, c.account(), max(n.limits.minTurn, 2*n.state().LargestService()), maxWait, work)
 }
 
-var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter, or name a service",
+var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter",
 	api.ErrRateLimited, maxFilterTime)
 
 func (n *Node) limitFilterTime(ctx context.Context, work func(context.Context) error) error {
@@ -166,7 +178,7 @@ func (n *Node) limitFilterTime(ctx context.Context, work func(context.Context) e
 
 // CompileFilter is [registry.CompileFilter] within the limits of a caller.
 func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (filter *registry.Filter, err error) {
-	err = n.compute(ctx, c, maxQueueTime, func() error {
+	err = n.Compute(ctx, c, func(context.Context) error {
 		if filter, err = registry.CompileFilter(expression); err != nil {
 			return err
 		}

@@ -77,9 +77,6 @@ func (r WatchRequest) validate() error {
 // size returns the estimated memory of the watch in bytes.
 func (r WatchRequest) size() int {
 	bytes := watchedServiceBytes * len(r.Services)
-	if r.Ack != "" {
-		bytes += ackServiceBytes * len(r.Services)
-	}
 	if r.Query.Filter != nil {
 		bytes += r.Query.Filter.Size()
 	}
@@ -92,14 +89,15 @@ type Watch struct {
 	Index uint64        // of the state when the watch was opened
 	Age   time.Duration // of that state
 
-	node    *Node
-	caller  Caller
-	request WatchRequest
-	memory  quota.Claim // of the watch itself; the caller holds only the events that are being sent
-	changes *catalog.Subscription
-	cursor  *watch.Cursor
-	ack     *drain.Watch // nil if the watch does not acknowledge
-	unlist  func()       // removes the watch from [Node.Watchers]
+	node      *Node
+	caller    Caller
+	request   WatchRequest
+	memory    quota.Claim  // of the watch itself; the caller holds only the events that are being sent
+	ackMemory *quota.Claim // is held as long as drains remember the watch
+	changes   *catalog.Subscription
+	cursor    *watch.Cursor
+	ack       *drain.Watch // nil if the watch does not acknowledge
+	unlist    func()       // removes the watch from [Node.Watchers]
 }
 
 // Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the caller may not
@@ -126,16 +124,10 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	if r.Resume {
 		w.cursor = watch.Resume(r.Selection, r.Index)
 	}
-	w.memory = n.limits.watches.Claim(caller.account())
-	if err := w.memory.Add(caller.bodyBytes + r.size()); err != nil {
+	if err := w.reserve(); err != nil {
+		w.memory.Release()
+		w.ackMemory.Release()
 		return nil, err
-	}
-	caller.Release()
-	if r.Ack != "" {
-		if w.ack, err = n.watchers.Add(caller.owner(), r.Ack, r.Services...); err != nil {
-			w.memory.Release()
-			return nil, err
-		}
 	}
 	// The subscription begins before the state for the first events is read, so that no change is missed.
 	if r.All {
@@ -147,6 +139,21 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		w.unlist = n.traffic.AddWatch(cmp.Or(r.Program, r.Ack, caller.program()), r.Services)
 	}
 	return w, nil
+}
+
+// reserve takes the memory of the watch in place of that of its request, and registers an acknowledging watch.
+func (w *Watch) reserve() (err error) {
+	pool, client, r := w.node.limits.watches, w.caller.account(), w.request
+	w.memory, w.ackMemory = pool.Claim(client), new(pool.Claim(client))
+	w.caller.Release()
+	if err := w.memory.Add(w.caller.requestMemory + r.size()); err != nil || r.Ack == "" {
+		return err
+	}
+	if err := w.ackMemory.Add(ackServiceBytes * max(len(r.Services), 1)); err != nil {
+		return err
+	}
+	w.ack, err = w.node.watchers.Add(w.caller.owner(), r.Ack, r.Services...)
+	return err
 }
 
 func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
@@ -161,16 +168,16 @@ func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
 	return nil
 }
 
-// Close closes the watch. Drains still wait for an acknowledging watch for some time; see [Node.EndWatch].
+// Close closes the watch. Call it once. Drains still wait for an acknowledging watch for some time; see [Node.EndWatch].
 func (w *Watch) Close() {
 	w.unlist()
 	w.changes.Close()
+	w.memory.Release()
 	if w.ack != nil && w.ack.Close() {
-		time.AfterFunc(drain.Retention, new(w.memory).Release) // of a copy, so that the rest of the watch can be collected
+		time.AfterFunc(drain.Retention, w.ackMemory.Release)
 	} else {
-		w.memory.Release()
+		w.ackMemory.Release()
 	}
-	w.memory = quota.Claim{}
 }
 
 // Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells the caller
@@ -243,7 +250,7 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 	defer w.caller.Release()
 	var events []watch.Event
 	// A watch has no queue, so it can wait for its turn as long as that takes.
-	err := w.node.compute(ctx, w.caller, 0, func() (err error) {
+	err := w.node.inTurn(ctx, w.caller, 0, func() (err error) {
 		events, err = w.nextEvents(ctx, bookmark)
 		return err
 	})
@@ -350,7 +357,7 @@ func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, 
 // Watchers returns the open watches of a service on all nodes. The service may have no instances. A program is usually named after
 // its service, so the list has only names that the caller may read.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	if err := n.authorize(caller, auth.Read, service); err != nil {
+	if err := cmp.Or(n.authorize(caller, auth.Read, service), caller.Hold(nil, reportMemory)); err != nil {
 		return api.WatcherList{}, err
 	}
 	list := n.traffic.Watchers(ctx, service)

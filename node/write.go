@@ -89,7 +89,8 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	if err := caller.Hold(nil, bytes); err != nil {
 		return result, err
 	}
-	err = n.limits.writes.Do(ctx, caller.account(), caller.bodyBytes+bytes, maxQueueTime, func() (err error) {
+	limits := n.limits.requests
+	err = limits.leader.Do(ctx, caller.account(), caller.requestMemory+bytes, limits.maxWait, func() (err error) {
 		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, write) })
 		return err
 	})

@@ -18,6 +18,12 @@ func (m Memory) State() int { return m.share(4) }
 // state, however large the machine is.
 func (m Memory) Requests(state int) int { return min(m.share(4), 192<<20+2*state) }
 
+// Headers returns the bytes for the headers of requests that have no client yet.
+func (m Memory) Headers() int { return min(m.share(16), 256<<20) }
+
+// Heartbeats returns the bytes for requests with heartbeats.
+func (m Memory) Heartbeats() int { return min(m.share(8), 128<<20) }
+
 // Watches returns the bytes for the names and filters of open watches.
 func (m Memory) Watches() int { return min(m.share(8), 1<<30) }
 

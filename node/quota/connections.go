@@ -18,14 +18,15 @@ const (
 	// minIdle is how long a connection must be idle to be closed regardless of its client. A new one has no request yet.
 	minIdle = 2 * time.Second
 
-	// One in closeShare connections is closed at once, because the choice must sort all of them.
-	closeShare = 64
+	// One in closeOneIn connections is closed at once, because the choice must sort all of them.
+	closeOneIn = 64
 
 	// parsedSize is how many bytes of memory a received byte can take while the headers of a request are parsed.
 	parsedSize = 16
 
-	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake.
-	freeHeader = 8 << 10
+	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake and
+	// the usual headers.
+	freeHeader = 3 << 10
 
 	// fewConnections is how many connections of one address can run without taking turns; see [address.yield].
 	fewConnections = 32
@@ -61,7 +62,7 @@ func (a *address) yield() {
 	<-a.turns
 }
 
-// NewConnections returns a limit for a number of connections. Long headers of unfinished requests count in the pool.
+// NewConnections returns a limit for a number of connections. Long headers count in the pool until [Conn.Admitted].
 func NewConnections(limit int, memory *Pool, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
@@ -153,7 +154,7 @@ func (cs *Connections) choose() (excess []*Conn) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Compare(a.rank, b.rank) })
-	for _, c := range all[cs.limit-cs.limit/closeShare:] {
+	for _, c := range all[cs.limit-cs.limit/closeOneIn:] {
 		excess = append(excess, c.Conn)
 	}
 	return excess
@@ -178,22 +179,32 @@ func (c *Conn) SetIdle(idle bool) {
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
-	c.header.Release()
+	if idle {
+		c.header.Release()
+	}
 	c.mu.Unlock()
 	if pipelined {
 		c.address.yield()
 	}
 }
 
-// Read implements [net.Conn]. It closes the connection if its client holds too much memory in unfinished headers.
+// Admitted tells that the headers of the current request now count for its client. Otherwise they count for the address of the
+// connection until it is idle again.
+func (c *Conn) Admitted() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.header.Release()
+}
+
+// Read implements [net.Conn]. It closes the connection if its client holds too much memory in headers.
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 && c.address.connections.Load() > fewConnections {
+		c.address.yield()
+	}
 	if c.count(n) != nil {
 		_ = c.Close()
 		return 0, net.ErrClosed
-	}
-	if n > 0 && c.address.connections.Load() > fewConnections {
-		c.address.yield()
 	}
 	return n, err
 }
@@ -204,7 +215,7 @@ func (c *Conn) count(bytes int) error {
 	if c.received += bytes; !c.idle || c.closed || c.received <= freeHeader {
 		return nil
 	}
-	return c.header.Add(bytes * parsedSize)
+	return c.header.Add(min(bytes, c.received-freeHeader) * parsedSize)
 }
 
 // Close implements [net.Conn].

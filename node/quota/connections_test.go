@@ -94,7 +94,11 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 	if err := receive(other, 100); err != nil {
 		t.Errorf("headers of another address: %v", err)
 	}
-	first.SetIdle(false)
+	before := p.Used()
+	if first.SetIdle(false); p.Used() != before {
+		t.Error("the headers of a request that was not admitted no longer count")
+	}
+	first.Admitted()
 	if err := errors.Join(receive(first, 10_000), other.Close()); err != nil || p.Used() != 0 {
 		t.Errorf("after the headers: %v and %d bytes, want neither", err, p.Used())
 	}

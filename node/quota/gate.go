@@ -16,7 +16,8 @@ import (
 // Gate limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in the
 // queue of all clients. So a client with a long queue delays the others only by its own limit. A Gate is safe for concurrent use.
 type Gate struct {
-	name      string
+	Name string // of the limit, for errors and metrics
+
 	perClient int
 	all       *semaphore.Weighted
 	refusals  atomic.Uint64
@@ -30,9 +31,9 @@ type clientQueue struct {
 	users int // in progress or waiting
 }
 
-// NewGate returns a gate with a name for its errors. The limits are sums of weights.
+// NewGate returns a gate with a name. The limits are sums of weights.
 func NewGate(name string, perClient, all int) *Gate {
-	return &Gate{name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
+	return &Gate{Name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
 }
 
 // Refusals returns how often work has waited too long.
@@ -76,7 +77,7 @@ func (g *Gate) refusal(ctx context.Context, kind error, waited time.Duration, be
 		return context.Cause(ctx)
 	}
 	g.refusals.Add(1)
-	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, g.name, waited, behind)
+	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, g.Name, waited, behind)
 }
 
 func (g *Gate) join(c Client) *clientQueue {

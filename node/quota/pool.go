@@ -15,19 +15,17 @@ import (
 type Client struct {
 	Address    string
 	Credential string // names the token or the certificate; "" without one
-
-	// Heartbeats marks the account for the heartbeats of a client. Its other requests can't use up this account.
-	Heartbeats bool
 }
-
-// heartbeatShare is the part of a pool that only heartbeats may take.
-const heartbeatShare = 16
 
 // Pool limits the bytes that clients hold. A client may hold as much as remains free afterwards. So a single client gets half of
 // the pool, the client that holds most is refused first, and nothing is taken away. This is the dynamic threshold of Choudhury and
-// Hahne (IEEE/ACM Transactions on Networking, 1998). A Pool is safe for concurrent use.
+// Hahne (IEEE/ACM Transactions on Networking, 1998).
+//
+// A single answer can be larger than that. So a client that holds little else may grow one claim to most of the capacity, unless the
+// pool is full without it. A Pool is safe for concurrent use.
 type Pool struct {
-	name     string
+	Name string // of the limit, for errors and metrics
+
 	capacity func() int
 	exempt   int
 	refusals atomic.Uint64
@@ -79,10 +77,10 @@ func (a *account) release(c *Claim) {
 	}
 }
 
-// NewPool returns a pool with a name for its errors. The capacity in bytes may change. The first exempt bytes of each claim do not
+// NewPool returns a pool with a name. The capacity in bytes may change. The first exempt bytes of each claim do not
 // count, so that small claims take no lock.
 func NewPool(name string, capacity func() int, exempt int) *Pool {
-	return &Pool{name: name, capacity: capacity, exempt: exempt, clients: map[Client]account{}}
+	return &Pool{Name: name, capacity: capacity, exempt: exempt, clients: map[Client]account{}}
 }
 
 // Refusals returns how often the pool has refused a claim.
@@ -101,6 +99,7 @@ type Claim struct {
 	client  Client
 	exempt  int // bytes that have not counted
 	bytes   int // without the shared buffers
+	total   int // with them
 	buffers []any
 }
 
@@ -120,22 +119,19 @@ func (c *Claim) Share(buffer any, bytes int) error {
 		return nil
 	}
 	capacity := p.capacity()
-	bytes = min(bytes, capacity/5) // So the largest answer is possible, even while another client holds all that it may.
-	if !c.client.Heartbeats {
-		capacity -= capacity / heartbeatShare
-	}
-
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	client := p.clients[c.client]
 	wanted, free := client.bytes+client.cost(buffer, bytes), capacity-p.all.bytes-p.all.cost(buffer, bytes)
-	if wanted > client.bytes && wanted > free {
+	onlyLargeClaim := client.bytes-c.total <= capacity/16 && c.total+bytes <= capacity*7/8 && p.all.bytes-c.total <= capacity
+	if wanted > client.bytes && wanted > free && !onlyLargeClaim {
 		p.refusals.Add(1)
-		return p.refusal(client.bytes, capacity)
+		return p.refusal(client.bytes, wanted, capacity)
 	}
 	client.hold(buffer, bytes)
 	p.all.hold(buffer, bytes)
 	p.clients[c.client] = client
+	c.total += bytes
 	if buffer == nil {
 		c.bytes += bytes
 	} else {
@@ -144,19 +140,19 @@ func (c *Claim) Share(buffer any, bytes int) error {
 	return nil
 }
 
-func (p *Pool) refusal(held, capacity int) error {
-	size := func(bytes int) string { return humanize.IBytes(uint64(max(bytes, 0))) }
-	if held == 0 {
-		return fmt.Errorf("%w: limit %s: other clients hold %s of %s on this node; retry later or ask another node",
-			fault.ErrOverloaded, p.name, size(p.all.bytes), size(capacity))
+func (p *Pool) refusal(held, wanted, capacity int) error {
+	size := func(bytes int) string { return humanize.IBytes(uint64(bytes)) }
+	if held == 0 && p.all.bytes > capacity {
+		return fmt.Errorf("%w: limit %s: other clients hold all %s of this node; retry later or ask another node",
+			fault.ErrOverloaded, p.Name, size(capacity))
 	}
-	return fmt.Errorf("%w: limit %s: this client holds %s of %s on this node, and must leave as much for others; use less at once",
-		api.ErrRateLimited, p.name, size(held), size(capacity))
+	return fmt.Errorf("%w: limit %s: this client would hold %s of %s on this node, and must leave as much for others; use less at once",
+		api.ErrRateLimited, p.Name, size(wanted), size(capacity))
 }
 
 // Release empties the claim. It can be used again.
 func (c *Claim) Release() {
-	if p := c.pool; c.bytes > 0 || len(c.buffers) > 0 {
+	if p := c.pool; c.total > 0 {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		client := p.clients[c.client]

@@ -18,10 +18,10 @@ func newPool() *Pool { return NewPool("test", func() int { return capacity }, 0)
 
 func client(n int) Client { return Client{Address: strconv.Itoa(n)} }
 
-// fill adds to a claim until the pool refuses, and returns the bytes and the refusal.
-func fill(c *Claim) (bytes int, err error) {
+// fill makes claims of one byte until the pool refuses, and returns the bytes and the refusal.
+func fill(p *Pool, c Client) (bytes int, err error) {
 	for ; ; bytes++ {
-		if err := c.Add(1); err != nil {
+		if err := new(p.Claim(c)).Add(1); err != nil {
 			return bytes, err
 		}
 	}
@@ -29,29 +29,44 @@ func fill(c *Claim) (bytes int, err error) {
 
 func TestClientThatHoldsMostIsRefusedFirst(t *testing.T) {
 	p := newPool()
-	greedy, other := p.Claim(client(1)), p.Claim(client(2))
-	if bytes, err := fill(&greedy); bytes != 7_500 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
+	if bytes, err := fill(p, client(1)); bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
 		t.Errorf("one client got %d bytes, then %v; want half, then a refusal that names the limit", bytes, err)
 	}
-	if err := other.Add(10 * capacity); err != nil {
-		t.Errorf("the largest answer of another client: %v", err)
-	}
-	greedy.Release()
-	if err := greedy.Add(1); err != nil || p.Refusals() != 1 {
-		t.Errorf("after the release: %v and %d refusals; want no error and 1", err, p.Refusals())
+	if bytes, _ := fill(p, client(2)); bytes != capacity/4 || p.Refusals() != 2 {
+		t.Errorf("another client got %d bytes, with %d refusals; want a quarter and 2", bytes, p.Refusals())
 	}
 }
 
-func TestHeartbeatsAreRefusedLast(t *testing.T) {
+func TestClientMayHoldOneLargeAnswer(t *testing.T) {
 	p := newPool()
-	var err error
-	for n := 0; !errors.Is(err, fault.ErrOverloaded); n++ { // until a client gets nothing
-		_, err = fill(new(p.Claim(client(n))))
+	_, _ = fill(p, client(1))
+	answer := p.Claim(client(2))
+	for range 14 { // the services in the first events of a watch
+		if err := answer.Share(new(int), capacity/16); err != nil {
+			t.Fatal(err)
+		}
 	}
-	heartbeats := p.Claim(Client{Address: "0", Heartbeats: true})
-	if bytes, _ := fill(&heartbeats); bytes != capacity/heartbeatShare/2 {
-		t.Errorf("the heartbeats of the largest client got %d bytes of a full pool; want half of their share", bytes)
+	for _, err := range []error{answer.Add(1), new(p.Claim(client(2))).Add(1)} {
+		if !errors.Is(err, api.ErrRateLimited) {
+			t.Errorf("more for the same client: %v, want ErrRateLimited", err)
+		}
 	}
+	if err := new(p.Claim(client(3))).Add(1); !errors.Is(err, fault.ErrOverloaded) {
+		t.Errorf("a third client: %v, want ErrOverloaded", err)
+	}
+}
+
+func TestOneClientNeverLocksOutAnother(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p := newPool()
+		claims := []Claim{p.Claim(client(1)), p.Claim(client(1)), p.Claim(client(1))}
+		for _, bytes := range rapid.SliceOf(rapid.IntRange(1, capacity)).Draw(t, "bytes") {
+			_ = claims[bytes%len(claims)].Add(bytes)
+		}
+		if err := new(p.Claim(client(2))).Add(capacity * 7 / 8); err != nil {
+			t.Fatal(err)
+		}
+	})
 }
 
 func TestSharedBufferCountsOnce(t *testing.T) {
@@ -81,7 +96,7 @@ func TestPoolCountsWhatClaimsHold(t *testing.T) {
 			},
 			"release": func(t *rapid.T) { claim(t).Release() },
 			"": func(t *rapid.T) {
-				if used := p.Used(); used < 0 || used > capacity {
+				if used := p.Used(); used < 0 || used > 2*capacity {
 					t.Fatalf("%d of %d bytes are used", used, capacity)
 				}
 			},

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -138,41 +139,49 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
 
 // events returns the events of Advance, without an ID.
 func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Event, err error) {
-	add := func(e Event, failed error) bool {
-		if err = failed; len(e.Data) > 0 {
+	var services iter.Seq[*catalog.Service]
+	eventOf := c.changes
+	switch reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor(); {
+	case reset:
+		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
+		services, eventOf = state.Services(), c.snapshotIfAny
+	case c.all:
+		services = slices.Values(state.ChangedSince(c.position))
+	}
+	if !c.all {
+		return c.namedEvents(ctx, state, events)
+	}
+	for s := range services {
+		if !c.visible(s.Name()) {
+			continue
+		}
+		e, err := eventOf(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		if len(e.Data) > 0 {
 			events = append(events, e)
 		}
-		return err == nil
 	}
-	reset := c.reset || c.all && c.synced && c.position < state.ChangeLogFloor()
-	if reset {
-		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
+	return events, nil
+}
+
+// namedEvents appends the events of the services that are watched by name.
+func (c *Cursor) namedEvents(ctx context.Context, state *catalog.State, events []Event) ([]Event, error) {
+	names := c.services
+	if c.synced {
+		names = state.ChangedAmong(names, c.position)
 	}
-	switch {
-	case !c.all:
-		names := c.services
-		if c.synced {
-			names = state.ChangedAmong(names, c.position)
+	for _, name := range names {
+		e, err := c.named(ctx, state, name)
+		if err != nil {
+			return nil, err
 		}
-		for _, name := range names {
-			if !add(c.named(ctx, state, name)) {
-				break
-			}
-		}
-	case reset:
-		for s := range state.Services() {
-			if c.visible(s.Name()) && !add(c.snapshotIfAny(ctx, s)) {
-				break
-			}
-		}
-	default:
-		for _, s := range state.ChangedSince(c.position) {
-			if c.visible(s.Name()) && !add(c.changes(ctx, s)) {
-				break
-			}
+		if len(e.Data) > 0 {
+			events = append(events, e)
 		}
 	}
-	return events, err
+	return events, nil
 }
 
 // named returns the event for a service that is watched by name. Like the following methods, it returns an event without data if
@@ -247,7 +256,7 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 			return nil, context.Cause(ctx)
 		case d.New != nil && c.query.Match(d.New):
 			body.Upserted = append(body.Upserted, d.New)
-		case c.mayHave(d.Previous):
+		case c.mayHave(ctx, d.Previous):
 			body.Removed = append(body.Removed, d.ID)
 		}
 	}
@@ -258,10 +267,12 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 }
 
 // mayHave reports whether a client may have received an instance with these earlier versions. The change log does not contain
-// versions in which only an output changed, so a filter on outputs may have selected any of them.
-func (c *Cursor) mayHave(versions []*registry.Instance) bool {
-	return c.query.Filter != nil && strings.Contains(c.query.Filter.String(), "output") ||
-		slices.ContainsFunc(versions, c.query.Match)
+// versions in which only an output changed, so a filter on outputs may have selected any of them. After the end of ctx, the
+// result is true, which is always safe.
+func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) bool {
+	filtered := c.query.Filter != nil
+	return filtered && strings.Contains(c.query.Filter.String(), "output") ||
+		slices.ContainsFunc(versions, func(i *registry.Instance) bool { return filtered && ctx.Err() != nil || c.query.Match(i) })
 }
 
 // Discover returns the answer to a discovery: the instances of a service that match a query, as one line of JSON. Clients with the

@@ -1,6 +1,10 @@
 package catalog
 
-import "github.com/musterhq/muster/registry"
+import (
+	"strings"
+
+	"github.com/musterhq/muster/registry"
+)
 
 // The estimates of memory besides the records, in bytes.
 const (
@@ -14,7 +18,9 @@ func instanceSize(i *registry.Instance, r record) int {
 	if i == nil {
 		return 0
 	}
-	return instanceBytes + checkBytes*len(i.Checks) + 2*len(r)
+	// These take two bytes in JSON. The count is rounded down, because the numbers in a record can look like them.
+	escapes := (strings.Count(string(r), `"`) + strings.Count(string(r), `\`)) / 16 * 16
+	return instanceBytes + checkBytes*len(i.Checks) + 2*len(r) + escapes
 }
 
 // resize changes the size of a service and of the state.

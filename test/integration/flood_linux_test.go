@@ -33,10 +33,11 @@ const (
 // floods are what a client at 127.0.0.9 does. It ignores refusals. Each function starts its goroutines and returns.
 var floods = map[string]func(f *flood){
 	"writes": func(f *flood) {
-		metadata := ""
-		for key := range 58 {
-			metadata += fmt.Sprintf(`"%d": "%01000d",`, key, 0)
+		pairs := make([]string, 58)
+		for key := range pairs {
+			pairs[key] = fmt.Sprintf(`"%d": "%01000d",`, key, 0)
 		}
+		metadata := strings.Join(pairs, "")
 		f.repeat(32, func(connection, n int) string {
 			operations := make([]string, 15)
 			for id := range operations {
@@ -57,12 +58,12 @@ var floods = map[string]func(f *flood){
 		})
 	},
 	"watches": func(f *flood) {
-		names := ""
+		var names strings.Builder
 		for n := range 999 {
-			names += fmt.Sprint("&service=w", n)
+			fmt.Fprint(&names, "&service=w", n)
 		}
 		f.repeat(500, func(connection, _ int) string {
-			return request("GET", fmt.Sprint(api.PathWatch, "?service=good&ack=", connection, names), "")
+			return request("GET", fmt.Sprint(api.PathWatch, "?service=good&ack=", connection, names.String()), "")
 		})
 		f.repeat(1000, func(connection, _ int) string {
 			return request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+==+", 10_000+connection), "")
