@@ -279,3 +279,12 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 		n.wantRefusals("connections", 8)
 	}, func(c *node.Config) { c.MaxConnections = 4 })
 }
+
+func TestSnapshotLargerThanTheCapacityIsRefused(t *testing.T) {
+	large := newFixture(t)
+	large.registerLarge("large", 600)
+	f := newFixture(t, withMemory(2<<20))
+	f.register("payments", "p1")
+	f.call("PUT", api.PathSnapshot, large.snapshot()).wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit state")
+	f.get("/v1/services/payments").wantStatus(200)
+}

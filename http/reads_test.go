@@ -86,7 +86,8 @@ func TestDiscoverEncodesServiceOncePerChange(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-1")
 	const stored = `{"stored": "before"}`
-	_, _ = f.node.State().Service("payments").Encoded(func() (*catalog.Encoding, error) { return &catalog.Encoding{Data: []byte(stored)}, nil })
+	encoding := &catalog.Encoding{Data: []byte(stored)}
+	_, _ = f.node.State().Service("payments").Encoded(func() (*catalog.Encoding, error) { return encoding, nil })
 	discover := func(query string) string { return f.get("/v1/services/payments" + query).wantStatus(200).Body.String() }
 
 	f.register("orders", "orders-1")

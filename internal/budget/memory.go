@@ -14,9 +14,9 @@ func (m Memory) PeerCalls() int { return m.share(8) }
 // State returns how large the registry may become, as the catalog estimates its size.
 func (m Memory) State() int { return m.share(4) }
 
-// Requests returns the bytes for requests in progress and unread answers. Clients need no more than a few answers of the size of the
-// state, however large the machine is.
-func (m Memory) Requests(state int) int { return min(m.share(4), 192<<20+2*state) }
+// Requests returns the bytes for requests in progress and unread answers. However large the machine is, clients need little more than
+// one answer of the size of the state.
+func (m Memory) Requests(state int) int { return min(m.share(4), 128<<20+state) }
 
 // Headers returns the bytes for the headers of requests that have no client yet.
 func (m Memory) Headers() int { return min(m.share(16), 256<<20) }

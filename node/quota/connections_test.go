@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -102,4 +103,38 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 	if err := errors.Join(receive(first, 10_000), other.Close()); err != nil || p.Used() != 0 {
 		t.Errorf("after the headers: %v and %d bytes, want neither", err, p.Used())
 	}
+}
+
+func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cs := NewConnections(100, newPool(), slog.New(slog.DiscardHandler))
+		c, _ := connect(cs, "127.0.0.1")
+		waits := func(f func()) bool {
+			for range cap(c.address.turns) { // Other connections have all turns.
+				c.address.turns <- struct{}{}
+			}
+			var done atomic.Bool
+			go func() { f(); done.Store(true) }()
+			synctest.Wait()
+			waiting := !done.Load()
+			for range cap(c.address.turns) {
+				<-c.address.turns
+			}
+			synctest.Wait()
+			return waiting
+		}
+		read := func() { _, _ = c.Read(make([]byte, 100)) }
+		if waits(func() { read(); c.SetIdle(false) }) {
+			t.Error("the only connection of an address waits for a turn")
+		}
+		if !waits(func() { c.SetIdle(true); c.SetIdle(false) }) {
+			t.Error("a pipelined request does not wait for a turn")
+		}
+		for range fewConnections {
+			connect(cs, "127.0.0.1")
+		}
+		if !waits(read) {
+			t.Error("one of many connections does not wait for a turn")
+		}
+	})
 }

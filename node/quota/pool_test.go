@@ -29,7 +29,8 @@ func fill(p *Pool, c Client) (bytes int, err error) {
 
 func TestClientThatHoldsMostIsRefusedFirst(t *testing.T) {
 	p := newPool()
-	if bytes, err := fill(p, client(1)); bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
+	bytes, err := fill(p, client(1))
+	if bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
 		t.Errorf("one client got %d bytes, then %v; want half, then a refusal that names the limit", bytes, err)
 	}
 	if bytes, _ := fill(p, client(2)); bytes != capacity/4 || p.Refusals() != 2 {
