@@ -275,6 +275,25 @@ func readChecked(message []byte) ([]byte, error) {
 	return io.ReadAll(&checkedConn{Conn: readerConn{from: bytes.NewReader(message)}})
 }
 
+// longField is a map whose unknown field announces 4 GiB.
+const longField = "\x81\xa1x\xc9\xff\xff\xff\xff\x00"
+
+func TestGossipPacketsThatTakeMuchMemoryAreDropped(t *testing.T) {
+	t.Parallel()
+	wrap := func(message string) []byte { // in a compound message with a checksum
+		return append([]byte{checksumMessage, 0, 0, 0, 0, compoundMessage, 1, 0, byte(len(message))}, message...)
+	}
+	for message, want := range map[string]bool{
+		string(gossipMessage(0, map[string]any{"SeqNo": 1})):                true,
+		string(gossipMessage(compressedMessage, map[string]any{"Algo": 0})): false,
+		"\x00" + longField: false,
+	} {
+		if isPlainPacket([]byte(message)) != want || isPlainPacket(wrap(message)) != want {
+			t.Errorf("%q: want accepted to be %t", message, want)
+		}
+	}
+}
+
 func TestGossipMessagesThatTakeMuchMemoryAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, message := range map[string][]byte{
@@ -282,6 +301,8 @@ func TestGossipMessagesThatTakeMuchMemoryAreRefused(t *testing.T) {
 		"many nodes":   gossipMessage(pushPullMessage, map[string]any{"Nodes": 1 << 20}),
 		"large state":  gossipMessage(pushPullMessage, map[string]any{"UserStateLen": 20 << 20}),
 		"long message": gossipMessage(userMessage, map[string]any{"UserMsgLen": 20 << 20}),
+		"long field":   append([]byte{pushPullMessage}, longField...),
+		"long node":    append(gossipMessage(pushPullMessage, map[string]any{"Nodes": 1}), longField...),
 	} {
 		if _, err := readChecked(message); !errors.Is(err, errGossipMessage) {
 			t.Errorf("%s: %v, want %v", name, err, errGossipMessage)
@@ -290,8 +311,10 @@ func TestGossipMessagesThatTakeMuchMemoryAreRefused(t *testing.T) {
 }
 
 func FuzzGossipHeader(f *testing.F) {
-	f.Add(append(gossipMessage(pushPullMessage, map[string]any{"Nodes": 1, "Join": true}), "rest"...))
+	f.Add(append(gossipMessage(pushPullMessage, map[string]any{"Join": true}), "rest"...))
+	f.Add([]byte{checksumMessage, 0, 0, 0, 0, compoundMessage, 1, 0, 2, 0, 0x80})
 	f.Fuzz(func(t *testing.T, message []byte) {
+		isPlainPacket(message)
 		if got, err := readChecked(message); err == nil && !bytes.Equal(got, message[:min(len(message), maxGossipMessage)]) {
 			t.Errorf("memberlist gets %q, want %q", got, message)
 		}
