@@ -23,7 +23,6 @@ type response struct {
 	status int   // 0 until the response begins
 	bytes  int64 // of the body
 
-	streaming  bool // the handler sets the deadlines
 	slowClient bool // the client has missed a deadline
 
 	conn            connection
@@ -36,9 +35,7 @@ func (w *response) Unwrap() nethttp.ResponseWriter { return w.ResponseWriter }
 func (w *response) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
-		if !w.streaming {
-			w.renewDeadline()
-		}
+		w.renewDeadline()
 		if w.closeConnection != nil && w.closeConnection() {
 			w.Header().Set("Connection", "close")
 		}

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/mux"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node"
@@ -102,39 +104,56 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	h.metrics.streams.Inc()
 	defer h.metrics.streams.Dec()
 
-	// A deadline ends the watch when the client does not read, the server stops or the token is revoked. Writers in tests have none.
 	s := &stream{w: w, control: nethttp.NewResponseController(w), format: format, metrics: h.metrics}
-	w.streaming = true
-	_ = s.control.SetWriteDeadline(time.Time{})
-	interrupt := func() { _ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay)) }
-	s.stalled = time.AfterFunc(eventTimeout, interrupt)
-	s.stalled.Stop()
-	defer h.node.OnShutdown(interrupt)()
-	defer h.node.OnRevoked(w.caller, func(error) { interrupt() })()
-	err = opened.Run(r.Context(), s.send)
-	if w.streaming = false; w.status == 0 {
+	defer h.node.OnShutdown(s.interrupt)()
+	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
+	if err := opened.Run(r.Context(), s.send); w.status == 0 {
 		return err // A limit has refused the first events.
 	}
-	return nil // The client resumes after the end of a stream, whatever the reason was.
+	s.renewDeadline() // for the end of the stream
+	return nil        // The client resumes after it, whatever the reason was.
 }
 
-// stream writes the events of one watch.
+// stream writes the events of one watch. A write deadline ends it if the client does not read. Writers in tests have no deadline.
 type stream struct {
 	w       *response
 	control *nethttp.ResponseController
 	format  string // the content type
 	metrics *metrics
 	buffer  []byte
-	stalled *time.Timer // runs while a piece is being sent
+
+	kind    api.EventType // of the last event
+	counter prometheus.Counter
+
+	renewed     time.Time // when the deadline was set
+	interrupted atomic.Bool
+}
+
+// interrupt ends the stream soon, even if its client does not read. It can be called concurrently.
+func (s *stream) interrupt() {
+	s.interrupted.Store(true)
+	_ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay))
+}
+
+// renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new deadline for each event would make
+// a change for many watches more expensive.
+func (s *stream) renewDeadline() {
+	if time.Since(s.renewed) < time.Second {
+		return
+	}
+	s.renewed = time.Now()
+	_ = s.control.SetWriteDeadline(s.renewed.Add(eventTimeout))
+	if s.interrupted.Load() {
+		s.interrupt()
+	}
 }
 
 // send implements [node.Send].
 func (s *stream) send(events ...watch.Event) error {
-	s.stalled.Reset(eventTimeout)
-	defer s.stalled.Stop()
 	if s.w.status == 0 {
 		s.w.WriteHeader(nethttp.StatusOK)
 	}
+	s.renewDeadline()
 	nextPiece := s.w.bytes + pieceSize
 	for _, e := range events {
 		var end string
@@ -145,16 +164,26 @@ func (s *stream) send(events ...watch.Event) error {
 					return err
 				}
 				if s.w.bytes >= nextPiece {
-					s.stalled.Reset(eventTimeout)
+					s.renewDeadline()
 					nextPiece = s.w.bytes + pieceSize
 				}
 			}
 		}
-		s.metrics.events.WithLabelValues(string(e.Kind)).Inc()
+		s.count(e.Kind)
 	}
 	err := s.control.Flush()
-	s.w.slowClient = s.w.slowClient || errors.Is(err, os.ErrDeadlineExceeded)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		s.w.slowClient = true
+	}
 	return err
+}
+
+// count counts an event. Most are of the same kind as the last one, which saves the search for the counter.
+func (s *stream) count(kind api.EventType) {
+	if kind != s.kind {
+		s.kind, s.counter = kind, s.metrics.events.WithLabelValues(string(kind))
+	}
+	s.counter.Inc()
 }
 
 // appendEventHeader appends what precedes the data of an event, and returns what follows it. The data itself is shared by

@@ -154,22 +154,19 @@ func (c Caller) Release() {
 // large body or a filter. The work must not wait for the caller. It must pass its context to filters: the context ends with the
 // request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
-	return n.inTurn(ctx, c, n.limits.of(c).maxWait, func() error { return n.limitFilterTime(ctx, work) })
+	return n.inTurn(ctx, c, n.limits.of(c).maxWait, work)
 }
 
-// inTurn calls work in the caller's turn at the processors. A maxWait of 0 waits until ctx ends.
-func (n *Node) inTurn(ctx context.Context, c Caller, maxWait time.Duration, work func() error) error {
-	// To encode a service takes about twice its size in temporary buffers.
-	return n.limits.of(c).cpu.Do(ctx, c.account(), max(n.limits.minTurn, 2*n.state().LargestService()), maxWait, work)
-}
+var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter", api.ErrRateLimited, maxFilterTime)
 
-var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter",
-	api.ErrRateLimited, maxFilterTime)
-
-func (n *Node) limitFilterTime(ctx context.Context, work func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, maxFilterTime, errFilterTime)
-	defer cancel()
-	err := work(ctx)
+// inTurn is like [Node.Compute]. A maxWait of 0 waits until ctx ends.
+func (n *Node) inTurn(ctx context.Context, c Caller, maxWait time.Duration, work func(context.Context) error) error {
+	weight := max(n.limits.minTurn, 2*n.state().LargestService()) // To encode a service takes twice its size in temporary buffers.
+	err := n.limits.of(c).cpu.Do(ctx, c.account(), weight, maxWait, func() error {
+		ctx, cancel := context.WithTimeoutCause(ctx, maxFilterTime, errFilterTime)
+		defer cancel()
+		return work(ctx)
+	})
 	if errors.Is(err, errFilterTime) {
 		n.limits.slowFilters.Add(1)
 	}

@@ -208,7 +208,9 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 		bookmark = false
 		select {
 		case <-w.changes.C():
-			_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
+			if !limiter.Allow() { // Wait alone costs more, because it searches ctx for a deadline.
+				_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
+			}
 		case <-ticker.C:
 			if err := w.node.MissesWrites(); err != nil {
 				return err // The watch would stay silent, and its caller would not look for another node.
@@ -248,12 +250,13 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 // sendState sends what has changed up to the latest state, and a bookmark if requested.
 func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 	defer w.caller.Release()
-	var events []watch.Event
-	// A watch has no queue, so it can wait for its turn as long as that takes.
-	err := w.node.inTurn(ctx, w.caller, 0, func() (err error) {
-		events, err = w.nextEvents(ctx, bookmark)
-		return err
-	})
+	events, err := []watch.Event(nil), watch.ErrNotCheap
+	if !w.request.Transitions {
+		events, err = w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
+	}
+	if errors.Is(err, watch.ErrNotCheap) {
+		events, err = w.nextEventsInTurn(ctx, bookmark)
+	}
 	if err != nil || len(events) == 0 {
 		return err
 	}
@@ -263,22 +266,26 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 	return send(events...)
 }
 
-func (w *Watch) nextEvents(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
+// nextEventsInTurn waits for the caller's turn. A watch has no queue, so it can wait as long as that takes.
+func (w *Watch) nextEventsInTurn(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
+	w.caller.Release()
+	err = w.node.inTurn(ctx, w.caller, 0, func(ctx context.Context) (err error) {
+		events, err = w.nextEvents(ctx, bookmark, w.cursor.Advance)
+		return err
+	})
+	return events, err
+}
+
+func (w *Watch) nextEvents(
+	ctx context.Context, bookmark bool, advance func(context.Context, *catalog.State, time.Duration) ([]watch.Event, error),
+) ([]watch.Event, error) {
 	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
 	state := w.node.state()
 	if err := w.node.checkCredentials(w.caller); err != nil {
 		return nil, err
 	}
 	position, synced := w.cursor.Position(), w.cursor.Synced()
-	advance := func(ctx context.Context) (err error) {
-		events, err = w.cursor.Advance(ctx, state, age)
-		return err
-	}
-	if w.request.Query.Filter == nil {
-		err = advance(ctx) // A timer for each event of each watch would cost too much.
-	} else {
-		err = w.node.limitFilterTime(ctx, advance)
-	}
+	events, err := advance(ctx, state, age)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -71,6 +72,8 @@ type Cursor struct {
 	synced   bool // the client has the selected instances as of the position
 	reset    bool // the client must discard what it has
 	started  bool // Advance was called
+
+	onlyEncoded bool // during AdvanceIfCheap
 }
 
 // New returns the cursor of a client that has no data yet.
@@ -130,6 +133,28 @@ func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Dur
 	return events, nil
 }
 
+const (
+	// fewServices is how many services a cursor looks up without regard to the cost.
+	fewServices = 8
+
+	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to [Selection.Hold].
+	smallEvent = 512
+)
+
+// ErrNotCheap is the error of [Cursor.AdvanceIfCheap].
+var ErrNotCheap = errors.New("the events need more than a few lookups")
+
+// AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other clients have already encoded their
+// changes. That is the usual case when many clients watch a service. Otherwise it returns [ErrNotCheap].
+func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
+	if c.all || !c.synced || len(c.services) > fewServices || c.query.Filter != nil {
+		return nil, ErrNotCheap
+	}
+	c.onlyEncoded = true
+	defer func() { c.onlyEncoded = false }()
+	return c.Advance(ctx, state, age)
+}
+
 // Bookmark returns an event that moves the client to an index. Nothing that it watches may have changed since the last
 // state.
 func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
@@ -169,7 +194,7 @@ func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Eve
 // namedEvents appends the events of the services that are watched by name.
 func (c *Cursor) namedEvents(ctx context.Context, state *catalog.State, events []Event) ([]Event, error) {
 	names := c.services
-	if c.synced {
+	if c.synced && len(names) > fewServices {
 		names = state.ChangedAmong(names, c.position)
 	}
 	for _, name := range names {
@@ -237,11 +262,17 @@ func (c *Cursor) changes(ctx context.Context, s *catalog.Service) (Event, error)
 
 // shared returns an event whose data all clients with the same query share.
 func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, encode func() ([]byte, error)) (Event, error) {
+	if c.onlyEncoded {
+		encode = func() ([]byte, error) { return nil, ErrNotCheap }
+	}
 	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key}, encode)
 	if err != nil {
 		return Event{}, err
 	}
-	return Event{Kind: kind, Data: e.Data}, c.hold(e)
+	if !c.onlyEncoded || len(e.Data) > smallEvent {
+		err = c.hold(e)
+	}
+	return Event{Kind: kind, Data: e.Data}, err
 }
 
 func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]byte, error) {

@@ -2,7 +2,9 @@ package watch_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -302,5 +304,19 @@ func TestWatchOfManyServicesCostsOnlyForChanges(t *testing.T) {
 	mustAdvance(t, c, s, 0)
 	if events := mustAdvance(t, c, next, 0); len(events) != 1 {
 		t.Errorf("got %d events, want 1", len(events))
+	}
+}
+
+func TestOnlyEncodedChangesAreCheap(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // No reader keeps the encoding.
+	s := apply(t, catalog.NewState(), register("a", "1"))
+	next := apply(t, s, register("a", "2"))
+	first, second := watch.Resume(of("a"), s.Index()), watch.Resume(of("a"), s.Index())
+	if _, err := first.AdvanceIfCheap(t.Context(), next, 0); !errors.Is(err, watch.ErrNotCheap) {
+		t.Errorf("the first client: %v, want ErrNotCheap", err)
+	}
+	want := mustAdvance(t, first, next, 0)
+	if got, err := second.AdvanceIfCheap(t.Context(), next, 0); err != nil || len(got) != 1 || !cmp.Equal(got, want) {
+		t.Errorf("the second client got %v, %v; want the delta of the first", got, err)
 	}
 }

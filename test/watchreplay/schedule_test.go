@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -219,6 +220,9 @@ func drawSelection(t *rapid.T) watch.Selection {
 	s := watch.Selection{All: rapid.IntRange(0, 2).Draw(t, "all") == 0}
 	if !s.All {
 		s.Services = rapid.SliceOfN(rapid.SampledFrom(services), 1, 3).Draw(t, "services")
+		if rapid.Bool().Draw(t, "many") { // A watch of many services finds the changed ones in another way.
+			s.Services = append(s.Services, strings.Split("x0 x1 x2 x3 x4 x5 x6 x7 x8 x9", " ")...)
+		}
 	}
 	s.Query.Status = rapid.SampledFrom([]registry.Status{
 		registry.StatusAny, registry.StatusAny, registry.Healthy, registry.Unhealthy,
