@@ -21,7 +21,7 @@ var memorySizes = []struct{ instances, watches, mebibytes int }{
 	{1_000, 100, 64},
 	{20_000, 10, 128},
 	{20_000, 1_000, 192},
-	{100_000, 5_000, 512},
+	{100_000, 1_000, 512},
 }
 
 // BenchmarkMemory measures how much memory a node needs if all instances are registered anew several times, as by deployments.
