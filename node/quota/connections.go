@@ -30,6 +30,10 @@ const (
 
 	// fewConnections is how many connections of one address can run without taking turns; see [address.yield].
 	fewConnections = 32
+
+	// A change wakes all watches of a service at once. Small events need no turn, unless the address has manyConnections.
+	smallWrite      = 2 << 10
+	manyConnections = 2_048
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
@@ -207,6 +211,14 @@ func (c *Conn) Read(b []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	return n, err
+}
+
+// Write implements [net.Conn].
+func (c *Conn) Write(b []byte) (int, error) {
+	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && len(b) > smallWrite {
+		c.address.yield()
+	}
+	return c.Conn.Write(b)
 }
 
 func (c *Conn) count(bytes int) error {

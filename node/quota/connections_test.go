@@ -19,8 +19,9 @@ type fakeConn struct {
 	closed  bool
 }
 
-func (c *fakeConn) RemoteAddr() net.Addr       { return &net.TCPAddr{IP: net.ParseIP(c.address)} }
-func (c *fakeConn) Read(b []byte) (int, error) { return len(b), nil }
+func (c *fakeConn) RemoteAddr() net.Addr        { return &net.TCPAddr{IP: net.ParseIP(c.address)} }
+func (c *fakeConn) Read(b []byte) (int, error)  { return len(b), nil }
+func (c *fakeConn) Write(b []byte) (int, error) { return len(b), nil }
 func (c *fakeConn) Close() error {
 	c.closed = true
 	return nil
@@ -135,6 +136,10 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 		}
 		if !waits(read) {
 			t.Error("one of many connections does not wait for a turn")
+		}
+		write := func(bytes int) func() { return func() { _, _ = c.Write(make([]byte, bytes)) } }
+		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
+			t.Error("want that only a large write waits for a turn")
 		}
 	})
 }

@@ -69,6 +69,16 @@ var floods = map[string]func(f *flood){
 			return request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+==+", 10_000+connection), "")
 		})
 	},
+	"large events": func(f *flood) {
+		f.repeat(3_000, func(int, int) string { return request("GET", api.PathWatch+"?service=watched", "") })
+		f.repeat(1, func(_, n int) string {
+			operations := make([]string, api.MaxOperations)
+			for id := range operations {
+				operations[id] = fmt.Sprintf(`{"register": {"service": "watched", "id": "%d", "address": "127.0.0.1", "port": %d}}`, id, 1+n%1000)
+			}
+			return request("POST", api.PathBatch, `{"operations": [`+strings.Join(operations, ",")+"]}")
+		})
+	},
 	"unread answers": func(f *flood) {
 		f.stall(200, func(connection int) string {
 			return request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+!=+", connection), "")
