@@ -105,6 +105,3 @@ func (l *logLimiter) LogBytes() int64 {
 	}
 	return l.log.LogBytes(0, math.MaxUint64)
 }
-
-// LogRefusals returns how many writes this node has refused because its log was full.
-func (l *logLimiter) LogRefusals() uint64 { return l.refused.Load() }

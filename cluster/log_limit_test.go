@@ -92,7 +92,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 		if !errors.Is(err, fault.ErrOverloaded) || fault.IsUnknown(err) || !strings.Contains(err.Error(), "log_bytes") {
 			t.Errorf("the error is %v, want ErrOverloaded with a known outcome and the name of the limit", err)
 		}
-		if got := leader.LogRefusals(); got != 1 {
+		if got := leader.Refusals()["log_bytes"](); got != 1 {
 			t.Errorf("%d refusals were counted, want 1", got)
 		}
 		if err := write(Command{Data: []byte("small")}); err != nil {

@@ -273,6 +273,7 @@ func (m *Member) Refusals() map[string]func() uint64 {
 		"peer_connections":   m.port.Connections.Refusals.Load,
 		"peer_call_memory":   m.port.CallMemory.Refusals.Load,
 		"peer_call_time":     m.port.SlowCalls.Load,
+		"log_bytes":          m.logLimiter.refused.Load,
 		"queued_writes":      func() uint64 { return m.batcher.refusals.Load() + m.forwarder.batcher.refusals.Load() },
 	}
 }

@@ -108,7 +108,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	defer h.node.OnShutdown(s.interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
 	if err := opened.Run(r.Context(), s.send); w.status == 0 {
-		return err // A limit has refused the first events.
+		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
 	s.renewDeadline() // for the end of the stream
 	return nil        // The client resumes after it, whatever the reason was.

@@ -46,7 +46,7 @@ const (
 
 // limits keeps one client from hurting the others.
 type limits struct {
-	requests, heartbeats requestLimits // Heartbeats have limits of their own, so no other request can cost a lease.
+	requests, heartbeats requestLimits // Heartbeats have limits of their own, so other requests can't use them up.
 
 	headers, watches *quota.Pool
 	connections      *quota.Connections

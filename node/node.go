@@ -39,7 +39,7 @@ type Config struct {
 	// SaveUpload keeps a copy of an uploaded snapshot until the copy is closed; see [Node.Restore].
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 
-	// Memory is the memory limit, of which the state and the clients get shares.
+	// Memory is the memory limit of the node. The state and the clients each get a share of it.
 	Memory budget.Memory
 
 	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.

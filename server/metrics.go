@@ -43,7 +43,6 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
 		metric.Gauge("muster_log_bytes", "Bytes of the entries in the Raft log.", nil,
 			func() float64 { return float64(s.member.LogBytes()) }),
-		metric.Refusals("log_bytes", s.member.LogRefusals),
 
 		metric.Gauge("muster_state_disagreeing_voters", "Voters that had another state at the same index at the last check.", nil,
 			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),

@@ -106,8 +106,8 @@ type Claim struct {
 // Claim returns an empty claim of a client.
 func (p *Pool) Claim(c Client) Claim { return Claim{pool: p, client: c} }
 
-// Add adds bytes to the claim. The error is [api.ErrRateLimited] if the client holds too much, and [fault.ErrOverloaded] if other
-// clients do. After an error the claim is unchanged.
+// Add adds bytes to the claim. The error is [api.ErrRateLimited] if the client would hold too much, and [fault.ErrOverloaded] if
+// other clients have filled the pool. After an error the claim is unchanged.
 func (c *Claim) Add(bytes int) error { return c.Share(nil, bytes) }
 
 // Share is like [Claim.Add] for a buffer that other claims may hold too. It counts once in the pool, and once for each client. A

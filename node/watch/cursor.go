@@ -26,7 +26,8 @@ type Selection struct {
 	// Visible reports whether All includes a service. Nil means that it includes each.
 	Visible func(service string) bool
 
-	// Hold is called for each encoding that the events refer to, and ends [Cursor.Advance] with its error. It may be nil.
+	// Hold is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends [Cursor.Advance].
+	// It may be nil.
 	Hold func(*catalog.Encoding) error
 }
 
