@@ -96,9 +96,10 @@ func layersOf(conn net.Conn) (c connection) {
 // connectionKey is the key of the [connection] in the context of a request.
 type connectionKey struct{}
 
-// withConnection implements [nethttp.Server.ConnContext].
-func withConnection(ctx context.Context, conn net.Conn) context.Context {
-	return context.WithValue(ctx, connectionKey{}, layersOf(conn))
+// withConnection implements [nethttp.Server.ConnContext]. Package net/http itself notices a closed connection only while it reads.
+func withConnection(_ context.Context, conn net.Conn) context.Context {
+	layers := layersOf(conn)
+	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)
 }
 
 // trackIdle implements [nethttp.Server.ConnState].

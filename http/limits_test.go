@@ -280,6 +280,19 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 	}, func(c *node.Config) { c.MaxConnections = 4 })
 }
 
+func TestRequestEndsWhenTheNodeClosesItsConnection(t *testing.T) {
+	testNetwork(t, func(_ *testing.T, n *network) {
+		conn := n.stall(1, "/v1/services/payments?min_index=1000&wait=5m", "A: b")[0]
+		defer closeAll([]net.Conn{conn})
+		_, _ = conn.Write([]byte("G")) // After a byte of the next request, net/http stops reading.
+		synctest.Wait()
+		n.wantMetrics(map[string]string{"muster_http_requests_in_flight": "2"}) // with the request for the metrics
+		_ = n.server.http.Close()
+		synctest.Wait()
+		n.wantMetrics(map[string]string{"muster_http_requests_in_flight": "1"})
+	})
+}
+
 func TestSnapshotLargerThanTheCapacityIsRefused(t *testing.T) {
 	large := newFixture(t)
 	large.registerLarge("large", 600)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	nethttp "net/http"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -69,6 +70,13 @@ func (w *response) renewDeadline() {
 	_ = nethttp.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 }
 
+// awaitTurn waits until the connection may send a number of bytes.
+func (w *response) awaitTurn(bytes int) {
+	if w.conn.counted != nil {
+		w.conn.counted.BeforeWrite(bytes)
+	}
+}
+
 // writeJSON writes v as the whole response.
 func (w *response) writeJSON(status int, v any) error {
 	body, err := encode(v)
@@ -117,6 +125,7 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 	header := w.Header()
 	header.Set("Content-Type", contentType)
 	header.Set("Content-Length", strconv.Itoa(len(body)))
+	w.awaitTurn(len(body))
 	w.WriteHeader(status)
 	if w.conn.batching == nil || len(body) < minBatch {
 		_, _ = w.Write(body)
@@ -126,6 +135,28 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 		_, _ = w.Write(body)
 		_ = nethttp.NewResponseController(w).Flush()
 	})
+}
+
+// pieceWriter writes a long body in pieces of at most [pieceSize]. Each can have a deadline of its own, so that a client with a slow
+// connection can receive the body.
+type pieceWriter struct {
+	w         *response
+	nextPiece func() // called between two pieces
+	written   int    // of the current piece
+}
+
+func (p *pieceWriter) Write(b []byte) (total int, err error) {
+	for part := range slices.Chunk(b, pieceSize) {
+		if p.written += len(part); p.written > pieceSize {
+			p.written = len(part)
+			p.nextPiece()
+		}
+		n, err := p.w.Write(part)
+		if total += n; err != nil {
+			return total, err
+		}
+	}
+	return total, nil
 }
 
 // encode returns v as JSON with a line break at the end, for terminals.

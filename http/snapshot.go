@@ -42,31 +42,10 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if r.Method == nethttp.MethodHead {
 		return nil
 	}
-	if _, err := backup.WriteTo(&longResponse{w: w}); err != nil {
+	if _, err := backup.WriteTo(&pieceWriter{w: w, nextPiece: w.renewDeadline}); err != nil {
 		panic(nethttp.ErrAbortHandler) // Closing the connection tells the client that the snapshot is incomplete.
 	}
 	return nil
-}
-
-// longResponse writes a large body in pieces, each with a deadline of its own. So a client with a slow connection can receive it.
-type longResponse struct {
-	w          *response
-	pieceStart int64
-}
-
-func (l *longResponse) Write(b []byte) (written int, err error) {
-	for piece := range slices.Chunk(b, pieceSize) {
-		if l.w.bytes+int64(len(piece)) > l.pieceStart+pieceSize {
-			l.pieceStart = l.w.bytes
-			l.w.renewDeadline()
-		}
-		n, err := l.w.Write(piece)
-		written += n
-		if err != nil {
-			return written, err
-		}
-	}
-	return written, nil
 }
 
 // restoreSnapshot replaces the state of the cluster with the snapshot in the body.

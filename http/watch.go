@@ -5,7 +5,6 @@ import (
 	"mime"
 	nethttp "net/http"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -105,6 +104,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	defer h.metrics.streams.Dec()
 
 	s := &stream{w: w, control: nethttp.NewResponseController(w), format: format, metrics: h.metrics}
+	s.body = pieceWriter{w: w, nextPiece: func() { s.beginPiece(pieceSize) }}
 	defer h.node.OnShutdown(s.interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
 	if err := opened.Run(r.Context(), s.send); w.status == 0 {
@@ -117,6 +117,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 // stream writes the events of one watch. A write deadline ends it if the client does not read. Writers in tests have no deadline.
 type stream struct {
 	w       *response
+	body    pieceWriter
 	control *nethttp.ResponseController
 	format  string // the content type
 	metrics *metrics
@@ -153,20 +154,18 @@ func (s *stream) send(events ...watch.Event) error {
 	if s.w.status == 0 {
 		s.w.WriteHeader(nethttp.StatusOK)
 	}
-	s.renewDeadline()
-	nextPiece := s.w.bytes + pieceSize
+	size := 0
+	for _, e := range events {
+		size += len(e.Data)
+	}
+	s.beginPiece(size)
+	s.body.written = 0
 	for _, e := range events {
 		var end string
 		s.buffer, end = appendEventHeader(s.buffer[:0], s.format, e)
 		for _, part := range [][]byte{s.buffer, e.Data, []byte(end)} {
-			for piece := range slices.Chunk(part, pieceSize) {
-				if _, err := s.w.Write(piece); err != nil {
-					return err
-				}
-				if s.w.bytes >= nextPiece {
-					s.renewDeadline()
-					nextPiece = s.w.bytes + pieceSize
-				}
+			if _, err := s.body.Write(part); err != nil {
+				return err
 			}
 		}
 		s.count(e.Kind)
@@ -176,6 +175,11 @@ func (s *stream) send(events ...watch.Event) error {
 		s.w.slowClient = true
 	}
 	return err
+}
+
+func (s *stream) beginPiece(bytes int) {
+	s.w.awaitTurn(bytes)
+	s.renewDeadline()
 }
 
 // count counts an event. Most are of the same kind as the last one, which saves the search for the counter.

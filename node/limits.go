@@ -82,7 +82,7 @@ func newLimits(n *Node) *limits {
 		watches: quota.NewPool("watch_memory", memory.Watches, 0),
 		minTurn: memory.Encoding() / 2 / runtime.GOMAXPROCS(0),
 	}
-	connections := min(memory.Connections(), cmp.Or(n.config.MaxConnections, math.MaxInt))
+	connections := min(memory.Connections(n.config.Access != nil), cmp.Or(n.config.MaxConnections, math.MaxInt))
 	l.connections = quota.NewConnections(connections, l.headers, n.config.Logger)
 	return l
 }

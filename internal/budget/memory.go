@@ -30,8 +30,14 @@ func (m Memory) Watches() int { return min(m.share(8), 1<<30) }
 // Encoding returns the bytes for the temporary buffers of the answers that are being built.
 func (m Memory) Encoding() int { return m.share(2) }
 
-// Connections returns how many connections of clients may be open. Each takes about 20 KiB, and twice that with TLS.
-func (m Memory) Connections() int { return m.share(64 << 10) }
+// Connections returns how many connections of clients may be open. An idle one takes about 20 KiB. While it sends large events, it
+// takes up to 50 KiB, and 70 KiB with TLS.
+func (m Memory) Connections(tls bool) int {
+	if tls {
+		return m.share(80 << 10)
+	}
+	return m.share(64 << 10)
+}
 
 // LogBatch returns the bytes for one batch of Raft log entries. A node that catches up has about five batches in memory.
 func (m Memory) LogBatch() int { return m.share(24) }

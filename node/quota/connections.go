@@ -2,6 +2,7 @@ package quota
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -28,7 +29,7 @@ const (
 	// the usual headers.
 	freeHeader = 3 << 10
 
-	// fewConnections is how many connections of one address can run without taking turns; see [address.yield].
+	// fewConnections is how many connections of one address can run without taking turns; see [Conn.beginTurn].
 	fewConnections = 32
 
 	// A change wakes all watches of a service at once. Small events need no turn, unless the address has manyConnections.
@@ -54,16 +55,7 @@ type Connections struct {
 type address struct {
 	ip          string
 	connections atomic.Int64
-	turns       chan struct{}
-}
-
-// yield lets all other goroutines that are ready run first. Go's scheduler is fair to goroutines, not to clients: if thousands of
-// connections have data, Raft waits behind all of them and misses its timeouts. Here they wait outside the scheduler's queue, and
-// only one for each processor enters it at a time. On an idle node, yield returns at once.
-func (a *address) yield() {
-	a.turns <- struct{}{}
-	runtime.Gosched()
-	<-a.turns
+	turns       chan struct{} // see [Conn.beginTurn]
 }
 
 // NewConnections returns a limit for a number of connections. Long headers count in the pool until [Conn.Admitted].
@@ -92,6 +84,7 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	ip, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 	c := &Conn{Conn: conn, all: l.all, idle: true, since: time.Now(), header: l.all.memory.Claim(Client{Address: ip})}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
 	excess := l.all.add(c, ip)
 	for _, other := range excess {
 		_ = other.Close()
@@ -169,17 +162,52 @@ type Conn struct {
 	net.Conn
 	all     *Connections
 	address *address
+	ctx     context.Context
+	cancel  context.CancelFunc
+	inTurn  atomic.Bool
 
 	mu       sync.Mutex
 	idle     bool
 	since    time.Time // of the last change of idle
 	received int       // bytes, while it is idle
 	header   Claim
-	closed   bool
+}
+
+// Context returns a context that ends when the connection is closed. The front end must use it for the requests of the connection.
+// A closed connection no longer counts, so nothing may keep waiting for it.
+func (c *Conn) Context() context.Context { return c.ctx }
+
+// beginTurn lets all other goroutines that are ready run first. Go's scheduler is fair to goroutines, not to clients: if thousands of
+// connections have data, Raft waits behind all of them and misses its timeouts. Here the connections of an address wait outside the
+// scheduler's queue, and only one for each processor enters it at a time. On an idle node, beginTurn returns at once. The result is
+// false if the connection is closed first.
+func (c *Conn) beginTurn() bool {
+	select {
+	case c.address.turns <- struct{}{}:
+		runtime.Gosched()
+		return true
+	case <-c.ctx.Done():
+		return false
+	}
+}
+
+// yield waits for a turn and ends it at once.
+func (c *Conn) yield() {
+	if c.beginTurn() {
+		<-c.address.turns
+	}
+}
+
+// endTurn ends the turn that [Conn.Read] has kept, if any.
+func (c *Conn) endTurn() {
+	if c.inTurn.CompareAndSwap(true, false) {
+		<-c.address.turns
+	}
 }
 
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
+	c.endTurn()
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
@@ -188,7 +216,7 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 	c.mu.Unlock()
 	if pipelined {
-		c.address.yield()
+		c.yield()
 	}
 }
 
@@ -201,10 +229,18 @@ func (c *Conn) Admitted() {
 }
 
 // Read implements [net.Conn]. It closes the connection if its client holds too much memory in headers.
+//
+// An idle connection keeps its turn until the next call of Read, Write, SetIdle or Close. So the turn includes the computation of a
+// TLS handshake and the parsing of headers. The caller must not wait for anything else meanwhile.
 func (c *Conn) Read(b []byte) (int, error) {
+	c.endTurn()
 	n, err := c.Conn.Read(b)
 	if n > 0 && c.address.connections.Load() > fewConnections {
-		c.address.yield()
+		if c.isIdle() {
+			c.inTurn.Store(c.beginTurn())
+		} else {
+			c.yield()
+		}
 	}
 	if c.count(n) != nil {
 		_ = c.Close()
@@ -213,18 +249,34 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+func (c *Conn) isIdle() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.idle
+}
+
+// BeforeWrite waits for the connection's turn to send an answer or events. The front end calls it before it copies or encrypts the
+// bytes, so that waiting connections hold no buffers.
+func (c *Conn) BeforeWrite(bytes int) {
+	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && bytes > smallWrite {
+		c.yield()
+	}
+}
+
 // Write implements [net.Conn].
 func (c *Conn) Write(b []byte) (int, error) {
-	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && len(b) > smallWrite {
-		c.address.yield()
-	}
+	c.endTurn()
 	return c.Conn.Write(b)
 }
 
+// count counts received bytes. After an error the connection must be closed.
 func (c *Conn) count(bytes int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.received += bytes; !c.idle || c.closed || c.received <= freeHeader {
+	if c.ctx.Err() != nil {
+		return net.ErrClosed
+	}
+	if c.received += bytes; !c.idle || c.received <= freeHeader {
 		return nil
 	}
 	return c.header.Add(min(bytes, c.received-freeHeader) * parsedSize)
@@ -233,8 +285,9 @@ func (c *Conn) count(bytes int) error {
 // Close implements [net.Conn].
 func (c *Conn) Close() error {
 	c.all.remove(c)
+	c.cancel()
+	c.endTurn()
 	c.mu.Lock()
-	c.closed = true
 	c.header.Release()
 	c.mu.Unlock()
 	return c.Conn.Close()

@@ -115,7 +115,7 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 				c.address.turns <- struct{}{}
 			}
 			var done atomic.Bool
-			go func() { f(); done.Store(true) }()
+			go func() { f(); c.endTurn(); done.Store(true) }()
 			synctest.Wait()
 			waiting := !done.Load()
 			for range cap(c.address.turns) {
@@ -137,9 +137,33 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 		if !waits(read) {
 			t.Error("one of many connections does not wait for a turn")
 		}
-		write := func(bytes int) func() { return func() { _, _ = c.Write(make([]byte, bytes)) } }
+		write := func(bytes int) func() { return func() { c.BeforeWrite(bytes) } }
 		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
 			t.Error("want that only a large write waits for a turn")
 		}
+		if _ = c.Close(); waits(read) {
+			t.Error("a closed connection waits for a turn")
+		}
 	})
+}
+
+func TestHandshakeIsComputedInItsTurn(t *testing.T) {
+	cs := NewConnections(100, newPool(), slog.New(slog.DiscardHandler))
+	for range fewConnections {
+		connect(cs, "127.0.0.1")
+	}
+	for name, next := range map[string]func(c *Conn){
+		"Read":    func(c *Conn) { _, _ = c.Read(nil) },
+		"Write":   func(c *Conn) { _, _ = c.Write(nil) },
+		"SetIdle": func(c *Conn) { c.SetIdle(false); _, _ = c.Read(make([]byte, 100)) }, // A request may wait for long.
+		"Close":   func(c *Conn) { _ = c.Close() },
+	} {
+		c, _ := connect(cs, "127.0.0.1")
+		if _, _ = c.Read(make([]byte, 100)); len(c.address.turns) != 1 {
+			t.Fatal("an idle connection has not kept its turn after Read")
+		}
+		if next(c); len(c.address.turns) != 0 {
+			t.Fatalf("the connection still has a turn after %s", name)
+		}
+	}
 }
