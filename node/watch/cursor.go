@@ -261,12 +261,17 @@ func (c *Cursor) changes(ctx context.Context, s *catalog.Service) (Event, error)
 	return c.shared(s, api.EventDelta, from, func() ([]byte, error) { return c.delta(ctx, s, from) })
 }
 
+// everyInstance is the key of a watch without a query.
+var everyInstance = hashOf(registry.Query{Status: registry.StatusAny})
+
 // shared returns an event whose data all clients with the same query share.
 func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, encode func() ([]byte, error)) (Event, error) {
 	if c.onlyEncoded {
 		encode = func() ([]byte, error) { return nil, ErrNotCheap }
 	}
-	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key}, encode)
+	// Most watches begin with the same snapshot, but not at the same time.
+	keep := kind == api.EventSnapshot && c.key == everyInstance && s.Len() > 0
+	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key, Keep: keep}, encode)
 	if err != nil {
 		return Event{}, err
 	}

@@ -1,6 +1,8 @@
 package watch_test
 
 import (
+	"runtime"
+	"runtime/debug"
 	"testing"
 
 	"github.com/musterhq/muster/node/watch"
@@ -41,7 +43,20 @@ func TestEventsInJSON(t *testing.T) {
 	}
 }
 
+func TestOnlySnapshotWithoutAQueryIsKept(t *testing.T) {
+	s := apply(t, catalog.NewState(), register("a", "1", "t"))
+	kept := func(selection watch.Selection) bool {
+		first := last(t, watch.New(selection), s)
+		runtime.GC()
+		return &first.Data[0] == &last(t, watch.New(selection), s).Data[0]
+	}
+	if without, with := kept(of("a")), kept(tagged(of("a"), "t")); !without || with {
+		t.Errorf("kept without a query: %t, with one: %t; want true and false", without, with)
+	}
+}
+
 func TestClientsShareEncodedEvents(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // A collection removes encodings that no reader holds.
 	s := apply(t, catalog.NewState(), register("b", "1"), register("a", "1", "t", "u"), register("b", "2"),
 		register("b", "3"), register("a", "2", "t", "u"))
 	same := func(what string, one, other watch.Event, want bool) {

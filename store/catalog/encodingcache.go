@@ -47,6 +47,9 @@ type EncodingKey struct {
 	Kind  string
 	From  uint64            // the index at which a delta begins
 	Query [sha256.Size]byte // the hash of a canonical form
+
+	// Keep keeps the encoding until the service changes. Set it only for a few keys that clients can't choose.
+	Keep bool
 }
 
 type encodings struct {
@@ -57,10 +60,11 @@ type encodings struct {
 type encodingEntry struct {
 	key      EncodingKey
 	encoding weak.Pointer[Encoding]
+	kept     *Encoding // nil unless the key says so
 }
 
 // EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one result. Clients
-// choose the keys, so the service keeps an encoding only while a reader has it, and then until the next garbage collection.
+// choose most keys, so the service keeps such an encoding only while a reader has it, and then until the next garbage collection.
 func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
 	e := s.encodings.find(key)
 	e.mu.Lock()
@@ -90,7 +94,11 @@ func (es *encodings) find(key EncodingKey) *Encoding {
 	if len(es.entries) == maxEncodings {
 		es.entries = slices.Delete(es.entries, 0, 1)
 	}
-	es.entries = append(slices.DeleteFunc(es.entries, func(entry encodingEntry) bool { return entry.encoding.Value() == nil }),
-		encodingEntry{key, weak.Make(e)})
+	es.entries = slices.DeleteFunc(es.entries, func(entry encodingEntry) bool { return entry.encoding.Value() == nil })
+	entry := encodingEntry{key: key, encoding: weak.Make(e)}
+	if key.Keep {
+		entry.kept = e
+	}
+	es.entries = append(es.entries, entry)
 	return e
 }
