@@ -89,7 +89,7 @@ func (b *batcher) enqueue(commands ...Command) []*proposal {
 			p.finish(nil, fault.ErrNotLeader)
 		case len(b.queue) >= maxQueued || len(b.queue) > 0 && len(c.Data) > room:
 			b.refusals.Add(1)
-			p.finish(nil, fmt.Errorf("%w: the limit of queued writes is reached: %d writes with %d KiB are queued %s",
+			p.finish(nil, fmt.Errorf("%w: limit queued_writes: %d writes with %d KiB are queued %s",
 				fault.ErrOverloaded, len(b.queue), b.bytes>>10, b.where))
 		default:
 			b.queue, b.bytes = append(b.queue, p), b.bytes+len(c.Data)

@@ -94,7 +94,7 @@ func (l *logLimiter) refusal(size int) error {
 		return nil
 	}
 	l.refused.Add(1)
-	return fmt.Errorf("%w: the Raft log of the leader has reached %d MiB (limit log_bytes); "+
+	return fmt.Errorf("%w: limit log_bytes: the Raft log of the leader has reached %d MiB; "+
 		"writes of more than %d KiB are refused until its next snapshot is written", fault.ErrOverloaded, limit>>20, smallWriteBytes>>10)
 }
 

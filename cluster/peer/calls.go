@@ -275,10 +275,10 @@ func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) 
 		switch {
 		case err != nil && !time.Now().Before(deadline):
 			p.SlowCalls.Add(1)
-			return nil, fmt.Errorf("%w: the time for a peer call is over: its request was not complete after %s",
+			return nil, fmt.Errorf("%w: limit peer_call_time: the request of a call between nodes was not complete after %s",
 				fault.ErrOverloaded, requestTimeout)
 		case isMember && !p.CallMemory.keep(memory, keepUpTo):
-			return nil, fmt.Errorf("%w: the memory for peer calls (%d MiB) of node %s is in use",
+			return nil, fmt.Errorf("%w: limit peer_call_memory: other calls between nodes use all %d MiB of node %s",
 				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
 		}
 		return request, err
