@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -19,7 +20,13 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func TestMain(m *testing.M) { testcluster.RunTests(m) }
+func TestMain(m *testing.M) {
+	if settings := os.Getenv(floodVariable); settings != "" {
+		runFlood(settings)
+		return
+	}
+	testcluster.RunTests(m)
+}
 
 // waitFor calls check until it returns nil, and returns how long that took. It fails the test after a minute, because the
 // machine may be busy. Where the time matters, the test must check it.
@@ -34,11 +41,8 @@ func waitFor(t testing.TB, check func(ctx context.Context) error) time.Duration 
 	return time.Since(start)
 }
 
-// transport opens a connection for each request, so that no request uses a connection to an earlier process.
-var transport = &http.Transport{DisableKeepAlives: true}
-
 func clientOf(node string) (*api.Client, error) {
-	return api.NewWith(api.Options{Addresses: []string{node}, Transport: transport, Timeout: time.Minute})
+	return api.NewWith(api.Options{Addresses: []string{node}, Transport: testcluster.Transport{}, Timeout: time.Minute})
 }
 
 // call sends a call to one node.

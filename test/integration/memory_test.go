@@ -17,11 +17,16 @@ import (
 )
 
 // memorySizes is the table in docs/operations.md. The watches are those of one node.
-var memorySizes = []struct{ instances, watches, mebibytes int }{
-	{1_000, 100, 64},
-	{20_000, 10, 128},
-	{20_000, 1_000, 192},
-	{100_000, 1_000, 512},
+var memorySizes = []struct {
+	instances, watches, mebibytes int
+	tls                           bool
+}{
+	{1_000, 100, 64, false},
+	{20_000, 10, 128, false},
+	{20_000, 1_000, 192, false},
+	{100_000, 1_000, 512, false},
+	{100_000, 5_000, 512, false},
+	{100_000, 5_000, 512, true},
 }
 
 // BenchmarkMemory measures how much memory a node needs if all instances are registered anew several times, as by deployments.
@@ -29,11 +34,19 @@ var memorySizes = []struct{ instances, watches, mebibytes int }{
 // in a cgroup of the given size.
 func BenchmarkMemory(b *testing.B) {
 	for _, size := range memorySizes {
-		b.Run(fmt.Sprintf("%d instances, %d watches", size.instances, size.watches), func(b *testing.B) {
+		name, flags := fmt.Sprintf("%d instances, %d watches", size.instances, size.watches), []string(nil)
+		if size.tls {
+			name, flags = name+" with TLS", []string{testcluster.Closed}
+		}
+		b.Run(name, func(b *testing.B) {
 			b.Setenv("GOMEMLIMIT", fmt.Sprintf("%dKiB", size.mebibytes*1024*85/100))
-			c := testcluster.StartProcesses(b, 3)
+			c := testcluster.StartProcesses(b, 3, flags...)
 			deploy(b, c, size.instances, 0)
-			for _, p := range c.Nodes {
+			watched := c.Nodes
+			if size.watches > 1_000 {
+				watched = []*testcluster.Process{c.Leader()} // The events of three nodes would overload a small machine.
+			}
+			for _, p := range watched {
 				for n := range size.watches {
 					if service, _ := nameOf(n); n < 10 {
 						readWatch(b, p.HTTP+api.PathWatch+"?all=true")
@@ -53,6 +66,12 @@ func BenchmarkMemory(b *testing.B) {
 			for _, p := range c.Nodes {
 				most = max(most, memoryOf(b, p, "VmHWM"))
 			}
+			refusals := 0.0
+			for _, p := range c.Nodes {
+				refusals += sumOfMetric(b, p, "muster_refusals_total")
+			}
+			b.ReportMetric(sumOfMetric(b, c.Leader(), "muster_elections_total")-1, "elections") // after the first
+			b.ReportMetric(refusals, "refusals")
 			b.ReportMetric(float64(size.mebibytes), "MiB-limit")
 			b.ReportMetric(float64(most), "MiB-used")
 		})
@@ -63,7 +82,7 @@ func BenchmarkMemory(b *testing.B) {
 func deploy(b *testing.B, c *testcluster.Processes, instances, version int) {
 	registerMany(b, c.Nodes[version%len(c.Nodes)].HTTP, instances, registry.Instance{
 		Tags: []string{"v2", "prod"}, Metadata: map[string]string{"version": strconv.Itoa(version), "rack": "r12"},
-		Lease: &registry.Lease{TTL: registry.Duration(time.Minute)},
+		Lease: &registry.Lease{TTL: registry.Duration(10 * time.Minute)},
 	})
 }
 
@@ -73,9 +92,13 @@ func readWatch(b *testing.B, url string) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil || response.StatusCode != http.StatusOK {
-		b.Fatalf("watch: %v, want status 200", err)
+	response, err := testcluster.Transport{}.RoundTrip(request)
+	if err != nil {
+		b.Fatal(err)
+	}
+	if response.StatusCode != http.StatusOK {
+		problem, _ := io.ReadAll(response.Body)
+		b.Fatalf("watch: status %d, want 200: %s", response.StatusCode, problem)
 	}
 	var reading sync.WaitGroup
 	reading.Go(func() {
@@ -95,4 +118,21 @@ func memoryOf(b *testing.B, p *testcluster.Process, field string) int {
 	}
 	kibibytes, _ := strconv.Atoi(string(match[1]))
 	return kibibytes / 1024
+}
+
+// sumOfMetric adds the values of a metric with any labels.
+func sumOfMetric(b *testing.B, p *testcluster.Process, name string) (sum float64) {
+	response, err := testcluster.Get(b.Context(), p.HTTP+api.PathMetrics)
+	if err != nil {
+		b.Fatal(err)
+	}
+	matches := regexp.MustCompile(`(?m)^`+name+`(?:\{.*\})? (\S+)$`).FindAllStringSubmatch(string(response.Body), -1)
+	if len(matches) == 0 {
+		b.Fatalf("%s has no metric %s", p.Name, name)
+	}
+	for _, match := range matches {
+		value, _ := strconv.ParseFloat(match[1], 64)
+		sum += value
+	}
+	return sum
 }

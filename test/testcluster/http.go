@@ -68,15 +68,21 @@ func newRequest(ctx context.Context, method, url, body string) (*http.Request, e
 	return request, err
 }
 
-// Send sends a request. Its error is like that of [Get].
-func Send(request *http.Request) (Response, error) {
+// Transport opens a connection for each request, so that none finds a connection to an earlier process. See also [Closed].
+type Transport struct{}
+
+// RoundTrip implements [http.RoundTripper].
+func (Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	config, err := tlsFor(request)
 	if err != nil {
-		return Response{}, err
+		return nil, err
 	}
-	// Each request has a new connection, so that none finds a connection to an earlier process.
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}}
-	response, err := client.Do(request)
+	return (&http.Transport{DisableKeepAlives: true, TLSClientConfig: config}).RoundTrip(request)
+}
+
+// Send sends a request. Its error is like that of [Get].
+func Send(request *http.Request) (Response, error) {
+	response, err := (&http.Client{Transport: Transport{}}).Do(request)
 	if err != nil {
 		return Response{}, err
 	}
