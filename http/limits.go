@@ -96,7 +96,8 @@ func layersOf(conn net.Conn) (c connection) {
 // connectionKey is the key of the [connection] in the context of a request.
 type connectionKey struct{}
 
-// withConnection implements [nethttp.Server.ConnContext]. Package net/http itself notices a closed connection only while it reads.
+// withConnection implements [nethttp.Server.ConnContext]. It ends a request when its connection is closed. Package net/http notices
+// that only while it reads.
 func withConnection(_ context.Context, conn net.Conn) context.Context {
 	layers := layersOf(conn)
 	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)

@@ -125,20 +125,30 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 	header := w.Header()
 	header.Set("Content-Type", contentType)
 	header.Set("Content-Length", strconv.Itoa(len(body)))
-	w.awaitTurn(len(body))
 	w.WriteHeader(status)
-	if w.conn.batching == nil || len(body) < minBatch {
-		_, _ = w.Write(body)
-		return
+	for piece := range slices.Chunk(body, pieceSize) {
+		w.awaitTurn(len(piece))
+		if w.writeInBatch(piece) != nil {
+			return
+		}
 	}
-	w.conn.batching.batch(func() {
-		_, _ = w.Write(body)
-		_ = nethttp.NewResponseController(w).Flush()
-	})
 }
 
-// pieceWriter writes a long body in pieces of at most [pieceSize]. Each can have a deadline of its own, so that a client with a slow
-// connection can receive the body.
+// writeInBatch is like Write. With TLS, it needs fewer system calls.
+func (w *response) writeInBatch(b []byte) (err error) {
+	if w.conn.batching == nil || len(b) < minBatch {
+		_, err = w.Write(b)
+		return err
+	}
+	w.conn.batching.batch(func() {
+		_, err = w.Write(b)
+		_ = nethttp.NewResponseController(w).Flush()
+	})
+	return err
+}
+
+// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. Its user renews the deadline for each piece, so that a
+// client with a slow connection can receive all.
 type pieceWriter struct {
 	w         *response
 	nextPiece func() // called between two pieces

@@ -5,27 +5,34 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // ServeTLS is like [Server.Serve] for HTTPS.
 func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
-	return s.serve(tls.NewListener(batchingListener{s.handler.node.LimitConnections(l)}, config))
+	l = batchingListener{s.handler.node.LimitConnections(l), semaphore.NewWeighted(maxBatches)}
+	return s.serve(tls.NewListener(l, config))
 }
 
-type batchingListener struct{ net.Listener }
+type batchingListener struct {
+	net.Listener
+	batches *semaphore.Weighted
+}
 
 func (l batchingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &batchingConn{Conn: conn}, nil
+	return &batchingConn{Conn: conn, batches: l.batches}, nil
 }
 
 // batchingConn is a connection below TLS that can send several records together. Package tls makes a system call for each record of
 // 16 KiB, which costs more than the encryption.
 type batchingConn struct {
 	net.Conn
+	batches *semaphore.Weighted // of all connections
 
 	mu      sync.Mutex    // TLS may also write while it reads
 	pending *bytes.Buffer // nil outside a batch
@@ -35,17 +42,25 @@ const (
 	// minBatch is the size of a body that needs a batch. A smaller response fits into the buffer of net/http, and so into one record.
 	minBatch = 3 << 10
 
-	// maxBatch is how many bytes a connection collects before it sends them. A client that does not read keeps them in memory.
+	// maxBatch is how many bytes a connection collects before it sends them.
 	maxBatch = 64 << 10
+
+	// maxBatches limits the batches in progress, because a client that does not read keeps its batch in memory.
+	maxBatches = 64
 )
 
-var batches = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does not know that
-// records are lost.
+// records are lost. If there are too many batches, it only calls write.
 func (c *batchingConn) batch(write func()) {
+	if !c.batches.TryAcquire(1) {
+		write()
+		return
+	}
+	defer c.batches.Release(1)
 	c.mu.Lock()
-	c.pending = batches.Get().(*bytes.Buffer)
+	c.pending = buffers.Get().(*bytes.Buffer)
 	c.mu.Unlock()
 	write()
 	c.mu.Lock()
@@ -54,7 +69,7 @@ func (c *batchingConn) batch(write func()) {
 		_ = c.Close()
 	}
 	c.pending.Reset()
-	batches.Put(c.pending)
+	buffers.Put(c.pending)
 	c.pending = nil
 }
 

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/memnet"
@@ -71,6 +73,23 @@ func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
 			if got, limit := int(listener.writes.Load()), 1+len(body)/(48<<10); step > 0 && got > limit {
 				t.Errorf("%d bytes took %d writes, want at most %d", len(body), got, limit)
 			}
+		}
+	})
+}
+
+func TestClientsThatDoNotReadHoldFewBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		batches := semaphore.NewWeighted(1)
+		isBatched := func() (batched bool) {
+			conn, client := net.Pipe()
+			t.Cleanup(func() { _ = client.Close() })
+			c := &batchingConn{Conn: conn, batches: batches}
+			go c.batch(func() { batched = c.pending != nil; _, _ = c.Write([]byte("unread")) })
+			synctest.Wait()
+			return batched
+		}
+		if first, second := isBatched(), isBatched(); !first || second {
+			t.Errorf("batched: %t and %t; want only the first response", first, second)
 		}
 	})
 }

@@ -126,14 +126,14 @@ type stream struct {
 	kind    api.EventType // of the last event
 	counter prometheus.Counter
 
-	renewed     time.Time // when the deadline was set
-	interrupted atomic.Bool
+	renewed time.Time                 // when the deadline was set
+	end     atomic.Pointer[time.Time] // the last deadline; nil until interrupt is called
 }
 
 // interrupt ends the stream soon, even if its client does not read. It can be called concurrently.
 func (s *stream) interrupt() {
-	s.interrupted.Store(true)
-	_ = s.control.SetWriteDeadline(time.Now().Add(shutdownDelay))
+	s.end.CompareAndSwap(nil, new(time.Now().Add(shutdownDelay)))
+	_ = s.control.SetWriteDeadline(*s.end.Load())
 }
 
 // renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new deadline for each event would make
@@ -144,7 +144,7 @@ func (s *stream) renewDeadline() {
 	}
 	s.renewed = time.Now()
 	_ = s.control.SetWriteDeadline(s.renewed.Add(eventTimeout))
-	if s.interrupted.Load() {
+	if s.end.Load() != nil {
 		s.interrupt()
 	}
 }

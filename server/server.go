@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -61,7 +62,7 @@ type Server struct {
 // Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node knows a leader and has
 // received what it has missed. The context limits only Start.
 func Start(ctx context.Context, c Config) (*Server, error) {
-	return start(ctx, c, sockets{listenHTTP: new(net.ListenConfig).Listen})
+	return start(ctx, c, sockets{listenHTTP: listenHTTP})
 }
 
 // sockets opens the ports that [Config.Network] does not. Tests in virtual time use a network in memory.
@@ -149,6 +150,18 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
 	)
 	return nil
+}
+
+// listenHTTP opens the port of the API. The kernel would keep megabytes for each client that does not read, and they count in the
+// node's cgroup. So it may keep only 64 KiB that are not sent yet. That does not limit bytes in transit, or slow down a distant client.
+func listenHTTP(ctx context.Context, network, address string) (net.Listener, error) {
+	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) error {
+		return socket.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 64<<10) // The API also works without it.
+		})
+	}}
+	config.SetMultipathTCP(false) // Only then does every kernel pass the option on to the connections.
+	return config.Listen(ctx, network, address)
 }
 
 // maxConnections leaves a quarter of the files that the process may open for everything but the API. A node that has used up its

@@ -160,11 +160,11 @@ func (cs *Connections) choose() (excess []*Conn) {
 // Conn is a connection that counts. It is idle until the first call of [Conn.SetIdle].
 type Conn struct {
 	net.Conn
-	all     *Connections
-	address *address
-	ctx     context.Context
-	cancel  context.CancelFunc
-	inTurn  atomic.Bool
+	all       *Connections
+	address   *address
+	ctx       context.Context
+	cancel    context.CancelFunc
+	keepsTurn atomic.Bool
 
 	mu       sync.Mutex
 	idle     bool
@@ -174,7 +174,7 @@ type Conn struct {
 }
 
 // Context returns a context that ends when the connection is closed. The front end must use it for the requests of the connection.
-// A closed connection no longer counts, so nothing may keep waiting for it.
+// The limit ignores closed connections, so their requests must end.
 func (c *Conn) Context() context.Context { return c.ctx }
 
 // beginTurn lets all other goroutines that are ready run first. Go's scheduler is fair to goroutines, not to clients: if thousands of
@@ -200,7 +200,7 @@ func (c *Conn) yield() {
 
 // endTurn ends the turn that [Conn.Read] has kept, if any.
 func (c *Conn) endTurn() {
-	if c.inTurn.CompareAndSwap(true, false) {
+	if c.keepsTurn.CompareAndSwap(true, false) {
 		<-c.address.turns
 	}
 }
@@ -237,7 +237,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 && c.address.connections.Load() > fewConnections {
 		if c.isIdle() {
-			c.inTurn.Store(c.beginTurn())
+			c.keepsTurn.Store(c.beginTurn())
 		} else {
 			c.yield()
 		}
@@ -255,8 +255,8 @@ func (c *Conn) isIdle() bool {
 	return c.idle
 }
 
-// BeforeWrite waits for the connection's turn to send an answer or events. The front end calls it before it copies or encrypts the
-// bytes, so that waiting connections hold no buffers.
+// BeforeWrite waits for a turn if the address is busy, and ends it at once. The front end calls it for an answer or events, before it
+// copies or encrypts the bytes. So waiting connections hold no buffers.
 func (c *Conn) BeforeWrite(bytes int) {
 	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && bytes > smallWrite {
 		c.yield()

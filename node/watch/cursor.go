@@ -269,7 +269,7 @@ func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, enc
 	if c.onlyEncoded {
 		encode = func() ([]byte, error) { return nil, ErrNotCheap }
 	}
-	// Most watches begin with the same snapshot, but not at the same time.
+	// Most watches begin with the same snapshot at different times, so the service keeps it.
 	keep := kind == api.EventSnapshot && c.key == everyInstance && s.Len() > 0
 	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key, Keep: keep}, encode)
 	if err != nil {

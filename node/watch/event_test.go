@@ -3,6 +3,7 @@ package watch_test
 import (
 	"runtime"
 	"runtime/debug"
+	"strconv"
 	"testing"
 
 	"github.com/musterhq/muster/node/watch"
@@ -47,6 +48,9 @@ func TestOnlySnapshotWithoutAQueryIsKept(t *testing.T) {
 	s := apply(t, catalog.NewState(), register("a", "1", "t"))
 	kept := func(selection watch.Selection) bool {
 		first := last(t, watch.New(selection), s)
+		for n := range 100 { // more queries than a service remembers
+			last(t, watch.New(tagged(of("a"), strconv.Itoa(n))), s)
+		}
 		runtime.GC()
 		return &first.Data[0] == &last(t, watch.New(selection), s).Data[0]
 	}

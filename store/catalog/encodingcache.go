@@ -92,7 +92,8 @@ func (es *encodings) find(key EncodingKey) *Encoding {
 	e := new(Encoding)
 	// The oldest entry makes room, so that a client with many queries can't keep others from sharing.
 	if len(es.entries) == maxEncodings {
-		es.entries = slices.Delete(es.entries, 0, 1)
+		oldest := slices.IndexFunc(es.entries, func(entry encodingEntry) bool { return !entry.key.Keep })
+		es.entries = slices.Delete(es.entries, oldest, oldest+1)
 	}
 	es.entries = slices.DeleteFunc(es.entries, func(entry encodingEntry) bool { return entry.encoding.Value() == nil })
 	entry := encodingEntry{key: key, encoding: weak.Make(e)}

@@ -91,6 +91,9 @@ var floods = map[string]func(f *flood){
 			return strings.Repeat(f.request("GET", fmt.Sprint(api.PathServices, "/s01?filter=port+!=+", connection), ""), 100)
 		})
 	},
+	"unread cached answers": func(f *flood) {
+		f.stall(2_500, func(int) string { return strings.Repeat(f.request("GET", api.PathServices+"/s01", ""), 50) })
+	},
 	"small requests": func(f *flood) { // without waiting for the answers
 		f.repeat(500, func(int, int) string { return strings.Repeat(f.request("GET", api.PathHealthz, ""), 500) })
 	},
