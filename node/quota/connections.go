@@ -160,10 +160,12 @@ func (cs *Connections) choose() (excess []*Conn) {
 // Conn is a connection that counts. It is idle until the first call of [Conn.SetIdle].
 type Conn struct {
 	net.Conn
-	all       *Connections
-	address   *address
-	ctx       context.Context
-	cancel    context.CancelFunc
+	all     *Connections
+	address *address
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	used      atomic.Bool // SetIdle was called
 	keepsTurn atomic.Bool
 
 	mu       sync.Mutex
@@ -207,6 +209,7 @@ func (c *Conn) endTurn() {
 
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
+	c.used.Store(true)
 	c.endTurn()
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
@@ -230,16 +233,16 @@ func (c *Conn) Admitted() {
 
 // Read implements [net.Conn]. It closes the connection if its client holds too much memory in headers.
 //
-// An idle connection keeps its turn until the next call of Read, Write, SetIdle or Close. So the turn includes the computation of a
-// TLS handshake and the parsing of headers. The caller must not wait for anything else meanwhile.
+// Before its first request, a connection keeps its turn until the next call of Read, Write, SetIdle or Close. So the turn includes the
+// computation of a TLS handshake. The caller must not wait for anything else meanwhile.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.endTurn()
 	n, err := c.Conn.Read(b)
 	if n > 0 && c.address.connections.Load() > fewConnections {
-		if c.isIdle() {
-			c.keepsTurn.Store(c.beginTurn())
-		} else {
+		if c.used.Load() {
 			c.yield()
+		} else {
+			c.keepsTurn.Store(c.beginTurn())
 		}
 	}
 	if c.count(n) != nil {
@@ -247,12 +250,6 @@ func (c *Conn) Read(b []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	return n, err
-}
-
-func (c *Conn) isIdle() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.idle
 }
 
 // BeforeWrite waits for a turn if the address is busy, and ends it at once. The front end calls it for an answer or events, before it

@@ -115,7 +115,7 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 				c.address.turns <- struct{}{}
 			}
 			var done atomic.Bool
-			go func() { f(); c.endTurn(); done.Store(true) }()
+			go func() { f(); done.Store(true) }()
 			synctest.Wait()
 			waiting := !done.Load()
 			for range cap(c.address.turns) {
@@ -160,7 +160,7 @@ func TestHandshakeIsComputedInItsTurn(t *testing.T) {
 	} {
 		c, _ := connect(cs, "127.0.0.1")
 		if _, _ = c.Read(make([]byte, 100)); len(c.address.turns) != 1 {
-			t.Fatal("an idle connection has not kept its turn after Read")
+			t.Fatal("a new connection has not kept its turn after Read")
 		}
 		if next(c); len(c.address.turns) != 0 {
 			t.Fatalf("the connection still has a turn after %s", name)
