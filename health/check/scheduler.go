@@ -117,7 +117,7 @@ type task struct {
 	of      *scheduledInstance
 	target  probe.Target
 	offset  time.Duration // when the check runs within its interval
-	timer   *time.Timer   // nil before the first run is scheduled
+	timer   *time.Timer   // nil until a run has to wait
 	removed bool
 	results thresholdCounter
 	slow    bool // the last run was slow
@@ -325,18 +325,33 @@ func (s *Scheduler) start(t *task, changed bool) {
 			s.nextNew = s.nextNew.Add(newCheckInterval)
 		}
 	}
-	t.timer = time.AfterFunc(time.Until(first), func() {
-		s.mu.Lock()
-		execute := s.execute
-		if execute == nil || t.removed {
-			s.mu.Unlock()
-			return
-		}
-		s.running.Add(1)
+	s.runAt(t, first)
+}
+
+// runAt schedules the next run of a task. The caller holds the lock.
+func (s *Scheduler) runAt(t *task, when time.Time) {
+	switch wait := time.Until(when); {
+	case wait <= 0: // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
+		go s.dispatch(t)
+	case t.timer == nil:
+		t.timer = time.AfterFunc(wait, func() { s.dispatch(t) })
+	default:
+		t.timer.Reset(wait)
+	}
+}
+
+// dispatch runs a task that is due, unless it was removed or the scheduler has stopped.
+func (s *Scheduler) dispatch(t *task) {
+	s.mu.Lock()
+	execute := s.execute
+	if execute == nil || t.removed {
 		s.mu.Unlock()
-		defer s.running.Done()
-		execute(t)
-	})
+		return
+	}
+	s.running.Add(1)
+	s.mu.Unlock()
+	defer s.running.Done()
+	execute(t)
 }
 
 // work runs a check, or passes it to a goroutine that has just finished another one. The stack of such a goroutine has
@@ -395,7 +410,7 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 	defer s.mu.Unlock()
 	if !t.removed && s.execute != nil {
 		// A run that was late by less than half an interval does not delay the next one.
-		t.timer.Reset(time.Until(t.next(start.Add(time.Duration(t.target.Check.Interval) / 2))))
+		s.runAt(t, t.next(start.Add(time.Duration(t.target.Check.Interval)/2)))
 	}
 }
 
@@ -407,11 +422,7 @@ func (s *Scheduler) delay(t *task, busy netip.AddrPort, granted []netip.AddrPort
 		return
 	}
 	t.granted = append(slices.Clip(granted), busy)
-	t.cancelWait = s.limit.wait(busy, t.of.instance.Service, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		t.timer.Reset(0) // The timer ignores a task that was removed.
-	})
+	t.cancelWait = s.limit.wait(busy, t.of.instance.Service, func() { s.dispatch(t) })
 }
 
 // record counts a result. It returns false if the task was removed in the meantime.
