@@ -131,7 +131,7 @@ func benchmarkFlood(b *testing.B, kinds []string, flags ...string) {
 	other := startOtherClient(ctx, b, newAccess(b, leader, "other"))
 	go func() {
 		defer cancel()
-		f.runInProcess(b)
+		f.runInOwnProcess(b)
 	}()
 	memory := map[*testcluster.Process]int{}
 	for pause.For(ctx, 50*time.Millisecond) {
@@ -189,8 +189,8 @@ type flood struct {
 // floodVariable is the environment variable that makes the test program run a flood instead of tests.
 const floodVariable = "MUSTER_TEST_FLOOD"
 
-// runInProcess runs the flood in a process of its own. Otherwise the other client would wait for the goroutines of the flood.
-func (f *flood) runInProcess(b *testing.B) {
+// runInOwnProcess runs the flood in a process of its own. Otherwise the other client would wait for the goroutines of the flood.
+func (f *flood) runInOwnProcess(b *testing.B) {
 	settings, _ := json.Marshal(f) // The type can always be encoded.
 	command := exec.CommandContext(b.Context(), os.Args[0])
 	command.Env = []string{floodVariable + "=" + string(settings)}
