@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/pause"
@@ -23,9 +25,12 @@ import (
 
 const (
 	callInterval = 10 * time.Millisecond
-	callTimeout  = 10 * time.Second // also limits the calls in flight, to callTimeout / callInterval
+	callTimeout  = 10 * time.Second
 	hedgeAfter   = 100 * time.Millisecond
 	pollInterval = 50 * time.Millisecond
+
+	// maxCalls limits the calls in progress. On a slow machine they would pile up, and starve the nodes of muster dev.
+	maxCalls = 20
 
 	// MaxWindow is the longest time for which [Samples.Stats] can return the rate and the latency.
 	MaxWindow = time.Minute
@@ -114,18 +119,20 @@ func (s *Samples) instancesOf(service string) []*instance {
 	return slices.DeleteFunc(slices.Clone(s.instances), func(i *instance) bool { return i.service.name != service })
 }
 
-// sendCalls starts calls at a fixed rate until ctx ends. A slow call does not delay the next, so it can't hide an outage.
+// sendCalls starts calls at a fixed rate until ctx ends. Slow calls lower the rate only if there are maxCalls of them.
 func (s *Samples) sendCalls(ctx context.Context) {
 	callers := s.instancesOf("storefront")
 	ticker := time.NewTicker(callInterval)
 	defer ticker.Stop()
-	for n := 0; ; n++ {
+	running := semaphore.NewWeighted(maxCalls)
+	for n := 0; running.Acquire(ctx, 1) == nil; n++ {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
 		s.calling.Go(func() {
+			defer running.Release(1)
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 			defer cancel()
 			start := time.Now()
