@@ -273,6 +273,25 @@ func TestRevocationEndsAWatchThatIsNotRead(t *testing.T) {
 	}, closed())
 }
 
+func TestReadingDoesNotExtendARevokedWatch(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		n.registerLarge("payments", 5000) // about 20 pieces
+		shop := n.token("shop", reads("payments"))
+		conn := n.stall(1, "/v1/watch?service=payments", shop.header)[0]
+		defer conn.Close()
+		time.Sleep(2 * time.Second) // The next piece renews the deadline.
+		n.propose(fsm.RevokeToken(shop.id))
+		start := time.Now()
+		for err := error(nil); err == nil; {
+			time.Sleep(shutdownDelay / 5)
+			_, err = io.CopyN(io.Discard, conn, pieceSize)
+		}
+		if elapsed := time.Since(start); elapsed > 2*shutdownDelay {
+			t.Errorf("the watch has ended after %s, want about %s", elapsed, shutdownDelay)
+		}
+	}, closed())
+}
+
 func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "payments-1")
