@@ -32,7 +32,8 @@ const (
 	// maxRecordSize is more than ten times the size of the largest instance that the API accepts.
 	maxRecordSize = 1 << 20
 
-	streamBuffer = 256 << 10
+	// StreamBuffer is the size in bytes of the buffer with which a snapshot is written or read.
+	StreamBuffer = 256 << 10
 )
 
 type snapshotHeader struct {
@@ -97,7 +98,7 @@ func (m *Machine) Restore(from io.ReadCloser) error {
 
 // writeSnapshot writes the stream of a state.
 func writeSnapshot(to io.Writer, s store.State) error {
-	buffer := bufio.NewWriterSize(to, streamBuffer)
+	buffer := bufio.NewWriterSize(to, StreamBuffer)
 	w, sum := codec.NewWriter(buffer, maxRecordSize), sha256.New()
 	write := func(record []byte) error {
 		sum.Write(record) // never returns an error
@@ -131,7 +132,7 @@ func appendRecord(b []byte, kind byte, key, value []byte) []byte {
 // readSnapshot reads a stream to its end, and returns the state that the loader builds. The error says what is wrong with the
 // stream.
 func readSnapshot(from io.Reader, loader *store.Loader) (store.State, snapshotHeader, error) {
-	records := codec.NewReader(bufio.NewReaderSize(from, streamBuffer), maxRecordSize)
+	records := codec.NewReader(bufio.NewReaderSize(from, StreamBuffer), maxRecordSize)
 	r := snapshotReader{loader: loader, sum: sha256.New()}
 	for {
 		record, err := records.Next()

@@ -119,6 +119,14 @@ func TestUnreadAnswersAreLimitedAndHaveADeadline(t *testing.T) {
 	}
 }
 
+func TestUnreadBackupsHoldTheirBuffers(t *testing.T) {
+	testNetwork(t, func(_ *testing.T, n *network) {
+		n.registerLarge("large", 10)
+		defer closeAll(n.stall(20, api.PathSnapshot, "A: b"))
+		n.wantRefusals("request_memory", 13) // Seven buffers of 256 KiB take almost half of 4 MiB.
+	}, withMemory(16<<20))
+}
+
 func heartbeatsOf(count int) string {
 	return `{"instances": [` + strings.Repeat(`{"service": "a", "id": "b"},`, count-1) + `{"service": "a", "id": "b"}]}`
 }

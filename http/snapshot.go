@@ -42,7 +42,12 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if r.Method == nethttp.MethodHead {
 		return nil
 	}
-	if _, err := backup.WriteTo(&pieceWriter{w: w, nextPiece: w.renewDeadline}); err != nil {
+	beginPiece := func() {
+		w.awaitTurn(pieceSize)
+		w.renewDeadline()
+	}
+	beginPiece()
+	if _, err := backup.WriteTo(&pieceWriter{w: w, nextPiece: beginPiece}); err != nil {
 		panic(nethttp.ErrAbortHandler) // Closing the connection tells the client that the snapshot is incomplete.
 	}
 	return nil

@@ -34,7 +34,8 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 	if err != nil {
 		return fsm.Backup{}, view.Age, err
 	}
-	if err := caller.Hold(nil, view.state.Size()/2); err != nil { // A backup keeps the records in memory until it is sent.
+	// A backup keeps the records in memory until it is sent.
+	if err := caller.Hold(nil, view.state.Size()/2+fsm.StreamBuffer); err != nil {
 		return fsm.Backup{}, view.Age, err
 	}
 	backup, err := n.machine.Backup()

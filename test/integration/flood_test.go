@@ -94,6 +94,9 @@ var floods = map[string]func(f *flood){
 	"unread cached answers": func(f *flood) {
 		f.stall(2_500, func(int) string { return strings.Repeat(f.request("GET", api.PathServices+"/s01", ""), 50) })
 	},
+	"backups": func(f *flood) { // With TLS they are refused, because the token is not that of an operator.
+		f.repeat(200, func(int, int) string { return f.request("GET", api.PathSnapshot+"?stale", "") })
+	},
 	"small requests": func(f *flood) { // without waiting for the answers
 		f.repeat(500, func(int, int) string { return strings.Repeat(f.request("GET", api.PathHealthz, ""), 500) })
 	},
