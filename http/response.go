@@ -95,8 +95,8 @@ func (w *response) answer(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// answerInTurn answers with a result that may be large or take long. It calls result in the caller's turn, and the caller holds the
-// answer until it has received it.
+// answerInTurn answers with a result that may be large or take long. It calls result within the limit cpu. The answer counts for the
+// caller until it is sent.
 func (h *handler) answerInTurn(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
@@ -140,10 +140,11 @@ func (w *response) writeInBatch(b []byte) (err error) {
 		_, err = w.Write(b)
 		return err
 	}
-	w.conn.batching.batch(func() {
-		_, err = w.Write(b)
-		_ = nethttp.NewResponseController(w).Flush()
+	err = w.conn.batching.batch(func() error {
+		_, err := w.Write(b)
+		return cmp.Or(err, nethttp.NewResponseController(w).Flush())
 	})
+	w.slowClient = errors.Is(err, os.ErrDeadlineExceeded)
 	return err
 }
 

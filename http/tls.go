@@ -53,24 +53,27 @@ var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does not know that
 // records are lost. If there are too many batches, it only calls write.
-func (c *batchingConn) batch(write func()) {
+func (c *batchingConn) batch(write func() error) error {
 	if !c.batches.TryAcquire(1) {
-		write()
-		return
+		return write()
 	}
 	defer c.batches.Release(1)
 	c.mu.Lock()
 	c.pending = buffers.Get().(*bytes.Buffer)
 	c.mu.Unlock()
-	write()
+	err := write()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, err := c.pending.WriteTo(c.Conn); err != nil {
+	if err == nil {
+		_, err = c.pending.WriteTo(c.Conn)
+	}
+	if err != nil {
 		_ = c.Close()
 	}
 	c.pending.Reset()
 	buffers.Put(c.pending)
 	c.pending = nil
+	return err
 }
 
 func (c *batchingConn) Write(b []byte) (int, error) {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -39,7 +40,8 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
+// testTLS runs a test in virtual time, with a server for HTTPS and its client.
+func testTLS(t *testing.T, test func(t *testing.T, f *fixture, listener *writeCounter, client *nethttp.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, err := auth.OpenNodeDir(testutil.NewPKI(t)+"/n1", slog.New(slog.DiscardHandler))
 		if err != nil {
@@ -53,7 +55,12 @@ func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
 			DialContext: pipes.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		}}
 		defer client.CloseIdleConnections()
+		test(t, f, listener, client)
+	})
+}
 
+func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
+	testTLS(t, func(t *testing.T, f *fixture, listener *writeCounter, client *nethttp.Client) {
 		registered := 0
 		for step, instances := range []int{1, 2, 20, 200, 1000} {
 			for ; registered < instances; registered++ {
@@ -77,6 +84,19 @@ func TestTLSRecordsOfAResponseAreSentTogether(t *testing.T) {
 	})
 }
 
+func TestUnreadBatchCountsAsSlowClient(t *testing.T) {
+	testTLS(t, func(t *testing.T, f *fixture, listener *writeCounter, client *nethttp.Client) {
+		f.registerLarge("large", 30) // fits into one batch
+		response, err := client.Get("https://" + listener.Addr().String() + "/v1/services/large")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		time.Sleep(responseTimeout + time.Second)
+		f.wantRefusals("slow_client", 1)
+	})
+}
+
 func TestClientsThatDoNotReadHoldFewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		batches := semaphore.NewWeighted(1)
@@ -84,7 +104,11 @@ func TestClientsThatDoNotReadHoldFewBatches(t *testing.T) {
 			conn, client := net.Pipe()
 			t.Cleanup(func() { _ = client.Close() })
 			c := &batchingConn{Conn: conn, batches: batches}
-			go c.batch(func() { batched = c.pending != nil; _, _ = c.Write([]byte("unread")) })
+			go c.batch(func() error { //nolint:errcheck // ends when the client is closed
+				batched = c.pending != nil
+				_, err := c.Write([]byte("unread"))
+				return err
+			})
 			synctest.Wait()
 			return batched
 		}
