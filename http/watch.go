@@ -127,7 +127,7 @@ type stream struct {
 	counter prometheus.Counter
 
 	renewed time.Time                 // when the deadline was set
-	end     atomic.Pointer[time.Time] // the last deadline; nil until interrupt is called
+	end     atomic.Pointer[time.Time] // the final deadline; nil until interrupt is called
 }
 
 // interrupt ends the stream soon, even if its client does not read. It can be called concurrently.

@@ -160,7 +160,7 @@ func listenHTTP(ctx context.Context, network, address string) (net.Listener, err
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 64<<10) // The API also works without it.
 		})
 	}}
-	config.SetMultipathTCP(false) // Only then does every kernel pass the option on to the connections.
+	config.SetMultipathTCP(false) // With Multipath TCP, some kernels do not pass the option on to the connections.
 	return config.Listen(ctx, network, address)
 }
 

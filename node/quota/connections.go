@@ -176,13 +176,15 @@ type Conn struct {
 }
 
 // Context returns a context that ends when the connection is closed. The front end must use it for the requests of the connection.
-// The limit ignores closed connections, so their requests must end.
+// A closed connection no longer counts, so a request that continued would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// beginTurn lets all other goroutines that are ready run first. Go's scheduler is fair to goroutines, not to clients: if thousands of
-// connections have data, Raft waits behind all of them and misses its timeouts. Here the connections of an address wait outside the
-// scheduler's queue, and only one for each processor enters it at a time. On an idle node, beginTurn returns at once. The result is
-// false if the connection is closed first.
+// beginTurn takes one of the turns of the address, and lets all other goroutines that are ready run first. The caller must end the
+// turn. The result is false if the connection is closed first.
+//
+// Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
+// its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each processor enters it at
+// a time. On an idle node, beginTurn returns at once.
 func (c *Conn) beginTurn() bool {
 	select {
 	case c.address.turns <- struct{}{}:
