@@ -93,7 +93,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 		if err == nil && st.State == stateLeader {
 			return leaderView{route: route{leader: leader}, noWrites: st.NoWrites.Decode()}, true
 		}
-		w.failing = now
+		w.failing = time.Now() // The leader may have run for a while after the request was sent.
 		return view, false
 	}
 	if w.failing.IsZero() {

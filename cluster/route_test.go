@@ -134,6 +134,26 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	})
 }
 
+// The other node has heard from the leader after the check began. That does not show that the leader is still running.
+func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		follower, other := c.others(leader)[0], c.others(leader)[1]
+		watcher := routeWatcher{raft: follower.raft, directory: follower.directory, diagnosis: follower.routeWatcher.diagnosis}
+
+		w.disconnect(follower.config.Name, leader.config.Name)
+		time.AfterFunc(routeTimeout*3/4, func() { w.disconnect(other.config.Name, leader.config.Name) })
+		if _, ok := watcher.check(t.Context(), leader.RaftID()); ok {
+			t.Fatal("the first check has a result, want none")
+		}
+		if view, _ := watcher.check(t.Context(), leader.RaftID()); view.via != "" {
+			t.Errorf("the node says %q, want no way to the leader", view.fault)
+		}
+	})
+}
+
 func TestChooseRoute(t *testing.T) {
 	t.Parallel()
 	asked := time.Now()
