@@ -116,6 +116,10 @@ const (
 	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small ones.
 	smallRequest = 256 << 10
 
+	// An answer of up to smallAnswer bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
+	// gets no deadline, because setting one costs processor time in each linearizable read.
+	smallAnswer = 2 << 10
+
 	// requestTimeout is how long a caller may take to send its request.
 	requestTimeout = 10 * time.Second
 
@@ -194,7 +198,8 @@ func (p *Port) startHandler() bool {
 // (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
 func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 	from := parseProcess(r.Header.Get(headerFrom))
-	receive, finish := p.limitCall(w, r, p.config.IsMember != nil && p.config.IsMember(from))
+	isMember := p.config.IsMember != nil && p.config.IsMember(from)
+	receive, finish := p.limitCall(w, r, isMember)
 	defer finish()
 	if isUntrusted(r.Context()) {
 		w.Header().Set("Connection", "close") // The caller opens a new connection, with its present certificate.
@@ -236,7 +241,9 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answer, err := handler(r.Context(), request)
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(streamStallTimeout))
+	if !isMember || len(answer) > smallAnswer {
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(streamStallTimeout))
+	}
 	switch {
 	case errors.Is(err, fault.ErrNotLeader):
 		writeError(w, http.StatusMisdirectedRequest, err)

@@ -29,12 +29,13 @@ const (
 	// the usual headers.
 	freeHeader = 3 << 10
 
-	// fewConnections is how many connections of one address can run without taking turns; see [Conn.beginTurn].
-	fewConnections = 32
+	// The connections of an address take turns if it has more than this many; see [Conn.beginTurn]. A turn costs processor time, so
+	// cheap work needs one later.
+	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
+	someConnections = 256   // for later requests
+	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
-	// A change wakes all watches of a service at once. Small events need no turn, unless the address has manyConnections.
-	smallWrite      = 2 << 10
-	manyConnections = 2_048
+	smallWrite = 2 << 10
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
@@ -240,12 +241,12 @@ func (c *Conn) Admitted() {
 func (c *Conn) Read(b []byte) (int, error) {
 	c.endTurn()
 	n, err := c.Conn.Read(b)
-	if n > 0 && c.address.connections.Load() > fewConnections {
-		if c.used.Load() {
-			c.yield()
-		} else {
-			c.keepsTurn.Store(c.beginTurn())
-		}
+	switch open := c.address.connections.Load(); {
+	case n == 0:
+	case open > fewConnections && !c.used.Load():
+		c.keepsTurn.Store(c.beginTurn())
+	case open > someConnections:
+		c.yield()
 	}
 	if c.count(n) != nil {
 		_ = c.Close()

@@ -108,7 +108,7 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 
 func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cs := NewConnections(100, newPool(), slog.New(slog.DiscardHandler))
+		cs := NewConnections(1000, newPool(), slog.New(slog.DiscardHandler))
 		c, _ := connect(cs, "127.0.0.1")
 		waits := func(f func()) bool {
 			for range cap(c.address.turns) { // Other connections have all turns.
@@ -134,12 +134,18 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 		for range fewConnections {
 			connect(cs, "127.0.0.1")
 		}
-		if !waits(read) {
-			t.Error("one of many connections does not wait for a turn")
-		}
 		write := func(bytes int) func() { return func() { c.BeforeWrite(bytes) } }
 		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
 			t.Error("want that only a large write waits for a turn")
+		}
+		if waits(read) {
+			t.Error("a later request waits for a turn, although the address has few connections")
+		}
+		for range someConnections {
+			connect(cs, "127.0.0.1")
+		}
+		if !waits(read) {
+			t.Error("one of many connections does not wait for a turn")
 		}
 		if _ = c.Close(); waits(read) {
 			t.Error("a closed connection waits for a turn")
