@@ -25,8 +25,8 @@ var memorySizes = []struct {
 	{20_000, 10, 128, false},
 	{20_000, 1_000, 192, false},
 	{100_000, 1_000, 512, false},
-	{100_000, 5_000, 512, false},
-	{100_000, 5_000, 512, true},
+	{100_000, 5_000, 768, false},
+	{100_000, 5_000, 768, true},
 }
 
 // BenchmarkMemory measures how much memory a node needs if all instances are registered anew several times, as by deployments.
