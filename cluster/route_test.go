@@ -144,6 +144,7 @@ func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T)
 		watcher := routeWatcher{raft: follower.raft, directory: follower.directory, diagnosis: follower.routeWatcher.diagnosis}
 
 		w.disconnect(follower.config.Name, leader.config.Name)
+		time.Sleep(time.Millisecond) // The follower notices the closed connection, so its check waits for a new one.
 		time.AfterFunc(routeTimeout*3/4, func() { w.disconnect(other.config.Name, leader.config.Name) })
 		if _, ok := watcher.check(t.Context(), leader.RaftID()); ok {
 			t.Fatal("the first check has a result, want none")
