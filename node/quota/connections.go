@@ -30,11 +30,12 @@ const (
 	freeHeader = 3 << 10
 
 	// The connections of an address take turns if it has more than this many; see [Conn.beginTurn]. A turn costs processor time, so
-	// cheap work needs one later.
+	// cheaper work has a higher threshold.
 	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
 	someConnections = 256   // for later requests
 	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
+	// smallWrite is the size in bytes up to which a write is small.
 	smallWrite = 2 << 10
 )
 
