@@ -34,7 +34,7 @@ func FuzzCommands(f *testing.F) {
 }
 
 func seedScripts() [][]byte {
-	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 160)
+	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 256)
 	for n := range scripts {
 		scripts[n] = make([]byte, 64+n)
 		_, _ = random.Read(scripts[n])
@@ -72,6 +72,7 @@ type scriptRun struct {
 	text             string
 	leader, follower *Machine // the follower is replaced by a snapshot from time to time
 	index            uint64
+	restored         bool // a damaged backup may have been restored, in which an instance and its host disagree
 }
 
 // runScript returns the last state.
@@ -79,6 +80,7 @@ func runScript(t *testing.T, script []byte, text string) store.State {
 	r := &scriptRun{T: t, script: script[:min(len(script), 256)], text: text, leader: newMachine(), follower: newMachine()}
 	for len(r.script) > 0 {
 		r.step()
+		r.checkHosts()
 	}
 	r.installSnapshot()
 	if len(script)%64 == 0 { // A checkpoint is slow, because it syncs a file.
@@ -135,7 +137,41 @@ func (r *scriptRun) instance() registry.Instance {
 	if n>>5 != 1 {
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"A": "b"}}}
 	}
+	if kind := r.choose(6); kind < 2 {
+		i.Consul, i.Lease = &registry.Consul{Host: "x1", ID: i.ID}, nil
+		if kind == 0 {
+			i.Service, i.Consul.ID = registry.HostService, registry.HostRecordID
+		}
+		i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
+		i.Checks = []registry.Check{{
+			Name: "http", Type: registry.CheckTTL, TTL: pick(r, 0, registry.Duration(time.Second)), DeregisterAfter: registry.Duration(time.Second),
+			Status: pick(r, registry.Healthy, registry.Unhealthy), Consul: &registry.ConsulCheck{},
+		}}
+	}
 	return i.Normalize()
+}
+
+// checkHosts checks that each instance of Consul's API agrees with the record of its host, and that the lookups find it.
+func (r *scriptRun) checkHosts() {
+	state, onHosts, hosts := r.leader.Catalog().State(), 0, map[string]bool{"x1": true}
+	for s := range state.Services() {
+		for i := range s.Instances() {
+			if i.Consul == nil || i.Service == registry.HostService {
+				continue
+			}
+			onHosts++
+			hosts[i.Host()] = true
+			if want := (registry.Revision{}).SetHost(i, state.HostRecord(i.Host())); !r.restored && (want.HostFailure != i.HostFailure || want.Status != i.Status) {
+				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
+			}
+		}
+	}
+	for host := range hosts {
+		onHosts -= len(slices.Collect(state.OnHost(host)))
+	}
+	if onHosts != 0 {
+		r.Fatalf("the lookups by host lack %d instances", onHosts)
+	}
 }
 
 // operation returns an operation that fits the state, unless the script damages it.
@@ -148,6 +184,9 @@ func (r *scriptRun) operation() operation.Operation {
 		stored = &i
 	}
 	lease := operation.LeaseName{Service: i.Service, ID: i.ID, Index: stored.LeaseIndex}
+	if c := stored.Check("http"); c != nil && stored.Consul != nil {
+		lease.Check, lease.Index = c.Name, c.LeaseIndex
+	}
 	cause := operation.Cause{Evidence: "evidence", SeenBy: []string{"n1"}}
 	report := registry.Report{Status: pick(r, registry.Healthy, registry.Unhealthy, registry.Unknown), Output: "output"}
 	yes := pick(r, true, false)
@@ -166,7 +205,7 @@ func (r *scriptRun) operation() operation.Operation {
 		return damaged(r, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
 	case 4, 5:
 		switch {
-		case !stored.Expired:
+		case !stored.Expired && (lease.Check == "" || yes):
 			return damaged(r, operation.ExpireLease{LeaseName: lease, Cause: cause}, 3)
 		case yes:
 			return damaged(r, operation.ReviveLease{LeaseName: lease, Cause: cause}, 3)
@@ -261,6 +300,7 @@ func (r *scriptRun) propose(data []byte) any {
 // restore stages a backup with valid checksums and possibly invalid records, as another node can do without [Inspect].
 func (r *scriptRun) restore() {
 	r.installSnapshot() // The restore would hide an invalid state.
+	r.restored = true
 	var instances []*registry.Instance
 	for service := range r.leader.Catalog().State().Services() {
 		for i := range service.Instances() {

@@ -17,7 +17,9 @@ import (
 // CommandVersion is the newest version of commands that this program can apply. A change that older programs must not ignore
 // needs a new version, which [Operation.MinVersion] returns for the operations that contain it. The leader refuses these
 // until all nodes support the version. So a cluster can be upgraded node by node.
-const CommandVersion = 1
+//
+// Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API.
+const CommandVersion = 2
 
 // Operation is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
 // the tokens.

@@ -181,8 +181,10 @@ func (s *restoreStep) fields(c *codec.Coder) {
 	codec.Enum(c, 6, "tokens", &s.tokens, numTokenChoices)
 }
 
-func (restoreStep) Keys() []string  { return nil }
-func (restoreStep) MinVersion() int { return 1 }
+func (restoreStep) Keys() []string { return nil }
+
+// MinVersion returns the newest version, because a snapshot may contain all that this program can store.
+func (restoreStep) MinVersion() int { return CommandVersion }
 
 // Idempotent returns false: a repeated step has no effect, but it fails if another restore has begun. [Restore] repeats steps
 // itself, so that it knows when the outcome is unknown.
@@ -316,7 +318,11 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 			i.LeaseIndex = e.index
 		}
 		for n := range i.Checks {
-			i.Checks[n].Preserved = false // The health checks decide it again.
+			c := &i.Checks[n]
+			c.Preserved = false // The health checks decide it again.
+			if c.LeaseIndex != 0 {
+				c.LeaseIndex = e.index
+			}
 		}
 		txn.Restore(i)
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
@@ -34,14 +35,27 @@ type Write struct {
 func (w Write) Command() []byte { return command(kindWrite, w.encode()) }
 
 // MinVersion returns the lowest command version that a node must support to apply the write.
-func (w Write) MinVersion() int { return 1 }
+// Other operations on what version 2 has added need no version of their own: a registration comes first.
+func (w Write) MinVersion() int {
+	isNew := func(c registry.Check) bool { return !c.IsProbe() || c.DeregisterAfter != 0 }
+	for _, op := range w.Operations {
+		if r, ok := op.(operation.Register); ok && (r.Instance.Consul != nil || slices.ContainsFunc(r.Instance.Checks, isNew)) {
+			return 2
+		}
+	}
+	return 1
+}
 
 // Keys names the instances that the write changes. Two writes with a common key need different log entries: they would have
-// the same index, and a client could not tell the two versions of an instance apart with If-Match.
+// the same index, and a client could not tell the two versions of an instance apart with If-Match. A write to the record of a host
+// has no keys, because it also changes the instances on the host.
 func (w Write) Keys() []string {
 	keys := make([]string, len(w.Operations))
 	for i, op := range w.Operations {
 		service, id := op.Target()
+		if service == registry.HostService {
+			return nil
+		}
 		keys[i] = service + "\x00" + id
 	}
 	return keys

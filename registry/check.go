@@ -10,10 +10,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
-// CheckType is how a health check asks an instance.
+// CheckType is how a health check gets its results.
 type CheckType string
 
 // The types of checks.
@@ -21,6 +20,7 @@ const (
 	CheckHTTP CheckType = "http" // sends a request and checks the response
 	CheckTCP  CheckType = "tcp"  // opens a connection
 	CheckGRPC CheckType = "grpc" // calls grpc.health.v1
+	CheckTTL  CheckType = "ttl"  // waits for the reports of a client
 )
 
 // The defaults of a check.
@@ -33,7 +33,9 @@ const (
 	defaultCheckMethod   = "GET"
 )
 
-// Check is a health check that the registry runs against the address of an instance, with its latest result.
+// Check is a health check with its latest result. The registry runs it against the address of an instance, unless it is a TTL
+// check. A client reports the status of a TTL check, and the check becomes unhealthy if no report arrives for the TTL. Only a
+// Muster server measures TTL and DeregisterAfter.
 //
 // The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and a Fall of 3. An HTTP check
 // sends GET /health by default.
@@ -45,6 +47,12 @@ type Check struct {
 	Timeout  Duration  `json:"timeout,omitempty" bexpr:"timeout"`
 	Rise     int       `json:"rise,omitempty" bexpr:"rise"` // successes in a row that make the check healthy
 	Fall     int       `json:"fall,omitempty" bexpr:"fall"` // failures in a row that make the check unhealthy
+
+	// DeregisterAfter deregisters the instance when the check has been unhealthy for this long. 0 means never.
+	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
+
+	// For ttl, which has none of Port, Interval, Timeout, Rise and Fall.
+	TTL Duration `json:"ttl,omitempty" bexpr:"ttl"`
 
 	// For http.
 	Path         string            `json:"path,omitempty" bexpr:"path"`
@@ -70,6 +78,31 @@ type Check struct {
 
 	// ChangedAt is when Status or Preserved last changed, or when the check began.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
+
+	// LeaseIndex identifies the current run of TTL or DeregisterAfter: the index at which it began. It is 0 without both.
+	LeaseIndex uint64 `json:"-" bexpr:"-"`
+
+	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
+}
+
+// IsProbe reports whether the registry runs the check.
+func (c Check) IsProbe() bool { return c.Type != CheckTTL }
+
+// isStatic reports whether only a client changes the status of the check. Consul's catalog has such checks.
+func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
+
+// AwaitsReport reports whether the TTL of the check is running.
+func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
+
+// AwaitsDeregistration reports whether the time of DeregisterAfter is running.
+func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
+
+// PartlyReachable begins the output of a check that only some nodes of a cluster get an answer to.
+const PartlyReachable = "partly reachable: "
+
+// Warns reports whether the check has a warning about the instance. Other warnings are about the network.
+func (c *Check) Warns() bool {
+	return c.Status == Warning && !c.Preserved && (!c.IsProbe() || !strings.HasPrefix(c.Output, PartlyReachable))
 }
 
 // SameDefinition reports whether two checks are equal except for their results.
@@ -81,34 +114,50 @@ func (c Check) SameDefinition(other Check) bool {
 
 // checkResult holds the fields of a [Check] that the registry sets.
 type checkResult struct {
-	status    Status
-	output    string
-	preserved bool
-	changedAt Time // 0 for a new status, until [Instance.updateTimes]
+	status     Status
+	output     string
+	preserved  bool
+	changedAt  Time // 0 for a new status, until [Instance.updateTimes]
+	leaseIndex uint64
 }
 
 func (c *Check) result() checkResult {
-	return checkResult{c.Status, c.Output, c.Preserved, c.ChangedAt}
+	return checkResult{c.Status, c.Output, c.Preserved, c.ChangedAt, c.LeaseIndex}
 }
 
 func (c *Check) setResult(r checkResult) {
-	c.Status, c.Output, c.Preserved, c.ChangedAt = r.status, r.output, r.preserved, r.changedAt
+	c.Status, c.Output, c.Preserved, c.ChangedAt, c.LeaseIndex = r.status, r.output, r.preserved, r.changedAt, r.leaseIndex
 }
 
 func (c *Check) normalize() {
-	c.setResult(checkResult{})
+	var first Report
+	if c.Consul != nil {
+		first = Report{cmp.Or(c.Status, Unknown), c.Output}.Normalize()
+	}
+	c.setResult(checkResult{status: first.Status, output: first.Output})
 	c.Name = cmp.Or(c.Name, string(c.Type))
+	if len(c.Headers) == 0 {
+		c.Headers = nil
+	}
+	if !c.IsProbe() {
+		return
+	}
 	c.Interval = cmp.Or(c.Interval, Duration(defaultCheckInterval))
 	c.Timeout = cmp.Or(c.Timeout, min(Duration(defaultCheckTimeout), c.Interval))
 	c.Rise = cmp.Or(c.Rise, defaultCheckRise)
 	c.Fall = cmp.Or(c.Fall, defaultCheckFall)
-	if len(c.Headers) == 0 {
-		c.Headers = nil
-	}
 	if c.Type == CheckHTTP {
 		c.Path = cmp.Or(c.Path, defaultCheckPath)
 		c.Method = strings.ToUpper(cmp.Or(c.Method, defaultCheckMethod))
 	}
+}
+
+// Check returns the check with a name, or nil. Do not change it.
+func (i *Instance) Check(name string) *Check {
+	if n := i.checkIndex(name); n >= 0 {
+		return &i.Checks[n]
+	}
+	return nil
 }
 
 // checkIndex returns the position of the check with a name, or -1.
@@ -118,9 +167,27 @@ func (i *Instance) checkIndex(name string) int {
 
 // validate checks the definition. The prefix precedes the field names in errors.
 func (c *Check) validate(prefix string) error {
+	nameBytes := maxCheckNameBytes
+	if c.Consul != nil {
+		nameBytes = MaxCheckNameBytes
+	}
 	return cmp.Or(
 		c.validateType(prefix),
-		validateText(prefix+"name", c.Name, 1, maxCheckNameBytes),
+		validateText(prefix+"name", c.Name, 1, nameBytes),
+		validateDeregisterAfter(prefix+"deregister_after", c.DeregisterAfter),
+		c.Consul.validate(prefix, c),
+	)
+}
+
+func (c *Check) validateTTL(field string) error {
+	if c.Consul != nil && (c.TTL == 0 || c.TTL >= Duration(minLeaseTTL)) {
+		return validateRange(field, c.TTL, 0, Duration(maxConsulTTL))
+	}
+	return validateRange(field, c.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL))
+}
+
+func (c *Check) validateProbe(prefix string) error {
+	return cmp.Or(
 		validateRange(prefix+"port", c.Port, 0, 65_535),
 		validateRange(prefix+"interval", c.Interval, Duration(minCheckInterval), Duration(maxCheckInterval)),
 		c.validateTimeout(prefix+"timeout"),
@@ -154,6 +221,7 @@ func (c *Check) validateType(prefix string) error {
 		unused("expect_body", c.ExpectBody != ""),
 	)
 	grpc := unused("grpc_service", c.GRPCService != "")
+	times := cmp.Or(c.validateProbe(prefix), unused("ttl", c.TTL != 0))
 	switch c.Type {
 	case CheckHTTP:
 		http = c.validateHTTP(prefix)
@@ -161,13 +229,17 @@ func (c *Check) validateType(prefix string) error {
 		grpc = validateText(prefix+"grpc_service", c.GRPCService, 0, maxGRPCServiceBytes)
 	case CheckTCP:
 		grpc = cmp.Or(grpc, unused("tls", c.TLS))
+	case CheckTTL:
+		grpc = cmp.Or(grpc, unused("tls", c.TLS))
+		times = cmp.Or(c.validateTTL(prefix+"ttl"), unused("port", c.Port != 0), unused("interval", c.Interval != 0),
+			unused("timeout", c.Timeout != 0), unused("rise", c.Rise != 0), unused("fall", c.Fall != 0))
 	default:
-		return invalid(prefix+"type", "must be %q, %q or %q, not %q", CheckHTTP, CheckTCP, CheckGRPC, c.Type)
+		return invalid(prefix+"type", "must be %q, %q, %q or %q, not %q", CheckHTTP, CheckTCP, CheckGRPC, CheckTTL, c.Type)
 	}
 	if c.TLSSkipVerify && !c.TLS {
 		return cmp.Or(http, grpc, invalid(prefix+"tls_skip_verify", "has no effect without tls"))
 	}
-	return cmp.Or(http, grpc)
+	return cmp.Or(http, grpc, times)
 }
 
 func (c *Check) validateHTTP(prefix string) error {
@@ -183,13 +255,7 @@ func (c *Check) validateHTTP(prefix string) error {
 	if c.ExpectStatus != 0 && (c.ExpectStatus < 100 || c.ExpectStatus > 599) {
 		return invalid(prefix+"expect_status", "must be 100 to 599, not %d", c.ExpectStatus)
 	}
-	if len(c.ExpectBody) > maxExpectBodyBytes {
-		return tooLong(prefix+"expect_body", len(c.ExpectBody), maxExpectBodyBytes)
-	}
-	if !utf8.ValidString(c.ExpectBody) {
-		return invalid(prefix+"expect_body", "is not valid UTF-8")
-	}
-	return validateHeaders(prefix+"headers", c.Headers)
+	return cmp.Or(validateLength(prefix+"expect_body", c.ExpectBody, maxExpectBodyBytes), validateHeaders(prefix+"headers", c.Headers))
 }
 
 func validateHeaders(field string, headers map[string]string) error {

@@ -37,11 +37,14 @@ type Instance struct {
 	// sets it by itself.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the worst status of Reported, the lease and the checks: unhealthy, then unknown, then healthy.
+	// Status is the worst status of Reported, the lease, the checks and the host: unhealthy, then unknown, then healthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
+
+	// HostFailure says which check of its host makes the instance unhealthy. Only hosts of Consul's API have checks.
+	HostFailure string `json:"host_failure,omitempty" bexpr:"host_failure"`
 
 	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was created.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
@@ -55,6 +58,8 @@ type Instance struct {
 
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.
 	Superseded []string `json:"-" bexpr:"-"`
+
+	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
 }
 
 // Clone returns a deep copy.
@@ -67,9 +72,15 @@ func (i *Instance) Clone() *Instance {
 		lease := *i.Lease
 		c.Lease = &lease
 	}
+	if i.Consul != nil {
+		c.Consul = new(*i.Consul)
+	}
 	c.Checks = slices.Clone(i.Checks)
 	for n := range c.Checks {
-		c.Checks[n].Headers = maps.Clone(c.Checks[n].Headers)
+		check := &c.Checks[n]
+		if check.Headers = maps.Clone(check.Headers); check.Consul != nil {
+			check.Consul = new(*check.Consul)
+		}
 	}
 	return &c
 }
@@ -81,7 +92,7 @@ func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
 	n.CreateIndex, n.ModifyIndex, n.Incarnation, n.LeaseIndex = 0, 0, 0, 0
-	n.StatusSince, n.Superseded = 0, nil
+	n.StatusSince, n.Superseded, n.HostFailure = 0, nil, ""
 	if n.Lease != nil {
 		n.Lease.ExpiredAt = 0
 	}
@@ -91,7 +102,9 @@ func (i *Instance) Normalize() Instance {
 		n.ID = n.Address + ":" + strconv.Itoa(n.Port)
 	}
 	n.Weight = cmp.Or(n.Weight, DefaultWeight)
-	n.Tags = withoutDuplicates(n.Tags)
+	if n.Consul == nil {
+		n.Tags = withoutDuplicates(n.Tags)
+	}
 	if len(n.Tags) == 0 {
 		n.Tags = nil
 	}
@@ -146,7 +159,8 @@ func (i *Instance) sameDocument(other *Instance) bool {
 		maps.Equal(i.Metadata, other.Metadata) &&
 		(i.Lease == nil) == (other.Lease == nil) &&
 		(i.Lease == nil || i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter) &&
-		sameSet(i.Checks, other.Checks, Check.SameDefinition)
+		sameSet(i.Checks, other.Checks, Check.SameDefinition) &&
+		i.sameConsulDocument(other)
 }
 
 // Lease requires a client to send heartbeats for its instance. If none arrives for the TTL, the lease expires and the
@@ -165,10 +179,15 @@ func (l *Lease) validate() error {
 	if l == nil {
 		return nil
 	}
-	err := validateRange("lease.ttl", l.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL))
-	if err != nil || l.DeregisterAfter == 0 {
-		return err
+	return cmp.Or(
+		validateRange("lease.ttl", l.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL)),
+		validateDeregisterAfter("lease.deregister_after", l.DeregisterAfter),
+	)
+}
+
+func validateDeregisterAfter(field string, d Duration) error {
+	if d == 0 {
+		return nil
 	}
-	lowest, highest := Duration(minDeregisterAfter), Duration(maxDeregisterAfter)
-	return validateRange("lease.deregister_after", l.DeregisterAfter, lowest, highest)
+	return validateRange(field, d, Duration(minDeregisterAfter), Duration(maxDeregisterAfter))
 }

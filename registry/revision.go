@@ -19,19 +19,20 @@ type Revision struct {
 // Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new. The error is
 // [ErrSuperseded].
 //
-// Every registration starts a new lease. If the old lease has expired, the report and the results of checks are dropped.
+// Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has expired, the report
+// and the results of checks are dropped.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
 	}
 	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
-		return r.SetExpired(old, false), nil
+		return r.restartTTLs(r.SetExpired(old, false)), nil
 	}
 
 	i.Checks = slices.Clone(i.Checks) // The only part that is changed below.
 	i.CreateIndex, i.Incarnation = r.Index, r.Index
 	i.Reported, i.Maintenance = Report{}, Maintenance{}
-	i.Expired, i.LeaseIndex = false, 0
+	i.Expired, i.LeaseIndex, i.HostFailure = false, 0, ""
 	if i.Lease != nil {
 		i.LeaseIndex = r.Index
 	}
@@ -44,20 +45,53 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	}
 	for n := range i.Checks {
 		c := &i.Checks[n]
-		c.setResult(checkResult{status: Unknown})
-		if !sameEndpoint {
-			continue
+		var before *Check
+		if old != nil {
+			before = old.Check(c.Name)
 		}
-		if before := old.checkIndex(c.Name); before >= 0 && old.Checks[before].SameDefinition(*c) {
-			c.setResult(old.Checks[before].result())
+		switch {
+		case before != nil && c.Consul != nil && before.Type == c.Type && !c.isStatic(),
+			before != nil && c.Consul == nil && sameEndpoint && before.SameDefinition(*c):
+			c.setResult(before.result())
+		case c.Consul == nil:
+			c.setResult(checkResult{status: Unknown})
+		default:
+			c.setResult(checkResult{status: c.Status, output: c.Output})
+		}
+		// A check that stays unhealthy keeps its wait for the deregistration.
+		if before == nil || !before.AwaitsDeregistration() || !c.AwaitsDeregistration() {
+			c.LeaseIndex = r.leaseIndexOf(c)
 		}
 	}
 	r.markModified(old, &i)
 	return &i, nil
 }
 
-// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved]. The error is
-// [ErrCheckNotFound].
+// leaseIndexOf returns the [Check.LeaseIndex] of a check whose time begins now.
+func (r Revision) leaseIndexOf(c *Check) uint64 {
+	if c.TTL == 0 && c.DeregisterAfter == 0 {
+		return 0
+	}
+	return r.Index
+}
+
+// restartTTLs restarts the running TTLs of checks. Watchers do not see that.
+func (r Revision) restartTTLs(old *Instance) *Instance {
+	if !slices.ContainsFunc(old.Checks, func(c Check) bool { return c.AwaitsReport() }) {
+		return old
+	}
+	next := *old
+	next.Checks = slices.Clone(old.Checks)
+	for n := range next.Checks {
+		if c := &next.Checks[n]; c.AwaitsReport() {
+			c.LeaseIndex = r.Index
+		}
+	}
+	return &next
+}
+
+// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved], and restarts the
+// TTL. The error is [ErrCheckNotFound].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
 	if check != "" {
 		return r.setCheckResult(old, check, checkResult{status: report.Status, output: report.Output, preserved: preserved})
@@ -82,6 +116,9 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	visible := before.status != result.status || before.preserved != result.preserved
 	if !visible {
 		result.changedAt = before.changedAt
+	}
+	if result.leaseIndex = before.leaseIndex; before.status != result.status || old.Checks[n].AwaitsReport() {
+		result.leaseIndex = r.leaseIndexOf(&old.Checks[n])
 	}
 	if before == result {
 		return old, nil

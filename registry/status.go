@@ -22,7 +22,7 @@ const (
 // updateStatus sets Status to the worst of what is known about the instance. A check without a result is unknown.
 func (i *Instance) updateStatus() {
 	i.Status = cmp.Or(i.Reported.Status, Healthy)
-	if i.Expired {
+	if i.Expired || i.HostFailure != "" {
 		i.Status = Unhealthy
 	}
 	for n := range i.Checks {
@@ -58,6 +58,8 @@ func (i *Instance) problem() string {
 		return withOutput("in maintenance", i.Maintenance.Reason)
 	case i.Expired:
 		return "its lease has expired"
+	case i.HostFailure != "":
+		return i.HostFailure
 	case i.Reported.Status == Unhealthy:
 		return withOutput("reported unhealthy", i.Reported.Output)
 	}
@@ -88,15 +90,10 @@ func (r Report) Validate(check string) error {
 	if check != "" {
 		statuses = append(statuses, Warning)
 	}
-	switch output := r.Output; {
-	case !slices.Contains(statuses, r.Status):
+	if !slices.Contains(statuses, r.Status) {
 		return invalid("status", "must be one of %q, not %q", statuses, r.Status)
-	case len(output) > MaxOutputBytes:
-		return tooLong("output", len(output), MaxOutputBytes)
-	case !utf8.ValidString(output):
-		return invalid("output", "is not valid UTF-8")
 	}
-	return nil
+	return validateLength("output", r.Output, MaxOutputBytes)
 }
 
 // truncate shortens a text without cutting a character into pieces.

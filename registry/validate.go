@@ -14,11 +14,12 @@ import (
 
 // Limits of names, texts and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
 const (
-	MaxNameBytes    = 128   // of a service, and of an instance ID
-	MaxOutputBytes  = 4_096 // of a report; [Report.Normalize] removes the rest
-	MaxReasonBytes  = 1_024 // of a maintenance
-	MaxChecks       = 16    // health checks of an instance
-	MaxCheckTimeout = 30 * time.Second
+	MaxNameBytes      = 128   // of a service, and of an instance ID
+	MaxOutputBytes    = 4_096 // of a report; [Report.Normalize] removes the rest
+	MaxReasonBytes    = 1_024 // of a maintenance
+	MaxChecks         = 16    // health checks of an instance
+	MaxCheckNameBytes = 512   // in Consul's API; other clients may send 128
+	MaxCheckTimeout   = 30 * time.Second
 )
 
 // The limits for what clients may send. They apply to requests and not to the log: a stricter limit in a later version
@@ -58,10 +59,15 @@ const (
 // Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
 // [InvalidError] for the first invalid field.
 func (i *Instance) Validate() error {
+	minPort := 1
+	if i.Consul != nil {
+		minPort = 0
+	}
 	return cmp.Or(
 		validateName("service", i.Service),
+		i.validateConsul(),
 		validateAddress("address", i.Address),
-		validateRange("port", i.Port, 1, 65_535),
+		validateRange("port", i.Port, minPort, 65_535),
 		validateName("id", i.ID), // After address and port, which its default consists of.
 		validateText("zone", i.Zone, 0, maxZoneBytes),
 		validateRange("weight", i.Weight, 1, maxWeight),
@@ -74,11 +80,15 @@ func (i *Instance) Validate() error {
 }
 
 func (i *Instance) validateTags() error {
-	if err := validateCount("tags", len(i.Tags), maxTags); err != nil {
+	count, minBytes, maxBytes := maxTags, 1, maxTagBytes
+	if i.Consul != nil {
+		count, minBytes, maxBytes = maxConsulTags, 0, maxConsulTagBytes
+	}
+	if err := validateCount("tags", len(i.Tags), count); err != nil {
 		return err
 	}
 	for n, tag := range i.Tags {
-		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, 1, maxTagBytes); err != nil {
+		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, minBytes, maxBytes); err != nil {
 			return err
 		}
 	}
@@ -211,6 +221,17 @@ func validateText(field, s string, minBytes, maxBytes int) error {
 		if !unicode.IsGraphic(r) {
 			return invalid(field, "contains the unprintable character %U at byte %d", r, at)
 		}
+	}
+	return nil
+}
+
+// validateLength checks a text that is only shown as JSON, so it may have line breaks.
+func validateLength(field, s string, maxBytes int) error {
+	switch {
+	case len(s) > maxBytes:
+		return tooLong(field, len(s), maxBytes)
+	case !utf8.ValidString(s):
+		return invalid(field, "is not valid UTF-8")
 	}
 	return nil
 }

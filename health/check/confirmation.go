@@ -57,14 +57,16 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	}
 	c.setUnreachable(r.Instance.Address, 2*time.Duration(r.Check.Interval+r.Check.Timeout)+confirmDelay)
 	result.Status, result.TimedOut = registry.Warning, false
-	result.Output = fmt.Sprintf("partly reachable: %s can reach the instance, %s can't (%s)",
+	result.Output = fmt.Sprintf(registry.PartlyReachable+"%s can reach the instance, %s can't (%s)",
 		strings.Join(reached, ", "), strings.Join(missed, ", "), r.Result.Output)
 	result.SeenBy = slices.Concat(reached, missed)
 	return true
 }
 
 func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answers []confirmation) {
-	request, err := json.Marshal(probe.Target{Address: r.Instance.Address, Port: r.Instance.Port, Check: r.Check})
+	target := probe.Target{Address: r.Instance.addressOf(&r.Check), Port: cmp.Or(r.Instance.Port, r.Check.Port), Check: r.Check}
+	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
+	request, err := json.Marshal(target)
 	if err != nil {
 		return nil
 	}

@@ -71,6 +71,14 @@ type Instance struct {
 	Checks      []registry.Check
 }
 
+// addressOf returns the address that a check connects to.
+func (i *Instance) addressOf(c *registry.Check) string {
+	if c.Consul != nil {
+		return cmp.Or(c.Consul.Address, i.Address)
+	}
+	return i.Address
+}
+
 // Run is the result of one run of a check.
 type Run struct {
 	Instance Instance
@@ -233,7 +241,7 @@ func (s *Scheduler) Stats() Stats {
 
 func (s *Scheduler) update(i *registry.Instance) {
 	k := instanceKey{i.Service, i.ID}
-	if len(i.Checks) == 0 && s.config.Default == nil {
+	if s.config.Default == nil && !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
 		s.remove(k)
 		return
 	}
@@ -280,8 +288,11 @@ func (s *Scheduler) updateTasks(of *scheduledInstance) {
 	before := of.tasks
 	of.tasks = nil
 	for _, c := range checks {
+		if !c.IsProbe() {
+			continue
+		}
 		n := slices.IndexFunc(before, func(t *task) bool {
-			return t.target.Address == i.Address && t.target.Port == i.Port && t.target.Check.SameDefinition(c)
+			return t.target.Address == i.addressOf(&c) && t.target.Port == i.Port && t.target.Check.SameDefinition(c)
 		})
 		if n >= 0 {
 			of.tasks = append(of.tasks, before[n])
@@ -303,7 +314,7 @@ func newTask(of *scheduledInstance, c registry.Check) *task {
 	steps := max(uint64(time.Duration(c.Interval)/timerGranularity), 1)
 	return &task{
 		of:     of,
-		target: probe.Target{Address: i.Address, Port: i.Port, Check: c},
+		target: probe.Target{Address: i.addressOf(&c), Port: i.Port, Check: c},
 		offset: time.Duration(hash%steps) * timerGranularity,
 		runs:   hash >> 32 % runsPerConnection, // Instances that registered together do not reconnect together.
 	}

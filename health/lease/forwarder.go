@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/pause"
 )
 
@@ -23,6 +25,9 @@ const (
 	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as many,
 	// which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
 	batchSize = 4096
+
+	// A heartbeat counts once more for each checkBytesPerHeartbeat in the name of its check. JSON can make a name six times as long.
+	checkBytesPerHeartbeat = 64
 
 	// maxRequests limits the requests to the leader at the same time. While it does not answer, heartbeats wait on this node.
 	maxRequests = 8
@@ -80,7 +85,7 @@ type Forwarder struct {
 
 // forwarded is a heartbeat with the leader's answer.
 type forwarded struct {
-	api.Heartbeat
+	requested
 	result result
 }
 
@@ -106,28 +111,48 @@ func (f *Forwarder) Requests() uint64 { return f.requests.Load() }
 // longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The caller limits how
 // many heartbeats wait.
 func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
-	f.received.Add(uint64(len(heartbeats)))
+	all := make([]forwarded, len(heartbeats))
+	for n, h := range heartbeats {
+		all[n].Heartbeat = h
+	}
+	if err := f.send(ctx, all); err != nil {
+		return api.HeartbeatResponse{}, err
+	}
+	return renewal(all), nil
+}
+
+// SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this status and
+// output, and its TTL was restarted. Otherwise the caller must write the report to the log.
+func (f *Forwarder) SendReport(ctx context.Context, r operation.ReportHealth) (unchanged bool, err error) {
+	digest := codec.ReportDigest(r.Report.Status, r.Report.Output)
+	heartbeat := api.Heartbeat{Service: r.Service, ID: r.ID, RegistrationID: r.RegistrationID, Digest: digest}
+	all := []forwarded{{requested: requested{heartbeat, r.Check}}}
+	err = f.send(ctx, all)
+	return err == nil && all[0].result == renewed, err
+}
+
+// send sets the results of heartbeats. Do not read them after an error.
+func (f *Forwarder) send(ctx context.Context, all []forwarded) error {
+	f.received.Add(uint64(len(all)))
 	ctx, cancel := context.WithTimeoutCause(ctx, forwardTimeout, errTimeout)
 	defer cancel()
 
-	all := make([]forwarded, len(heartbeats))
-	open := make([]*forwarded, len(heartbeats))
-	for n, h := range heartbeats {
-		all[n].Heartbeat = h
+	open := make([]*forwarded, len(all))
+	for n := range all {
 		open[n] = &all[n]
 	}
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		for some := range slices.Chunk(open, batchSize) {
 			if err := f.submit(ctx, some); err != nil {
-				return api.HeartbeatResponse{}, err
+				return err
 			}
 		}
 		open = slices.DeleteFunc(open, func(h *forwarded) bool { return h.result != undecided })
 		if len(open) == 0 {
-			return renewal(all), nil
+			return nil
 		}
 		if !pause.For(ctx, delay) {
-			return api.HeartbeatResponse{}, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 	}
 }
@@ -187,7 +212,7 @@ func (f *Forwarder) nextBatch(ctx context.Context) (batch []*submission) {
 				delay = time.After(batchDelay)
 			}
 			batch = append(batch, s)
-			size += len(s.heartbeats)
+			size += len(s.heartbeats) + len(s.heartbeats[0].Check)/checkBytesPerHeartbeat
 		case <-delay:
 			return batch
 		case <-ctx.Done():
@@ -205,7 +230,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	for _, s := range batch {
 		for _, h := range s.heartbeats {
 			all = append(all, h)
-			r.Heartbeats = append(r.Heartbeats, h.Heartbeat)
+			r.Heartbeats = append(r.Heartbeats, h.requested)
 		}
 	}
 	request, err := json.Marshal(r)

@@ -40,6 +40,7 @@ type Heartbeat struct {
 	Service, ID    string
 	RegistrationID string // of the sending process; may be empty
 	Digest         string // of the document that the process has registered; may be empty
+	Check          string // the name of a TTL check, or empty; with a check, Digest is that of its result
 
 	Outcome  Outcome
 	UpToDate bool                // the lease was renewed, and Digest is empty or that of its instance
@@ -66,9 +67,9 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 	now := l.now()
 	for n := range heartbeats {
 		h := &heartbeats[n]
-		lease := l.leases[key{h.Service, h.ID}]
+		lease := l.leases[key{h.Service, h.ID, h.Check}]
 		switch {
-		case lease == nil:
+		case lease == nil, h.Check != "" && lease.instance.expired: // Only a report in the log revives a check.
 			h.Outcome = NotFound
 		case (&registry.Instance{RegistrationID: lease.instance.registrationID}).Supersedes(h.RegistrationID):
 			h.Outcome = Superseded
@@ -87,9 +88,15 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 
 // renewRequest is the request of [CallRenew]. The answer is one byte for each heartbeat, its [result].
 type renewRequest struct {
-	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
-	Node       string          `json:"node"` // its name
-	Heartbeats []api.Heartbeat `json:"heartbeats"`
+	Via        string      `json:"via"`  // Raft ID of the node that forwards the heartbeats
+	Node       string      `json:"node"` // its name
+	Heartbeats []requested `json:"heartbeats"`
+}
+
+// requested is a heartbeat in a [renewRequest].
+type requested struct {
+	api.Heartbeat
+	Check string `json:"check,omitempty"`
 }
 
 // result is the leader's answer to one heartbeat.
@@ -115,7 +122,7 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	}
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))
 	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID, Digest: h.Digest}
+		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID, Digest: h.Digest, Check: h.Check}
 	}
 	term := m.lessor.Renew(r.Via, heartbeats)
 	if term == 0 {
@@ -168,10 +175,26 @@ func resultOf(state *catalog.State, h Heartbeat) result {
 		return missing
 	case i.Supersedes(h.RegistrationID):
 		return conflict
+	case h.Check != "" && outcome != Superseded:
+		return resultOfCheck(i.Check(h.Check), h)
 	case outcome == NotFound && i.Lease != nil, outcome == Superseded:
 		return undecided // The instance is being registered.
 	case h.Digest != "" && h.Digest != codec.Digest(i):
 		return differs
+	default:
+		return renewed
+	}
+}
+
+// resultOfCheck returns the result of a heartbeat that has not found a running TTL with its digest. The check may be nil.
+func resultOfCheck(c *registry.Check, h Heartbeat) result {
+	switch {
+	case c == nil:
+		return missing
+	case h.Digest != codec.ReportDigest(c.Status, c.Output):
+		return differs
+	case c.AwaitsReport():
+		return undecided // The check is being changed.
 	default:
 		return renewed
 	}

@@ -27,6 +27,8 @@ var (
 		"Preserved",
 		"StatusSince",
 		"ChangedAt",
+		"HostFailure",
+		"Consul",
 	}
 	inThePath = []string{"Service", "ID"}
 )
@@ -88,6 +90,8 @@ func fill(v reflect.Value, except []string) {
 		v.SetString("text")
 	case reflect.Bool:
 		v.SetBool(true)
+	case reflect.Uint64:
+		v.SetUint(7)
 	default:
 		v.SetInt(7)
 	}

@@ -24,6 +24,12 @@ func Digest(i *registry.Instance) string {
 	return hex.EncodeToString(sum[:DigestSize/2])
 }
 
+// ReportDigest identifies the status and the output of a check. It has the size of a [Digest].
+func ReportDigest(status registry.Status, output string) string {
+	sum := sha256.Sum256([]byte(string(status) + "\x00" + output))
+	return hex.EncodeToString(sum[:DigestSize/2])
+}
+
 func sorted[T any](list []T, compare func(a, b T) int) []T {
 	if slices.IsSortedFunc(list, compare) {
 		return list

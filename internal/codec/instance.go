@@ -37,6 +37,15 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	Number(c, 19, "status_since", &i.StatusSince)
 	Text(c, 20, "registration_id", &i.RegistrationID)
 	Texts(c, 21, "superseded", &i.Superseded)
+	Text(c, 22, "host_failure", &i.HostFailure)
+	optional(c, 23, "consul", &i.Consul, func(consul *registry.Consul) {
+		Text(c, 1, "host", &consul.Host)
+		Text(c, 2, "id", &consul.ID)
+		Bool(c, 3, "agent", &consul.Agent)
+		Text(c, 4, "address", &consul.Address)
+		Number(c, 5, "warning_weight", &consul.WarningWeight)
+		Text(c, 6, "details", &consul.Details)
+	})
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time of the expiry are not a part
@@ -81,7 +90,16 @@ func checkFields(c *Coder, check *registry.Check, withResults bool) {
 		Text(c, 17, "output", &check.Output)
 		Bool(c, 18, "preserved", &check.Preserved)
 		Number(c, 19, "changed_at", &check.ChangedAt)
+		Number(c, 20, "lease_index", &check.LeaseIndex)
 	}
+	Number(c, 21, "ttl", &check.TTL)
+	Number(c, 22, "deregister_after", &check.DeregisterAfter)
+	optional(c, 23, "consul", &check.Consul, func(consul *registry.ConsulCheck) {
+		Text(c, 1, "name", &consul.Name)
+		Text(c, 2, "notes", &consul.Notes)
+		Text(c, 3, "address", &consul.Address)
+		Text(c, 4, "details", &consul.Details)
+	})
 }
 
 func report(c *Coder, number protowire.Number, name string, r *registry.Report) {

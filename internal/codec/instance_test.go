@@ -346,7 +346,10 @@ func TestDigestCoversOnlyTheDocument(t *testing.T) {
 		"Checks[].Output",
 		"Checks[].Preserved",
 		"Checks[].ChangedAt",
+		"Checks[].LeaseIndex",
 		"Lease.ExpiredAt",
+		"HostFailure",
+		"Consul", // Only clients of the native API have digests.
 	}
 	for path, i := range oneFieldEach(t) {
 		base := &registry.Instance{}

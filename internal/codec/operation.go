@@ -102,6 +102,7 @@ func kind[T operation.Operation](c *Coder, number protowire.Number, op *operatio
 func leaseFields(c *Coder, l *operation.LeaseName, cause *operation.Cause) {
 	Text(c, 1, "service", &l.Service)
 	Text(c, 2, "id", &l.ID)
+	Text(c, 6, "check", &l.Check)
 	Number(c, 9, "index", &l.Index)
 	Cause(c, 10, "cause", cause)
 }

@@ -2,7 +2,6 @@ package operation
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/musterhq/muster/registry"
 )
@@ -55,7 +54,7 @@ func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
 
 // Validate checks the names, the report and the cause.
 func (u UpdateCheck) Validate() error {
-	if u.Check == "" || !validText(u.Check, registry.MaxNameBytes) {
+	if u.Check == "" || !validText(u.Check, registry.MaxCheckNameBytes) {
 		return invalid("check", "must be the name of a check, not %.200q", u.Check)
 	}
 	return cmp.Or(validateWithCause(u, u.Cause), u.Report.Validate(u.Check))
@@ -66,8 +65,26 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 	if old == nil || old.Incarnation != u.Incarnation {
 		return old, nil
 	}
-	if !slices.ContainsFunc(old.Checks, func(c registry.Check) bool { return c.Name == u.Check }) {
+	if old.Check(u.Check) == nil {
 		return old, nil
 	}
 	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
+}
+
+// FollowHost updates an instance after the record of its host has changed; see [registry.HostService]. The log does not carry it:
+// the catalog applies it together with the change of the record.
+type FollowHost struct {
+	Service, ID string
+	Record      *registry.Instance // nil if it was removed
+}
+
+// Target returns the instance on the host.
+func (f FollowHost) Target() (service, id string) { return f.Service, f.ID }
+
+// Validate always fails, because nobody may propose the operation.
+func (f FollowHost) Validate() error { return invalid("operation", "follows from a change of a host") }
+
+// Next implements [Operation].
+func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	return at.SetHost(old, f.Record), nil
 }

@@ -6,7 +6,11 @@ import "github.com/musterhq/muster/registry"
 // by now, so it may be applied late or twice. Heartbeats are not operations; see package health/lease.
 type LeaseName struct {
 	Service, ID string
-	Index       uint64 // [registry.Instance.LeaseIndex]
+	Index       uint64 // [registry.Instance.LeaseIndex], or [registry.Check.LeaseIndex]
+
+	// Check is the name of a check, or empty for the lease of the instance. The TTL of a check is a lease of its own. An unhealthy
+	// check that waits for the deregistration of its instance counts as an expired lease.
+	Check string `json:",omitempty"`
 }
 
 // Target returns the instance that has the lease.
@@ -17,10 +21,21 @@ func (l LeaseName) Lease() LeaseName { return l }
 
 // isLeaseOf reports whether an instance still has this lease.
 func (l LeaseName) isLeaseOf(i *registry.Instance) bool {
-	return i != nil && i.Lease != nil && i.LeaseIndex == l.Index
+	return i != nil && l.Check == "" && i.Lease != nil && i.LeaseIndex == l.Index
 }
 
-// ExpireLease makes an instance unhealthy because no heartbeat arrived in time.
+// checkOf returns the check of an instance that still has this lease, or nil.
+func (l LeaseName) checkOf(i *registry.Instance) *registry.Check {
+	if i == nil {
+		return nil
+	}
+	if c := i.Check(l.Check); c != nil && c.LeaseIndex == l.Index {
+		return c
+	}
+	return nil
+}
+
+// ExpireLease makes an instance or a TTL check unhealthy because no heartbeat arrived in time.
 type ExpireLease struct {
 	LeaseName
 	Cause Cause
@@ -31,6 +46,10 @@ func (e ExpireLease) Validate() error { return validateWithCause(e, e.Cause) }
 
 // Next implements [Operation].
 func (e ExpireLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if c := e.checkOf(old); c != nil && c.AwaitsReport() {
+		report := registry.Report{Status: registry.Unhealthy, Output: "TTL expired: " + e.Cause.Evidence}.Normalize()
+		return at.ReportHealth(old, c.Name, report, false)
+	}
 	if !e.isLeaseOf(old) || old.Expired {
 		return old, nil
 	}
@@ -54,7 +73,8 @@ func (r ReviveLease) Next(old *registry.Instance, at registry.Revision) (*regist
 	return at.SetExpired(old, false), nil
 }
 
-// DeregisterExpired deregisters an instance whose lease expired [registry.Lease.DeregisterAfter] ago.
+// DeregisterExpired deregisters an instance whose lease expired [registry.Lease.DeregisterAfter] ago, or whose check has been
+// unhealthy for [registry.Check.DeregisterAfter].
 type DeregisterExpired struct {
 	LeaseName
 	Cause Cause
@@ -65,8 +85,8 @@ func (d DeregisterExpired) Validate() error { return validateWithCause(d, d.Caus
 
 // Next implements [Operation].
 func (d DeregisterExpired) Next(old *registry.Instance, _ registry.Revision) (*registry.Instance, error) {
-	if !d.isLeaseOf(old) || !old.Expired {
-		return old, nil
+	if c := d.checkOf(old); c != nil && c.AwaitsDeregistration() || d.isLeaseOf(old) && old.Expired {
+		return nil, nil
 	}
-	return nil, nil
+	return old, nil
 }

@@ -81,7 +81,7 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 	setByRegistry := map[string]bool{
 		"status": true, "reported.status": true, "reported.output": true,
 		"maintenance.enabled": true, "maintenance.reason": true,
-		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "-": true, "-[0]": true,
+		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "host_failure": true, "-": true, "-[0]": true,
 		"checks[0].status": true, "checks[0].output": true, "checks[0].preserved": true, "checks[0].-": true, "lease.-": true,
 	}
 	fields := 0
@@ -115,6 +115,9 @@ func eachField(v reflect.Value, visit func(name string, change func(*registry.In
 		switch t.Kind() {
 		case reflect.Struct:
 			for field := range t.Fields() {
+				if field.Name == "Consul" {
+					continue // see TestConsulRegistrationIsAChangeOnlyIfItDiffers in package http
+				}
 				within := field.Tag.Get("bexpr")
 				if name != "" {
 					within = name + "." + within

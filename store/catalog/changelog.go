@@ -195,17 +195,21 @@ func (h *stateLog) serviceChanged(s *Service, services int) {
 }
 
 // limitTombstones removes the older half of the tombstones if there are too many.
-func (h *stateLog) limitTombstones() {
+func (s *State) limitTombstones() {
+	h := &s.log
 	if h.tombstones.Len() <= maxTombstones {
 		return
 	}
 	oldest := slices.SortedFunc(values(h.tombstones), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 	h.floor = max(h.floor, oldest[len(oldest)/2].index)
-	h.tombstones = clone(h.tombstones)
+	h.tombstones, s.lookups = clone(h.tombstones), clone(s.lookups)
 	for _, service := range oldest {
 		if service.index <= h.floor {
 			h.tombstones.Delete(service.name)
 			h.bytes -= service.changes.bytes()
+			if key, needed := spellingKey(service.name); needed {
+				s.lookups.Delete(key)
+			}
 		}
 	}
 }

@@ -73,7 +73,7 @@ func (t *Txn) updateRetained(c operation.Change) {
 	switch {
 	case c.Old == nil:
 		t.release(c.Op)
-	case c.New == nil && c.Old.Maintenance.Enabled:
+	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Consul == nil:
 		t.removeRetained(func(m *RetainedMaintenance) bool { return m.Until <= t.now })
 		m := &RetainedMaintenance{ // The texts may be parts of a whole registration.
 			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),

@@ -11,6 +11,7 @@ const (
 	instanceBytes = 256 // its place in the tree, the names of its fields in JSON, and its lease
 	checkBytes    = 512 // the state of its scheduler, and its output
 	serviceBytes  = 384
+	lookupBytes   = 32
 )
 
 // instanceSize returns the estimated memory of an instance. The record counts twice, because the answer to a discovery is kept too.
@@ -21,7 +22,11 @@ func instanceSize(i *registry.Instance, r record) int {
 	}
 	// These take two bytes in JSON. The count is rounded down, because the numbers in a record can look like them.
 	escapes := (strings.Count(string(r), `"`) + strings.Count(string(r), `\`)) / 16 * 16
-	return instanceBytes + checkBytes*len(i.Checks) + 2*len(r) + escapes
+	size := instanceBytes + checkBytes*len(i.Checks) + 2*len(r) + escapes
+	for _, key := range lookupKeys(i) {
+		size += lookupBytes + len(key)
+	}
+	return size
 }
 
 // resize changes the size of a service and of the state.

@@ -20,6 +20,8 @@ type State struct {
 	size      int             // of the instances; see [State.Size]
 	largest   int             // see [State.LargestService]
 	services  *tree[*Service] // by name; none is empty
+	changed   uint64          // see [State.ChangeIndex]
+	lookups   lookups
 	log       stateLog
 	retained  []*RetainedMaintenance
 	hashes    tableHashes
@@ -27,11 +29,14 @@ type State struct {
 
 // NewState returns an empty State at index 0.
 func NewState() *State {
-	return &State{services: newTree[*Service](), log: stateLog{tombstones: newTree[*Service]()}}
+	return &State{services: newTree[*Service](), lookups: newTree[struct{}](), log: stateLog{tombstones: newTree[*Service]()}}
 }
 
 // Index returns the index of the last log entry that was applied, even if the entry changed nothing.
 func (s *State) Index() uint64 { return s.index }
+
+// ChangeIndex returns an index after which no service has changed. It is that of the last change, unless the state was loaded since.
+func (s *State) ChangeIndex() uint64 { return max(s.changed, s.log.floor) }
 
 // Len returns the number of instances of all services.
 func (s *State) Len() int { return s.instances }

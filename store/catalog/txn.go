@@ -25,6 +25,7 @@ type Txn struct {
 
 	retention    time.Duration
 	ownsRetained bool // next.retained is a copy
+	ownsLookups  bool // next.lookups is a copy
 }
 
 // Txn returns a transaction on the state, which itself does not change.
@@ -39,14 +40,14 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 	if err := ValidateTargets(ops); err != nil {
 		return nil, err
 	}
-	changes := make([]operation.Change, len(ops))
+	changes, at := make([]operation.Change, len(ops)), registry.Revision{Index: index, Time: t.now}
 	for n, op := range ops {
 		if t.endsRetained(op) {
 			continue
 		}
 		service, id := op.Target()
 		old := t.Instance(service, id)
-		next, err := op.Next(old, registry.Revision{Index: index, Time: t.now})
+		next, err := op.Next(old, at)
 		if err != nil {
 			return nil, operation.ErrorAt(n, ops, err)
 		}
@@ -65,21 +66,33 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 			t.release(ops[n])
 			continue
 		}
-		results[n] = operation.Result{Instance: c.Instance()}
 		if c.Old == c.New {
+			results[n].Instance = c.New
 			continue
 		}
-		results[n].Created, results[n].Changed = c.Old == nil, c.Visible()
-		t.updateRetained(c)
-		t.changes = append(t.changes, c)
-		s, old := t.store(c)
 		if c.Visible() {
-			s.index, s.changedAt = max(s.index, index), t.now
-			t.hashService(s)
-			t.logChange(s, c.Instance().ID, old)
+			c.New = t.onItsHost(c, at)
+		}
+		results[n] = operation.Result{Instance: c.Instance(), Created: c.Old == nil, Changed: c.Visible()}
+		t.applyChange(c, index)
+	}
+	for _, c := range changes {
+		if c.Old != c.New {
+			t.followHost(c, at)
 		}
 	}
 	return results, nil
+}
+
+func (t *Txn) applyChange(c operation.Change, index uint64) {
+	t.updateRetained(c)
+	t.changes = append(t.changes, c)
+	s, old := t.store(c)
+	if c.Visible() {
+		s.index, s.changedAt = max(s.index, index), t.now
+		t.hashService(s)
+		t.logChange(s, c.Instance().ID, old)
+	}
 }
 
 // ValidateTargets returns an [operation.Error] if two operations change the same instance.
@@ -185,7 +198,8 @@ func (t *Txn) Commit() *State {
 			next.log.serviceChanged(s, t.base.services.Len())
 		}
 	}
-	next.log.limitTombstones()
+	next.changed = max(next.changed, changed[len(changed)-1].index)
+	next.limitTombstones()
 	next.limitChangeLogs()
 	return &next
 }
@@ -202,6 +216,9 @@ func (t *Txn) service(name string) *Service {
 	} else {
 		s = &Service{instances: newTree[record]()}
 		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
+		if key, needed := spellingKey(name); needed {
+			t.lookups().Set(key, struct{}{})
+		}
 	}
 	t.services[name] = s
 	return s
@@ -224,6 +241,7 @@ func (t *Txn) store(c operation.Change) (s *Service, old record) {
 		old, _ = s.instances.Delete(c.Old.ID)
 	}
 	t.next.hashes.instances.RemoveAll(old.hash())
+	t.updateLookups(c)
 	t.resize(s, instanceSize(c.New, r)-instanceSize(c.Old, old))
 	return s, old
 }

@@ -11,7 +11,7 @@ import (
 func validateStored(i *registry.Instance) error {
 	reported := registry.Report{Status: cmp.Or(i.Reported.Status, registry.Healthy), Output: i.Reported.Output}
 	err := cmp.Or(i.Validate(), registry.Report{Status: i.Status}.Validate(""), reported.Validate(""), i.Maintenance.Validate(),
-		validateTime("status_since", i.StatusSince))
+		registry.Report{Status: registry.Unhealthy, Output: i.HostFailure}.Validate(""), validateTime("status_since", i.StatusSince))
 	for _, c := range i.Checks {
 		err = cmp.Or(err, registry.Report{Status: c.Status, Output: c.Output}.Validate(c.Name), validateTime("changed_at", c.ChangedAt))
 	}

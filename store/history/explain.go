@@ -21,18 +21,19 @@ const (
 	RuleMaintenance
 	RuleLeaseExpired
 	RuleLeaseRevived
-	RuleLeaseReaped // the instance was deregistered because its lease expired long ago
+	RuleLeaseReaped // the instance was deregistered because its lease expired or a check failed long ago
 	RuleCheckPassed
 	RuleCheckFailed  // the instance answered that it is unhealthy, or refused the connection
 	RuleCheckTimeout // the instance did not answer
 	RuleRestored     // an operator replaced the whole state with a snapshot
+	RuleHost         // a check of the instance's host has changed
 
 	NumRules // one more than the highest rule
 )
 
 func (r Rule) String() string {
 	return [NumRules]string{"", "registered", "deregistered", "reported", "maintenance", "lease_expired", "lease_revived",
-		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored"}[r]
+		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored", "host"}[r]
 }
 
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.
@@ -53,11 +54,13 @@ func Explain(change operation.Change) (cause Cause) {
 	case operation.SetMaintenance:
 		cause.Rule, cause.Evidence = RuleMaintenance, op.Maintenance.Reason
 	case operation.ExpireLease:
-		cause.Rule, cause.Cause = RuleLeaseExpired, op.Cause
+		cause.Rule, cause.Check, cause.Cause = RuleLeaseExpired, op.Check, op.Cause
 	case operation.ReviveLease:
 		cause.Rule, cause.Cause = RuleLeaseRevived, op.Cause
 	case operation.DeregisterExpired:
-		cause.Rule, cause.Cause = RuleLeaseReaped, op.Cause
+		cause.Rule, cause.Check, cause.Cause = RuleLeaseReaped, op.Check, op.Cause
+	case operation.FollowHost:
+		cause.Rule, cause.Evidence = RuleHost, change.New.HostFailure
 	case operation.UpdateCheck:
 		cause.Rule, cause.Check, cause.Cause = RuleCheckPassed, op.Check, op.Cause
 		if op.Report.Status == registry.Unhealthy {

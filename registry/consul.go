@@ -1,0 +1,142 @@
+package registry
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// HostService is the reserved service with a record for each host that has an address, metadata or checks of its own. Such a
+// record is an instance with the [Consul.ID] [HostRecordID]. Only Consul's API changes it, and no list shows it.
+const (
+	HostService  = "_hosts"
+	HostRecordID = "host"
+)
+
+// The limits for what clients of Consul's API may send, where they differ from those of other clients.
+const (
+	maxConsulIDBytes   = 256
+	maxConsulTags      = 512
+	maxConsulTagBytes  = 4_096
+	maxConsulTextBytes = 16 << 10 // of notes and details
+	maxConsulTTL       = 100 * 365 * 24 * time.Hour
+)
+
+// Consul is what a Muster server keeps about an instance that was registered through Consul's API. Other programs do not need it.
+//
+// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a list, a registration can set the
+// first result of a check, a check keeps its result as long as it keeps its name, and a deregistration ends the maintenance.
+type Consul struct {
+	Host          string // an IP address, or a name in lower case; Consul calls a host a node
+	ID            string // unique on the host
+	Agent         bool   // registered with the agent's endpoints, not only with those of the catalog
+	Address       string // as it was sent; if it is empty, the instance has the address of its host
+	WarningWeight int    // the weight while a check has a warning
+	Details       string // JSON with the fields that the server only returns
+}
+
+// ConsulCheck is like [Consul], for a check. [Check.Name] is Consul's ID of the check.
+type ConsulCheck struct {
+	Name, Notes string
+	Address     string // that of the host, if the check goes there and the instance has another one
+	Details     string // JSON with the fields that the server only returns
+}
+
+// ConsulInstanceID returns the ID of the instance that has one of Consul's IDs on a host, such as "web:10.0.0.7". If that is
+// ambiguous or no valid name, the ID ends with a hash.
+func ConsulInstanceID(id, host string) string {
+	name := id + ":" + host
+	if ValidName(name) && !strings.Contains(host, ":") {
+		return name
+	}
+	name = strings.Map(func(r rune) rune {
+		if isAlphanumeric(r) || r == ':' || r == '-' {
+			return r
+		}
+		return '_'
+	}, name)
+	sum := sha256.Sum256([]byte(id + "\x00" + host))
+	suffix := "-" + hex.EncodeToString(sum[:8])
+	return name[:min(len(name), MaxNameBytes-len(suffix))] + suffix
+}
+
+// Host returns the host of an instance. Without [Instance.Consul], that is its address.
+func (i *Instance) Host() string {
+	if i.Consul != nil {
+		return i.Consul.Host
+	}
+	return i.Address
+}
+
+// SetHost returns the version of an instance after the record of its host has changed. The record is nil if there is none. The
+// version is always new, because Consul's API shows the host as a part of the instance.
+func (r Revision) SetHost(old, record *Instance) *Instance {
+	next := *old
+	next.HostFailure = ""
+	if record != nil {
+		if old.Consul.Address == "" {
+			next.Address = record.Address
+		}
+		if n := slices.IndexFunc(record.Checks, func(c Check) bool { return c.Status == Unhealthy || c.Status == Unknown }); n >= 0 {
+			next.HostFailure = fmt.Sprintf("check %q of the host does not pass", record.Checks[n].Name)
+		}
+	}
+	r.markModified(old, &next)
+	return &next
+}
+
+// sameConsulDocument completes [Instance.sameDocument]. The result of a check without a timer is a part of the document, because
+// Consul's catalog sets it with each registration.
+func (i *Instance) sameConsulDocument(other *Instance) bool {
+	if i.Consul == nil || other.Consul == nil {
+		return i.Consul == other.Consul
+	}
+	return *i.Consul == *other.Consul && slices.Equal(i.Tags, other.Tags) && !slices.ContainsFunc(i.Checks, func(c Check) bool {
+		n := other.checkIndex(c.Name)
+		return n < 0 || c.isStatic() && (c.Status != other.Checks[n].Status || c.Output != other.Checks[n].Output)
+	})
+}
+
+// validateConsul checks what only instances of Consul's API have or may have.
+func (i *Instance) validateConsul() error {
+	c := i.Consul
+	switch {
+	case c == nil && i.Service == HostService, c != nil && i.Service == HostService && c.ID != HostRecordID:
+		return invalid("service", "%q is reserved for the hosts of Consul's API", HostService)
+	case c == nil && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Consul != nil }):
+		return invalid("checks", "belong to Consul's API, but the instance does not")
+	case c == nil:
+		return nil
+	case i.ID != ConsulInstanceID(c.ID, c.Host):
+		return invalid("id", "must be %q, not %q", ConsulInstanceID(c.ID, c.Host), i.ID)
+	}
+	return cmp.Or(
+		validateText("id", c.ID, 1, maxConsulIDBytes),
+		validateText("node", c.Host, 1, maxConsulIDBytes),
+		validateText("address", c.Address, 0, maxConsulIDBytes),
+		validateRange("weights.warning", c.WarningWeight, 0, maxWeight),
+		validateLength("details", c.Details, maxConsulTextBytes),
+	)
+}
+
+// validate checks the part of a check for Consul's API, and the first result.
+func (c *ConsulCheck) validate(prefix string, of *Check) error {
+	if c == nil {
+		return nil
+	}
+	if c.Address != "" {
+		if err := validateAddress(prefix+"address", c.Address); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(
+		Report{of.Status, of.Output}.Validate(of.Name),
+		validateLength(prefix+"name", c.Name, MaxCheckNameBytes),
+		validateLength(prefix+"notes", c.Notes, maxConsulTextBytes),
+		validateLength(prefix+"details", c.Details, maxConsulTextBytes),
+	)
+}

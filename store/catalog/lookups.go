@@ -1,0 +1,125 @@
+package catalog
+
+import (
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+// lookups finds services and instances by the names that Consul's API and DNS use. It follows from the services, so it is not stored.
+// A key consists of its kind and of texts. Each part ends with a zero byte, which no valid text contains.
+type lookups = *tree[struct{}]
+
+// The kinds of keys, and their texts. Only instances of Consul's API have keys.
+const (
+	bySpelling = "s" // the name of a service or tombstone in lower case, and the name if it differs
+	byHost     = "h" // host, service, ID
+	byConsulID = "i" // Consul's ID, host, service, ID
+	byCheckID  = "c" // Consul's ID of a check, host, service, ID
+)
+
+func lookupKey(parts ...string) string { return strings.Join(parts, "\x00") + "\x00" }
+
+func spellingKey(service string) (key string, needed bool) {
+	if lower := strings.ToLower(service); lower != service {
+		return lookupKey(bySpelling, lower, service), true
+	}
+	return "", false
+}
+
+// lookupKeys returns the keys of an instance, which may be nil.
+func lookupKeys(i *registry.Instance) (keys []string) {
+	if i == nil || i.Consul == nil {
+		return nil
+	}
+	host := i.Consul.Host
+	if i.Service != registry.HostService {
+		keys = append(keys, lookupKey(byHost, host, i.Service, i.ID), lookupKey(byConsulID, i.Consul.ID, host, i.Service, i.ID))
+	}
+	for n := range i.Checks {
+		keys = append(keys, lookupKey(byCheckID, i.Checks[n].Name, host, i.Service, i.ID))
+	}
+	return keys
+}
+
+// lookups returns the lookups of the next state, which the transaction may change.
+func (t *Txn) lookups() lookups {
+	if !t.ownsLookups {
+		t.next.lookups, t.ownsLookups = clone(t.next.lookups), true
+	}
+	return t.next.lookups
+}
+
+func (t *Txn) updateLookups(c operation.Change) {
+	old, next := lookupKeys(c.Old), lookupKeys(c.New)
+	if slices.Equal(old, next) {
+		return
+	}
+	for _, key := range old {
+		t.lookups().Delete(key)
+	}
+	for _, key := range next {
+		t.lookups().Set(key, struct{}{})
+	}
+}
+
+// find yields the parts of the keys that begin with the given ones.
+func find(l lookups, parts ...string) iter.Seq[[]string] {
+	return func(yield func([]string) bool) {
+		prefix := lookupKey(parts...)
+		l.Ascend(prefix, func(key string, _ struct{}) bool {
+			return strings.HasPrefix(key, prefix) && yield(strings.Split(key[:len(key)-1], "\x00"))
+		})
+	}
+}
+
+// instancesAt yields the instances whose keys begin with some parts.
+func (s *State) instancesAt(parts ...string) iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		for key := range find(s.lookups, parts...) {
+			if !yield(s.Service(key[len(key)-2]).Get(key[len(key)-1])) {
+				return
+			}
+		}
+	}
+}
+
+// InAnyCase returns the services and tombstones whose names differ from a name only in case.
+func (s *State) InAnyCase(name string) (services []*Service) {
+	name = strings.ToLower(name)
+	if service := s.serviceOrTombstone(name); service != nil {
+		services = append(services, service)
+	}
+	for key := range find(s.lookups, bySpelling, name) {
+		services = append(services, s.serviceOrTombstone(key[2]))
+	}
+	return services
+}
+
+// OnHost yields the instances of Consul's API on a host, without the record of the host.
+func (s *State) OnHost(host string) iter.Seq[*registry.Instance] { return s.instancesAt(byHost, host) }
+
+// WithConsulID yields the instances that have one of Consul's IDs on a host, or on any host if that is "". A host has the same ID
+// twice only after concurrent registrations.
+func (s *State) WithConsulID(id, host string) iter.Seq[*registry.Instance] {
+	return s.withID(byConsulID, id, host)
+}
+
+// WithCheck is like [State.WithConsulID] for the ID of a check. It also yields the records of hosts.
+func (s *State) WithCheck(id, host string) iter.Seq[*registry.Instance] {
+	return s.withID(byCheckID, id, host)
+}
+
+func (s *State) withID(kind, id, host string) iter.Seq[*registry.Instance] {
+	switch {
+	case strings.Contains(id+host, "\x00"):
+		return slices.Values([]*registry.Instance(nil))
+	case host == "":
+		return s.instancesAt(kind, id)
+	default:
+		return s.instancesAt(kind, id, host)
+	}
+}
