@@ -126,10 +126,24 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 		}
 		nodes[i] = n
 	}
-	slices.SortFunc(nodes, func(a, b api.Node) int {
-		return cmp.Or(strings.Compare(a.ID, b.ID), strings.Compare(a.RaftID, b.RaftID))
-	})
-	return nodes
+	return slices.SortedFunc(slices.Values(nodes), compareNodes)
+}
+
+// Members is like [Member.Nodes], but asks no node. Only the leader has a known state.
+func (m *Member) Members() (nodes []api.Node) {
+	leader, _ := m.Leader()
+	for _, s := range m.raft.servers() {
+		n := m.directory.describe(s)
+		if n.RaftID == leader {
+			n.State = api.StateLeader
+		}
+		nodes = append(nodes, n)
+	}
+	return slices.SortedFunc(slices.Values(nodes), compareNodes)
+}
+
+func compareNodes(a, b api.Node) int {
+	return cmp.Or(strings.Compare(a.ID, b.ID), strings.Compare(a.RaftID, b.RaftID))
 }
 
 // describe returns what Raft and gossip know of a server, and what it has said about itself.

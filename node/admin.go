@@ -23,6 +23,9 @@ type Admin interface {
 	// NodeURLs returns the base URL of each node's API, or "" if it is unknown. It asks no other node.
 	NodeURLs() []string
 
+	// Members returns the nodes, sorted by name, with what this node knows without asking. Only the leader has a known state.
+	Members() []api.Node
+
 	// RaftState returns [api.Self.State], and TargetIndex returns [api.Self.TargetIndex].
 	RaftState() string
 	TargetIndex() uint64

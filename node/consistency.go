@@ -25,6 +25,7 @@ const (
 // Consistency is what a read requires of the state. The zero value accepts any state after the node has caught up.
 type Consistency struct {
 	Linearizable bool           // The state must include every write that was acknowledged before the read.
+	Latest       bool           // Like Linearizable, but if no leader answers within a second, the state of this node is good enough.
 	MaxStale     *time.Duration // limit for [View.Age]; nil means none
 
 	MinIndex uint64        // The state must include this index.
@@ -105,6 +106,10 @@ func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consiste
 	if c.Linearizable {
 		confirmedAt = time.Now()
 		err = n.waitForReadIndex(ctx)
+	} else if c.Latest && n.HasLeader() {
+		ctx, cancel := context.WithTimeout(ctx, leaderContactWait)
+		defer cancel()
+		_ = n.waitForReadIndex(ctx) // The view tells its age.
 	}
 	return confirmedAt, err
 }

@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
@@ -81,6 +83,32 @@ func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartb
 		return err
 	})
 	return response, err
+}
+
+// renewCheck sends a write as a heartbeat if it only repeats the result of a TTL check. Unless it returns true or an error, the write
+// must be committed.
+func (n *Node) renewCheck(ctx context.Context, caller Caller, w fsm.Write) (result WriteResult, renewed bool, err error) {
+	report, ok := w.Operations[0].(operation.ReportHealth)
+	if !ok || report.Check == "" || len(w.Operations) > 1 || w.Key != "" {
+		return result, false, nil
+	}
+	state := n.state()
+	i, _ := state.Instance(report.Target())
+	if i == nil {
+		return result, false, nil
+	}
+	if c := i.Check(report.Check); c == nil || c.TTL == 0 || c.Status != report.Report.Status || c.Output != report.Report.Output {
+		return result, false, nil
+	}
+	limits := n.limits.heartbeats
+	err = limits.leader.Do(ctx, caller.account(), 1, limits.maxWait, func() (err error) {
+		renewed, err = n.heartbeats.SendReport(ctx, report)
+		return err
+	})
+	if errors.Is(err, fault.ErrNoLeader) {
+		err = nil // A write waits longer for an election.
+	}
+	return WriteResult{Index: state.Index(), Results: []operation.Result{{Instance: i}}}, renewed, err
 }
 
 func validateHeartbeats(r api.HeartbeatRequest) error {

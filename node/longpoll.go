@@ -13,13 +13,16 @@ import (
 // commitIndexInterval is how often the leader is asked for the end of the log while a caller waits for an unknown index.
 const commitIndexInterval = 250 * time.Millisecond
 
-// Poll is the change that a long poll waits for. Without Service and Transitions, it waits for any write.
+// Poll is the change that a long poll waits for. If it names none, it waits for any write.
 type Poll struct {
 	After   uint64        // the index that the caller has
 	Timeout time.Duration // at most 10 minutes; the node adds up to a sixteenth
 
 	Service     string         // a change of this service
 	Transitions *history.Query // or a transition that this query includes
+	InAnyCase   string         // or a change of the services of [View.InAnyCase]
+	AnyService  bool           // or a change of [View.ChangeIndex]
+	Nothing     bool           // or only the timeout
 }
 
 // Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns at once if the index of the
@@ -38,21 +41,25 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 	if err != nil {
 		return View{}, err
 	}
-	if view, err := n.view(caller, c, confirmedAt); err != nil { // Report errors before the wait.
+	view, err := n.view(caller, c, confirmedAt) // Report errors before the wait.
+	if err == nil && p.InAnyCase != "" {
+		_, _, err = view.InAnyCase(p.InAnyCase)
+	}
+	if err != nil {
 		return view, err
 	}
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	ctx, release := n.untilRevoked(ctx, caller)
 	defer release()
-	if n.waitForChange(ctx, p) != nil && ctx.Err() != nil {
+	if n.waitForChange(ctx, caller, p) != nil && ctx.Err() != nil {
 		return View{}, context.Cause(ctx)
 	}
 	return n.view(caller, c, confirmedAt)
 }
 
 // waitForChange returns an error only after the timeout of the poll, or if ctx ends.
-func (n *Node) waitForChange(ctx context.Context, p Poll) error {
+func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 	timeout := min(max(p.Timeout, 0), maxWait)
 	timeout += rand.N(timeout/16 + 1) // The jitter spreads callers that have started at the same time.
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -72,6 +79,16 @@ func (n *Node) waitForChange(ctx context.Context, p Poll) error {
 			q.After, q.UpTo = q.UpTo, n.Applied() // Each transition is read once.
 			return len(n.machine.Transitions(q).Transitions) > 0
 		})
+	case p.InAnyCase != "":
+		return waitFor(ctx, n.machine.Catalog().Subscribe(p.InAnyCase), func() bool {
+			_, index, err := View{state: n.state(), node: n, caller: caller}.InAnyCase(p.InAnyCase)
+			return err != nil || index > p.After
+		})
+	case p.AnyService:
+		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool { return n.state().ChangeIndex() > p.After })
+	case p.Nothing:
+		<-ctx.Done()
+		return ctx.Err()
 	default:
 		return n.machine.WaitForIndex(ctx, p.After+1)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -22,8 +23,9 @@ import (
 
 // Config has the parts of a [Node].
 type Config struct {
-	Name    string // of the node
-	Version string // of the program
+	Name       string // of the node
+	Version    string // of the program
+	Datacenter string // "" means dc1
 
 	Machine *fsm.Machine
 	Log     Log
@@ -69,6 +71,8 @@ type Node struct {
 	traffic    *traffic.Monitor
 	calls      nodeCalls
 	limits     *limits
+
+	memberCache atomic.Pointer[memberList]
 
 	revocations *revocations
 	catchUps    singleflight.Group // see [Node.catchUp]

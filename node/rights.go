@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
 )
 
 // Access closes a node: callers need a token or the certificate of an operator.
@@ -30,9 +31,14 @@ func (n *Node) allows(c Caller, right auth.Right, service string) bool {
 		right == auth.Read && access.Public.Match(service)
 }
 
-// readable returns a function that reports whether a caller may read a service. Lists show no other services.
+// readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
+// the records of hosts.
 func (n *Node) readable(c Caller) func(service string) bool {
-	return func(service string) bool { return n.allows(c, auth.Read, service) }
+	return func(service string) bool { return n.lists(c, service) }
+}
+
+func (n *Node) lists(c Caller, service string) bool {
+	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 
 // authorize returns nil if a caller has a right. The service is "" for rights without one. Otherwise the error names the right. It

@@ -41,6 +41,25 @@ func (v View) Service(name string) (*catalog.Service, error) {
 	return service, nil
 }
 
+// ChangeIndex returns an index after which no service has changed. Unlike [View.Index], it ignores writes that watchers do not see.
+func (v View) ChangeIndex() uint64 { return v.state.ChangeIndex() }
+
+// InAnyCase returns the services whose names differ from a name only in case, and an index after which they have not changed. They
+// may have no instances. The error is a refusal if the caller may read none of them, and not the name itself.
+func (v View) InAnyCase(name string) (services []*catalog.Service, index uint64, err error) {
+	services = slices.DeleteFunc(v.state.InAnyCase(name), func(s *catalog.Service) bool { return !v.mayRead(s.Name()) })
+	if len(services) == 0 && !v.mayRead(strings.ToLower(name)) {
+		err = v.authorize(name)
+	}
+	if len(services) == 0 {
+		index = v.state.ChangeLogFloor()
+	}
+	for _, s := range services {
+		index = max(index, s.Index())
+	}
+	return services, index, err
+}
+
 // Discover returns the instances of a service that match a query, as a line of JSON in the form of [api.DiscoverResponse]. The
 // caller holds the bytes until its request ends, and must not change them.
 func (v View) Discover(ctx context.Context, name string, query registry.Query) ([]byte, error) {
@@ -86,7 +105,7 @@ func (v View) Services() iter.Seq[*catalog.Service] {
 	}
 }
 
-func (v View) mayRead(service string) bool    { return v.node.allows(v.caller, auth.Read, service) }
+func (v View) mayRead(service string) bool    { return v.node.lists(v.caller, service) }
 func (v View) authorize(service string) error { return v.node.authorize(v.caller, auth.Read, service) }
 
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not

@@ -3,8 +3,10 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 // writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.
@@ -29,6 +32,8 @@ type WriteRequest struct {
 	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the change. It
 	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
 	Drain time.Duration
+
+	chooseKey bool // The node chooses the key, so that it can send the write again to the next leader.
 }
 
 // WriteResult is the result of a [WriteRequest].
@@ -39,7 +44,7 @@ type WriteResult struct {
 }
 
 // Write applies the defaults to a write, validates it and commits it through the leader. It returns when a majority has stored
-// the write, or after 15 s.
+// the write, or after 15 s. A single report without a key that changes nothing about a TTL check is a heartbeat, and is not written.
 //
 // After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
 // [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
@@ -57,6 +62,12 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	}
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return WriteResult{}, err
+	}
+	if result, renewed, err := n.renewCheck(ctx, caller, write); renewed || err != nil {
+		return result, err
+	}
+	if r.chooseKey {
+		write.Key = rand.Text()
 	}
 	committed, err := n.commit(ctx, caller, write)
 	if err != nil {
@@ -111,16 +122,29 @@ func (n *Node) propose(ctx context.Context, op fsm.Operation) (fsm.Result, error
 // authorizeWrite checks the rights for each operation.
 func (n *Node) authorizeWrite(caller Caller, ops []operation.Operation) error {
 	for position, op := range ops {
-		service, _ := op.Target()
-		err := n.authorize(caller, auth.Write, service)
-		if register, ok := op.(operation.Register); err == nil && ok && len(register.Instance.Checks) > 0 {
-			err = n.authorize(caller, auth.Checks, "")
-		}
-		if err != nil {
+		if err := n.authorizeOperation(caller, op); err != nil {
 			return operation.ErrorAt(position, ops, err)
 		}
 	}
 	return nil
+}
+
+func (n *Node) authorizeOperation(caller Caller, op operation.Operation) (err error) {
+	service, id := op.Target()
+	register, registers := op.(operation.Register)
+	switch {
+	case service != registry.HostService:
+		err = n.authorize(caller, auth.Write, service)
+	case registers:
+		err = n.authorizeHost(caller, &register.Instance)
+	default:
+		record, _ := n.state().Instance(service, id)
+		err = n.authorizeHost(caller, record)
+	}
+	if err == nil && slices.ContainsFunc(register.Instance.Checks, registry.Check.IsProbe) {
+		err = n.authorize(caller, auth.Checks, "")
+	}
+	return err
 }
 
 // validate checks the limits of a request. [fsm.Write.Validate] checks the operations.

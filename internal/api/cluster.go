@@ -76,8 +76,11 @@ type Node struct {
 	DiskReserve uint64    `json:"disk_reserve,omitempty"` // free bytes below which the node refuses writes
 }
 
-// StateUnknown is the [Node.State] of a node that does not answer.
-const StateUnknown = "unknown"
+// Values of [Node.State].
+const (
+	StateLeader  = "leader"
+	StateUnknown = "unknown" // the node does not answer
+)
 
 // The values of [Node.Health].
 const (

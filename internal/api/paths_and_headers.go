@@ -13,6 +13,7 @@ const (
 	PathBatch       = "/v1/batch"
 	PathHeartbeats  = "/v1/heartbeats"
 	PathCalls       = "/v1/calls"
+	PathTargets     = "/v1/prometheus/targets"
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"
 	PathSelf        = "/v1/cluster/self"

@@ -323,6 +323,16 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	return c
 }
 
+// Members implements [node.Admin]. All have addresses on the loopback interface, at which nothing listens.
+func (m *Member) Members() []api.Node {
+	nodes := m.Cluster(context.Background()).Nodes
+	for n := range nodes {
+		nodes[n].Peer, nodes[n].Gossip = fmt.Sprintf("127.0.0.1:%d", 7301+10*n), fmt.Sprintf("127.0.0.1:%d", 7302+10*n)
+		nodes[n].GossipState, nodes[n].AppliedIndex = "alive", 0
+	}
+	return nodes
+}
+
 // NodeURLs implements [node.Admin].
 func (m *Member) NodeURLs() (urls []string) {
 	for _, member := range m.log.all() {

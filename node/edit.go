@@ -1,0 +1,281 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+// maxEditAttempts limits how often an edit begins again. An attempt fails only if another write to one of its instances succeeds.
+const maxEditAttempts = 2 * registry.MaxChecks
+
+// Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs that only the
+// state can resolve. Its methods take instances that [Edit.Hosts] has returned.
+type Edit struct {
+	Hosts Hosts
+
+	drafts    []*draft
+	updates   []operation.Operation // of instances without a draft
+	otherHost bool                  // the checks of another host than the caller's are changed
+}
+
+// draft is the next version of an instance.
+type draft struct {
+	old  *registry.Instance // nil if the instance is new
+	next *registry.Instance // nil if it is removed
+}
+
+// Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If another write
+// changes one of the instances in between, Edit calls it again. Afterwards, this node shows the changes unless it is far behind.
+func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
+	for range maxEditAttempts {
+		view, err := n.readBeforeWrite(ctx, caller)
+		if err != nil {
+			return err
+		}
+		e := &Edit{Hosts: view.Hosts()}
+		if err := change(e); err != nil {
+			return err
+		}
+		if err := n.commitEdit(ctx, caller, e); !isOutdated(err) {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again", fault.ErrOverloaded, maxEditAttempts)
+}
+
+// readBeforeWrite is a linearizable read that waits about as long for an election as a write does.
+func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, err error) {
+	const attempts = 3 // Each waits for 2 s.
+	for range attempts {
+		if view, err = n.Read(ctx, caller, Consistency{Linearizable: true}); !errors.Is(err, fault.ErrNoLeader) {
+			break
+		}
+	}
+	return view, err
+}
+
+// isOutdated reports whether a write has failed because the state in which it was prepared is no longer the latest.
+func isOutdated(err error) bool {
+	return errors.Is(err, registry.ErrPreconditionFailed) || errors.Is(err, registry.ErrInstanceNotFound) ||
+		errors.Is(err, registry.ErrCheckNotFound)
+}
+
+func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
+	var ops, unchanged []operation.Operation
+	for _, d := range e.drafts {
+		switch op, changes := d.operation(); {
+		case changes:
+			ops = append(ops, op)
+		case d.old != nil && d.old.Service != registry.HostService:
+			unchanged = append(unchanged, op)
+		}
+	}
+	ops = append(ops, e.updates...)
+	for _, op := range slices.Concat(ops, unchanged) { // One by one: the positions in the write mean nothing to the caller.
+		if err := cmp.Or(n.authorizeOperation(caller, op), op.Validate()); err != nil {
+			return err
+		}
+	}
+	if e.otherHost {
+		if err := n.authorize(caller, auth.Write, registry.HostService); err != nil {
+			return err
+		}
+	}
+	for some := range slices.Chunk(ops, api.MaxOperations) { // Only the removal of a large host needs several writes.
+		if err := n.writeAndApply(ctx, caller, some...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeAndApply writes for a client that knows neither idempotency keys nor indexes.
+func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operation.Operation) error {
+	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, chooseKey: true})
+	if err == nil {
+		_ = n.waitForIndex(ctx, result.Index, leaderContactWait, func() error { return nil }) // The write has succeeded anyway.
+	}
+	return err
+}
+
+// operation returns the operation for a draft, and whether it would change anything.
+func (d *draft) operation() (op operation.Operation, changes bool) {
+	condition := operation.Precondition{Absent: true}
+	if d.old != nil {
+		condition = operation.Precondition{Match: d.old.ModifyIndex}
+	}
+	// The record that an agent's call has created lasts as long as its checks.
+	if d.next == nil || d.next.Service == registry.HostService && d.next.Consul.Agent && len(d.next.Checks) == 0 {
+		if d.old == nil {
+			return nil, false
+		}
+		return operation.Deregister{Service: d.old.Service, ID: d.old.ID, If: condition}, true
+	}
+	op = operation.Register{Instance: d.next.Normalize(), If: condition}
+	next, _ := op.Next(d.old, registry.Revision{})
+	return op, next != d.old
+}
+
+// draftOf returns the draft of an instance. It begins as the current version, which may be nil.
+func (e *Edit) draftOf(service, id string) *draft {
+	for _, d := range e.drafts {
+		if i := cmp.Or(d.old, d.next); i != nil && i.Service == service && i.ID == id {
+			return d
+		}
+	}
+	d := &draft{}
+	if d.old, _ = e.Hosts.view.state.Instance(service, id); d.old != nil {
+		d.next = d.old.Clone()
+	}
+	e.drafts = append(e.drafts, d)
+	return d
+}
+
+// Register registers an instance with [registry.Instance.Consul], sets its ID, and returns it for further calls. It replaces the
+// instance that has Consul's ID on the same host, even one of another service. With keepChecks, checks stay that it does not name.
+func (e *Edit) Register(i registry.Instance, keepChecks bool) *registry.Instance {
+	i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
+	checks := i.Checks
+	i.Checks = nil
+	for old := range e.Hosts.view.state.WithConsulID(i.Consul.ID, i.Consul.Host) {
+		i.Consul.Agent = i.Consul.Agent || old.Consul.Agent
+		if keepChecks {
+			i.Checks = slices.Clone(old.Checks)
+		}
+		e.Deregister(old)
+	}
+	e.draftOf(i.Service, i.ID).next = &i
+	for _, c := range checks {
+		e.PutCheck(&i, c)
+	}
+	return &i
+}
+
+// Deregister removes an instance.
+func (e *Edit) Deregister(i *registry.Instance) { e.draftOf(i.Service, i.ID).next = nil }
+
+// SetMaintenance starts or ends the maintenance of an instance.
+func (e *Edit) SetMaintenance(i *registry.Instance, m registry.Maintenance) {
+	e.updates = append(e.updates, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: m})
+}
+
+// Instance returns the instance with one of Consul's IDs on a host as this edit has it, or nil.
+func (e *Edit) Instance(host Host, id string) *registry.Instance {
+	for _, d := range e.drafts {
+		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService && i.Host() == host.Key && i.Consul.ID == id {
+			return i
+		}
+	}
+	for i := range e.Hosts.view.state.WithConsulID(id, host.Key) {
+		return i
+	}
+	return nil
+}
+
+// PutCheck adds a check to an instance or to the record of a host. It replaces the check with the same name on this host.
+func (e *Edit) PutCheck(i *registry.Instance, c registry.Check) {
+	for other := range e.Hosts.view.state.WithCheck(c.Name, i.Host()) {
+		if other.Service != i.Service || other.ID != i.ID {
+			e.removeCheck(other, c.Name)
+		}
+	}
+	next := e.editChecks(i)
+	if same := next.Check(c.Name); same != nil {
+		*same = c
+	} else {
+		next.Checks = append(next.Checks, c)
+	}
+}
+
+// RemoveCheck removes the check with a name from a host or its instances, if there is one.
+func (e *Edit) RemoveCheck(host Host, name string) {
+	for i := range e.Hosts.view.state.WithCheck(name, host.Key) {
+		e.removeCheck(i, name)
+	}
+}
+
+func (e *Edit) removeCheck(i *registry.Instance, name string) {
+	if next := e.editChecks(i); next != nil {
+		next.Checks = slices.DeleteFunc(next.Checks, func(c registry.Check) bool { return c.Name == name })
+	}
+}
+
+// editChecks returns the next version of an instance whose checks change. The checks of a host also apply to instances that others
+// register there later. So only the host itself may change them without the right for all hosts.
+func (e *Edit) editChecks(i *registry.Instance) *registry.Instance {
+	e.otherHost = e.otherHost || i.Service == registry.HostService && i.Host() != e.Hosts.OfCaller().Key
+	return e.draftOf(i.Service, i.ID).next
+}
+
+// Record returns the record of a host, and creates it if there is none.
+func (e *Edit) Record(host Host) *registry.Instance {
+	id := registry.ConsulInstanceID(registry.HostRecordID, host.Key)
+	d := e.draftOf(registry.HostService, id)
+	if d.next == nil {
+		d.next = &registry.Instance{
+			Service: registry.HostService, ID: id, Address: host.Address,
+			Consul: &registry.Consul{Host: host.Key, ID: registry.HostRecordID, Agent: true},
+		}
+	}
+	return d.next
+}
+
+// Describe sets what a client of the catalog says about a host, and returns the host. A member keeps its own description.
+func (e *Edit) Describe(host Host, address string, metadata map[string]string, details string) (Host, error) {
+	if host.Member != nil {
+		return host, nil
+	}
+	// Otherwise a client could redirect the instances that this address registers later.
+	if _, err := netip.ParseAddr(host.Key); err == nil && canonicalHost(address) != host.Key {
+		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
+	}
+	record := e.Record(host)
+	record.Address, record.Metadata, record.Consul.Details, record.Consul.Agent = address, metadata, details, false
+	host.Address = address
+	return host, nil
+}
+
+// RemoveHost removes the record of a host, and its instances of Consul's API.
+func (e *Edit) RemoveHost(host Host) {
+	for i := range e.Hosts.view.state.OnHost(host.Key) {
+		e.drafts = append(e.drafts, &draft{old: i})
+	}
+	e.drafts = append(e.drafts, &draft{old: host.Record})
+}
+
+// ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs; see [Hosts.AgentCheck]. The error is
+// [registry.ErrCheckNotFound] if there is no such check, and [fault.ErrConflict] if it has no TTL.
+func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
+	// Nearly every report finds its check in the state of this node. The others may follow a write that it has not applied yet.
+	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
+	if i, err := hosts.AgentCheck(id); err == nil && i != nil && i.Host() == hosts.OfCaller().Key && i.Check(id).TTL > 0 {
+		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
+			return err
+		}
+	}
+	return n.Edit(ctx, caller, func(e *Edit) error {
+		i, err := e.Hosts.AgentCheck(id)
+		switch {
+		case err != nil || i == nil:
+			return cmp.Or(err, registry.ErrCheckNotFound)
+		case i.Check(id).TTL == 0:
+			return fmt.Errorf("%w: the check has no TTL", fault.ErrConflict)
+		}
+		e.updates = append(e.updates, reportOn(i, id, report))
+		return nil
+	})
+}
+
+func reportOn(i *registry.Instance, check string, report registry.Report) operation.Operation {
+	return operation.ReportHealth{Service: i.Service, ID: i.ID, Check: check, Report: report.Normalize()}
+}

@@ -1,0 +1,325 @@
+package node
+
+import (
+	"cmp"
+	"encoding/json"
+	"iter"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// Host is a machine with instances, which Consul calls a node. Muster has no agents, so a host is the source address of a call,
+// or a name that a client of Consul's catalog has chosen. See decision 26.
+type Host struct {
+	Key     string // as in [registry.Consul.Host]
+	Name    string // that of the member, or else the key
+	Address string
+
+	Member *Member            // the node of the cluster that runs there, or nil
+	Record *registry.Instance // see [registry.HostService]; nil if there is none
+}
+
+// MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
+const MembersService = "consul"
+
+// Member is a node of the cluster, as far as this node knows it without asking.
+type Member struct {
+	api.Node
+	Address string // without a port
+
+	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their names.
+	HostKey string
+}
+
+// Alive reports whether gossip reaches the node.
+func (m *Member) Alive() bool { return m.GossipState == "alive" }
+
+// membersMaxAge is how long the list of members is reused. Each read of Consul's API needs it.
+const membersMaxAge = 250 * time.Millisecond
+
+type memberList struct {
+	all     []Member // sorted by name
+	own     string   // the address of this node; "" if it is no member yet
+	version uint64   // a hash of all
+	readAt  time.Time
+}
+
+func (n *Node) members() *memberList {
+	if list := n.memberCache.Load(); list != nil && list.own != "" && time.Since(list.readAt) < membersMaxAge {
+		return list
+	}
+	return n.readMembers()
+}
+
+func (n *Node) readMembers() *memberList {
+	list := &memberList{readAt: time.Now()}
+	for _, described := range n.config.Admin.Members() {
+		m := Member{Node: described}
+		m.Address, _, _ = net.SplitHostPort(cmp.Or(m.Gossip, m.Peer)) // Gossip always has an IP address.
+		m.HostKey = canonicalHost(m.Address)
+		if list.find(m.HostKey) != nil {
+			m.HostKey = canonicalHost(m.ID)
+		}
+		if list.all = append(list.all, m); m.RaftID == n.peers.RaftID() {
+			list.own = m.Address
+		}
+	}
+	encoded, _ := json.Marshal(list.all) // Texts and numbers can't fail.
+	list.version = xxhash.Sum64(encoded)
+	n.memberCache.Store(list)
+	return list
+}
+
+func (l *memberList) find(key string) *Member {
+	if n := slices.IndexFunc(l.all, func(m Member) bool { return m.HostKey == key }); n >= 0 {
+		return &l.all[n]
+	}
+	return nil
+}
+
+func canonicalHost(name string) string {
+	if ip, err := netip.ParseAddr(name); err == nil {
+		return ip.Unmap().WithZone("").String()
+	}
+	return strings.ToLower(name)
+}
+
+// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the state. Do not
+// change the result.
+func (n *Node) Members(caller Caller) ([]Member, error) {
+	if err := n.authorizeAny(caller); err != nil {
+		return nil, err
+	}
+	return n.readMembers().all, nil
+}
+
+// Datacenter returns the data center of this node.
+func (n *Node) Datacenter() string { return cmp.Or(n.config.Datacenter, "dc1") }
+
+// HasLeader reports whether this node receives new writes.
+func (n *Node) HasLeader() bool { return n.log.FollowError() == nil }
+
+// Hosts finds the hosts of a [View].
+type Hosts struct {
+	view    View
+	members *memberList
+}
+
+// Hosts returns the hosts, with the members as they are now.
+func (v View) Hosts() Hosts { return Hosts{v, v.node.members()} }
+
+// Version identifies the members. Together with the version of a service it decides what [Hosts.Of] returns for its instances.
+func (h Hosts) Version() uint64 { return h.members.version }
+
+// Of returns the host of an instance that the caller has read. Records apply only to instances of Consul's API.
+func (h Hosts) Of(i *registry.Instance) Host {
+	if i.Consul == nil {
+		return h.describe(i.Address, nil)
+	}
+	return h.withKey(i.Consul.Host)
+}
+
+func (h Hosts) withKey(key string) Host { return h.describe(key, h.view.state.HostRecord(key)) }
+
+func (h Hosts) describe(key string, record *registry.Instance) Host {
+	host := Host{Key: key, Name: key, Address: key, Member: h.members.find(key), Record: record}
+	if host.Member != nil {
+		host.Name, host.Address = host.Member.ID, host.Member.Address
+	} else if record != nil {
+		host.Address = record.Address
+	}
+	return host
+}
+
+// OfCaller returns the host from which the caller has sent its request. A call from 127.0.0.1 or ::1 comes from the machine of this
+// node. If this node has a loopback address too, all nodes run on this machine, and must all name the same host.
+func (h Hosts) OfCaller() Host {
+	key := canonicalHost(h.view.caller.Address)
+	if key == "127.0.0.1" || key == "::1" {
+		key = "127.0.0.1"
+		if own, err := netip.ParseAddr(h.members.own); err == nil && (!own.IsLoopback() || own.Is6()) {
+			key = own.String()
+		}
+	}
+	return h.withKey(key)
+}
+
+// HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no record.
+func (n *Node) HostOf(caller Caller) (Host, error) {
+	host := View{state: n.state(), node: n, caller: caller}.Hosts().OfCaller()
+	return Hosts{members: n.members()}.describe(host.Key, nil), n.authorizeAny(caller)
+}
+
+// Named returns the host with a name in any case. It may not exist; see [Hosts.Exists].
+func (h Hosts) Named(name string) Host {
+	for _, m := range h.members.all {
+		if strings.EqualFold(m.ID, name) {
+			return h.withKey(m.HostKey)
+		}
+	}
+	return h.withKey(canonicalHost(name))
+}
+
+// Exists reports whether a host is a member, has a record, or has an instance of Consul's API. An anonymous caller sees only hosts
+// with an instance that it may read.
+func (h Hosts) Exists(host Host) bool {
+	for range h.Instances(host) {
+		return true
+	}
+	return (host.Member != nil || host.Record != nil) && h.maySeeAll()
+}
+
+func (h Hosts) maySeeAll() bool {
+	return h.view.node.config.Access == nil || !h.view.caller.isAnonymous()
+}
+
+// Described returns the members and the hosts with a record, unless the caller is anonymous. Other hosts exist through instances.
+func (h Hosts) Described() (hosts []Host) {
+	if !h.maySeeAll() {
+		return nil
+	}
+	for _, m := range h.members.all {
+		hosts = append(hosts, h.withKey(m.HostKey))
+	}
+	if records := h.view.state.Service(registry.HostService); records != nil {
+		for record := range records.Instances() {
+			if h.members.find(record.Host()) == nil {
+				hosts = append(hosts, h.describe(record.Host(), record))
+			}
+		}
+	}
+	return hosts
+}
+
+// InService yields the instances of the services that [View.InAnyCase] has returned for a name. For [MembersService], it also
+// yields one for each member that is alive.
+func (h Hosts) InService(name string, services []*catalog.Service) iter.Seq[*registry.Instance] {
+	return h.instancesOf(slices.Values(services), strings.EqualFold(name, MembersService))
+}
+
+// AllInstances yields all instances that the caller may read, including those of [MembersService].
+func (h Hosts) AllInstances() iter.Seq[*registry.Instance] {
+	return h.instancesOf(h.view.Services(), true)
+}
+
+func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool) iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		for n := range h.members.all {
+			if m := &h.members.all[n]; withMembers && m.Alive() && h.view.mayRead(MembersService) && !yield(h.instanceOf(m)) {
+				return
+			}
+		}
+		for s := range services {
+			for i := range s.Instances() {
+				if !yield(i) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (h Hosts) instanceOf(m *Member) *registry.Instance {
+	i := &registry.Instance{
+		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
+		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
+	}
+	return registry.Revision{Index: 1}.SetHost(i, h.view.state.HostRecord(m.HostKey))
+}
+
+// WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.
+func (h Hosts) WeightOf(i *registry.Instance) int {
+	warns := func(i *registry.Instance) bool {
+		return i != nil && slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Warns() })
+	}
+	if i.Consul != nil && (warns(i) || warns(h.Of(i).Record)) {
+		return i.Consul.WarningWeight
+	}
+	return i.Weight
+}
+
+// HasTags reports whether an instance has all tags, in any case.
+func HasTags(i *registry.Instance, tags ...string) bool {
+	for _, want := range tags {
+		if !slices.ContainsFunc(i.Tags, func(tag string) bool { return strings.EqualFold(tag, want) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// PortOf returns the port of an address of a [Member], or 0.
+func PortOf(address string) int {
+	_, text, _ := net.SplitHostPort(address)
+	port, _ := strconv.Atoi(text)
+	return port
+}
+
+// Instances yields the instances of Consul's API on a host.
+func (h Hosts) Instances(host Host) iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		for i := range h.view.state.OnHost(host.Key) {
+			if h.view.mayRead(i.Service) && !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+// AgentInstance returns the instance that the caller means with one of Consul's IDs, or nil. The error is a refusal.
+func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
+	return h.meant(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithConsulID(id, host) })
+}
+
+// AgentCheck is like [Hosts.AgentInstance] for the ID of a check. The result may be the record of the caller's host.
+func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
+	return h.meant(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithCheck(id, host) })
+}
+
+// meant returns the match on the caller's host. People also deregister instances from their own machines, so it otherwise returns
+// the only match on all hosts, unless its ID is the default, which every host may have.
+func (h Hosts) meant(matches func(host string) iter.Seq[*registry.Instance]) (*registry.Instance, error) {
+	for i := range matches(h.OfCaller().Key) {
+		if i.Service == registry.HostService {
+			return i, h.view.node.authorizeAny(h.view.caller)
+		}
+		return i, h.view.authorize(i.Service)
+	}
+	var only *registry.Instance
+	for i := range matches("") {
+		if only != nil {
+			return nil, nil
+		}
+		only = i
+	}
+	if only == nil || !only.Consul.Agent || only.Consul.ID == only.Service || only.Service == registry.HostService {
+		return nil, nil
+	}
+	return only, h.view.authorize(only.Service)
+}
+
+// authorizeHost checks the rights for an operation on the record of a host, which changes all instances on the host.
+func (n *Node) authorizeHost(caller Caller, record *registry.Instance) error {
+	if caller.chains == nil && (caller.token == nil || len(caller.token.Rights.Write) == 0) { // It may change nothing at all.
+		return n.authorize(caller, auth.Write, registry.HostService)
+	}
+	if record != nil {
+		for i := range n.state().OnHost(record.Host()) {
+			if err := n.authorize(caller, auth.Write, i.Service); err != nil {
+				return err
+			}
+		}
+	}
+	return n.authorizeAny(caller)
+}
