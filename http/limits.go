@@ -8,6 +8,7 @@ import (
 	nethttp "net/http"
 	"time"
 
+	"github.com/musterhq/muster/http/consul"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node/quota"
 )
@@ -69,7 +70,8 @@ func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
 	} else if body < 0 {
 		body = rt.maxBody
 	}
-	w.caller, err = h.node.Admit(w.caller, headerSize(r, mapEntry)+int(body), rt.name == "heartbeat" || rt.name == "heartbeats")
+	heartbeats := rt.name == "heartbeat" || rt.name == "heartbeats" || rt.name == consul.RouteReport
+	w.caller, err = h.node.Admit(w.caller, headerSize(r, mapEntry)+int(body), heartbeats)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, r.Body) // Otherwise a client that is still sending gets a reset instead of the refusal.
 	} else if w.conn.counted != nil {

@@ -176,8 +176,8 @@ func encode(v any) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// writeError answers with a problem document.
-func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
+// problemOf converts an error for the client, and logs it if the client must not see it.
+func (h *handler) problemOf(w *response, r *nethttp.Request, err error) *api.Problem {
 	problem := api.ProblemFromError(err)
 	if isWrite(r) {
 		problem = api.WriteProblemFromError(err)
@@ -186,6 +186,12 @@ func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
 		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
 			slog.String("route", w.route), slog.String("path", loggedPath(r)), slog.Any("error", err))
 	}
+	return problem
+}
+
+// writeError answers with a problem document.
+func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
+	problem := h.problemOf(w, r, err)
 	if problem.Code == api.CodeUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="muster"`)
 	}

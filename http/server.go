@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	nethttp "net/http"
+	"net/netip"
 	"runtime/debug"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/http/consul"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
@@ -30,6 +33,12 @@ const shutdownDelay = 250 * time.Millisecond
 type Config struct {
 	// Node answers the requests. Required.
 	Node *node.Node
+
+	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
+	TrustedProxies []netip.Prefix
+
+	// DNSAddr is where the node answers DNS, or "". Consul's API tells it to clients.
+	DNSAddr string
 
 	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
 	Logger *slog.Logger
@@ -61,6 +70,8 @@ func New(c Config) (*Server, error) {
 		log:     c.Logger,
 		origins: nethttp.NewCrossOriginProtection(),
 		metrics: metrics,
+		consul:  consul.New(c.Node, c.DNSAddr, c.Logger),
+		proxies: c.TrustedProxies,
 		// If one metric fails, show the others.
 		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
 	}
@@ -116,6 +127,8 @@ type handler struct {
 	node           *node.Node
 	log            *slog.Logger
 	router         *mux.Router
+	consul         *consul.API
+	proxies        []netip.Prefix
 	origins        *nethttp.CrossOriginProtection
 	metrics        *metrics
 	metricsHandler nethttp.Handler
@@ -137,7 +150,11 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 		nethttp.Error(w, "431 Request Header Fields Too Large", nethttp.StatusRequestHeaderFieldsTooLarge)
 		return
 	}
-	h.router.ServeHTTP(w, r)
+	if rt, ok := h.consul.Find(r); ok {
+		h.serveConsul(w, r, rt)
+	} else {
+		h.router.ServeHTTP(w, r)
+	}
 }
 
 // setCommonHeaders sets the headers of every response. Handlers that return a certain state, or write, set the index again.
@@ -196,29 +213,33 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	h.writeError(w, r, fault.Unknown(fmt.Errorf("panic: %v", cause)))
 }
 
-// serveRoute returns a handler that authenticates, checks and admits a request, calls the handler of the route, and writes its error.
+// serveRoute returns a handler that serves a route and writes its error.
 func (h *handler) serveRoute(rt route) nethttp.Handler {
 	return nethttp.HandlerFunc(func(rw nethttp.ResponseWriter, r *nethttp.Request) {
 		w := rw.(*response) // from ServeHTTP
-		w.route = rt.name
-		var err error
-		if !isOpen(rt.name) {
-			w.caller, err = h.authenticate(r, rt.name)
-		}
-		if err == nil {
-			err = h.checkRequest(w, r, rt.maxBody)
-		}
-		if err == nil && !isOpen(rt.name) {
-			err = h.admit(w, r, rt)
-			defer w.caller.Release()
-		}
-		if err == nil {
-			err = rt.handle(w, r)
-		}
-		if err != nil {
+		if err := h.serve(w, r, rt, bearerToken(r)); err != nil {
 			h.writeError(w, r, err)
 		}
 	})
+}
+
+// serve authenticates, checks and admits a request, and calls the handler of its route.
+func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Secret) (err error) {
+	w.route = rt.name
+	if !isOpen(rt.name) {
+		w.caller, err = h.authenticate(r, rt.name, token)
+	}
+	if err == nil {
+		err = h.checkRequest(w, r, rt.maxBody)
+	}
+	if err == nil && !isOpen(rt.name) {
+		err = h.admit(w, r, rt)
+		defer w.caller.Release()
+	}
+	if err != nil {
+		return err
+	}
+	return rt.handle(w, r)
 }
 
 // checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and bodies

@@ -2,7 +2,6 @@ package http
 
 import (
 	"cmp"
-	"net"
 	nethttp "net/http"
 	"strings"
 
@@ -13,17 +12,22 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// authenticate tells who sent a request.
-func (h *handler) authenticate(r *nethttp.Request, route string) (node.Caller, error) {
-	var sent node.Credentials
+// bearerToken returns the token in the header Authorization, or "".
+func bearerToken(r *nethttp.Request) auth.Secret {
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		sent.Token = auth.Secret(strings.TrimSpace(token))
+		return auth.Secret(strings.TrimSpace(token))
 	}
+	return ""
+}
+
+// authenticate tells who sent a request.
+func (h *handler) authenticate(r *nethttp.Request, route string, token auth.Secret) (node.Caller, error) {
+	sent := node.Credentials{Token: token}
 	if r.TLS != nil {
 		sent.Chains = r.TLS.VerifiedChains
 	}
-	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	return h.node.Authenticate(r.Context(), node.Caller{Address: address, UserAgent: r.UserAgent(), Call: route}, sent, !isWrite(r))
+	caller := node.Caller{Address: h.sourceAddress(r), UserAgent: r.UserAgent(), Call: route}
+	return h.node.Authenticate(r.Context(), caller, sent, !isWrite(r))
 }
 
 // loggedPath returns the path of a request for the log. It omits the ID of a token, which users can confuse with the secret.

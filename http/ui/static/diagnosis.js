@@ -56,10 +56,12 @@ const FAILURES = {
   refused: ['refuses connections', 'refuse connections'],
   check: ['fails a health check', 'fail a health check'],
   expired: ['sends no heartbeat', 'send no heartbeat'],
+  host: ['is on a host that fails a check', 'are on hosts that fail a check'],
   reported: ['is reported as unhealthy', 'are reported as unhealthy'],
 };
 
 function failureOf(instance) {
+  if (instance.host_failure) return FAILURES.host;
   const check = instance.checks?.find(check => check.status === 'unhealthy');
   if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
   if (/^no (answer|route)/.test(check.output)) return FAILURES.silent;

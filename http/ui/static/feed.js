@@ -20,9 +20,11 @@ const RULES = {
   check_failed: 'failed a check',
   check_silent: 'fell silent',
   restored: 'restored from a snapshot',
+  host: 'followed a check of the host',
 };
 
-function describe({from, to, cause: {rule}}) {
+function describe({from, to, cause: {rule, check}}) {
+  if (rule === 'lease_reaped' && check) return 'removed after a check had failed for too long';
   if (rule === 'reported') return 'reported as ' + to;
   if (rule === 'restored' && to === 'absent') return 'removed by the restore of a snapshot';
   if (rule === 'maintenance' && to !== 'maintenance') return 'back from maintenance';

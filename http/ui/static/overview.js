@@ -107,7 +107,7 @@ function whereToLook(view, all, {down, partly}, failedMachines) {
 
   const [expired] = expiredServices();
   if (expired) {
-    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}: no heartbeat.`];
+    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${expired.cause.check ? ': a check had failed for too long' : ': no heartbeat'}.`];
   }
   const [worst] = [...down, ...partly].sort(byShare);
   if (worst) {

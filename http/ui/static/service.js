@@ -203,19 +203,21 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
   return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
 }
 
-function evidence({maintenance, expired, lease, reported, checks = []}) {
+function evidence({maintenance, expired, host_failure: hostFailure, lease, reported, checks = []}) {
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
   const outputOf = check => check.preserved ? 'no answer, but kept available' : check.output ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
-  return [expired && `no heartbeat for ${lease.ttl}`, reported?.output, ...results].filter(Boolean).join('; ');
+  return [expired && `no heartbeat for ${lease.ttl}`, hostFailure, reported?.output, ...results].filter(Boolean).join('; ');
 }
 
 function details({service, id, tags, metadata = {}, lease, reported, maintenance, checks = []}) {
   const removal = lease?.deregister_after ? `removed ${lease.deregister_after} after it expires` : 'never removed by itself';
-  const describe = check => `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ` +
-    `${count(check.fall, 'failure')}. Now ${check.status}${check.output ? ': ' + check.output : ''}`;
+  const rule = check => check.type !== 'ttl'
+    ? `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ${count(check.fall, 'failure')}`
+    : check.ttl ? `unhealthy after ${check.ttl} without a report` : 'set by a client';
+  const describe = check => `${rule(check)}. Now ${check.status}${check.output ? ': ' + check.output : ''}`;
   return definitions(null, [
     ['Tags', tags?.join(', ')],
     ...Object.entries(metadata),

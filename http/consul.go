@@ -1,0 +1,40 @@
+package http
+
+import (
+	"cmp"
+	"errors"
+	nethttp "net/http"
+
+	"github.com/musterhq/muster/http/consul"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// serveConsul answers a request to Consul's API, with the authentication and the limits of all other requests.
+func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) {
+	handle := func(w *response, r *nethttp.Request) (err error) {
+		var body []byte
+		if rt.HasBody {
+			if body, err = readBody(r); err != nil {
+				w.slowClient = errors.Is(err, fault.ErrTimeout)
+				return err
+			}
+		}
+		answer, err := rt.Serve(r, w.caller, body, w.Header())
+		if err == nil {
+			w.writeConsul(answer)
+		}
+		return err
+	}
+	token := cmp.Or(rt.Token(r), bearerToken(r))
+	if err := h.serve(w, r, route{name: rt.Name, maxBody: maxBody, handle: handle}, token); err != nil {
+		w.writeConsul(consul.AnswerFor(h.problemOf(w, r, err)))
+	}
+}
+
+func (w *response) writeConsul(a consul.Answer) {
+	if len(a.Body) == 0 {
+		w.WriteHeader(a.Status)
+	} else {
+		w.writeBody(a.Status, a.ContentType, a.Body)
+	}
+}

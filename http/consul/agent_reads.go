@@ -1,0 +1,160 @@
+package consul
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+// showOnAgent returns an instance as the agent's endpoints show it.
+func (c *call) showOnAgent(i *registry.Instance) wireService {
+	s := showService(i)
+	s.Datacenter, s.CreateIndex, s.ModifyIndex = c.node.Datacenter(), 0, 0
+	if s.Kind == "" {
+		s.Proxy, s.Connect = nil, nil
+	}
+	return s
+}
+
+// answerAgent answers with a list of elements of type T about the instances that the caller's host has registered. It must not show
+// others: Nomad deregisters the tasks that it finds there and does not run.
+func answerAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte) (Answer, error) {
+	if err := takeFilter[T](c); err != nil {
+		return Answer{}, err
+	}
+	view, err := c.readLatest()
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.answerList(func(l *list) []byte {
+		hosts := view.Hosts()
+		host := hosts.OfCaller()
+		own := slices.DeleteFunc(slices.Collect(hosts.Instances(host)), func(i *registry.Instance) bool { return !i.Consul.Agent })
+		return build(l, hosts, host, own)
+	})
+}
+
+func agentServices(c *call) (Answer, error) {
+	return answerAgent[wireService](c, func(l *list, _ node.Hosts, _ node.Host, own []*registry.Instance) []byte {
+		for _, i := range own {
+			l.add(c.showOnAgent(i), i.Consul.ID)
+		}
+		return l.object()
+	})
+}
+
+func agentChecks(c *call) (Answer, error) {
+	return answerAgent[wireCheck](c, func(l *list, hosts node.Hosts, host node.Host, own []*registry.Instance) []byte {
+		var checks []wireCheck
+		if hosts.Exists(host) {
+			checks = registeredChecks(host)
+		}
+		for _, i := range own {
+			checks = append(checks, checksOfInstance(i, host)...)
+		}
+		for _, check := range checks {
+			l.add(check, check.CheckID)
+		}
+		return l.object()
+	})
+}
+
+// agentService answers with one instance. With the parameter hash, it waits until the answer has another one.
+func agentService(c *call) (Answer, error) {
+	q, err := c.query()
+	if err != nil {
+		return Answer{}, err
+	}
+	deadline := time.Now().Add(min(q.wait, 2*defaultWait))
+	view, err := c.readLatest()
+	for err == nil {
+		var i *registry.Instance
+		if i, err = view.Hosts().AgentInstance(c.argument); err != nil {
+			break
+		} else if i == nil {
+			return Answer{}, refuse(http.StatusNotFound, "unknown service ID: %s", c.argument)
+		}
+		s := c.showOnAgent(i)
+		s.ContentHash = fmt.Sprintf("%016x", xxhash.Sum64(encode(s)))
+		if s.ContentHash != c.params.Get("hash") || !time.Now().Before(deadline) {
+			c.header.Set("X-Consul-Contenthash", s.ContentHash)
+			return c.answer(s)
+		}
+		change := node.Poll{Service: i.Service, After: view.Index(), Timeout: time.Until(deadline)}
+		view, err = c.node.Wait(c.request.Context(), c.caller, node.Consistency{}, change)
+	}
+	return Answer{}, err
+}
+
+// agentHealth is the health of an instance with that of its host.
+type agentHealth struct {
+	AggregatedStatus string
+	Service          wireService
+	Checks           []wireCheck
+}
+
+func (c *call) showHealth(i *registry.Instance, host node.Host) agentHealth {
+	checks := slices.Concat(registeredChecks(host), checksOfInstance(i, host))
+	return agentHealth{aggregate(checks), c.showOnAgent(i), checks}
+}
+
+func agentHealthByID(c *call) (Answer, error) {
+	view, err := c.readLatest()
+	if err != nil {
+		return Answer{}, err
+	}
+	hosts := view.Hosts()
+	i, err := hosts.AgentInstance(c.argument)
+	if err != nil {
+		return Answer{}, err
+	} else if i == nil {
+		return c.answerHealth("", jsonAnswer([]byte(`{"AggregatedStatus":"critical","Service":null,"Checks":null}`))), nil
+	}
+	health := c.showHealth(i, hosts.Of(i))
+	answer, err := c.answer(health)
+	return c.answerHealth(health.AggregatedStatus, answer), err
+}
+
+func agentHealthByName(c *call) (Answer, error) {
+	var status string
+	answer, err := answerAgent[agentHealth](c, func(l *list, _ node.Hosts, host node.Host, own []*registry.Instance) []byte {
+		var checks []wireCheck
+		for _, i := range own {
+			if strings.EqualFold(i.Service, c.argument) {
+				health := c.showHealth(i, host)
+				l.add(health, i.Consul.ID)
+				checks = append(checks, health.Checks...)
+				status = aggregate(checks)
+			}
+		}
+		return l.array()
+	})
+	return c.answerHealth(status, answer), err
+}
+
+// answerHealth tells an aggregated status by the status code, for the health checks of load balancers. "" means that nothing was found.
+func (c *call) answerHealth(status string, answer Answer) Answer {
+	switch status {
+	case passing:
+	case warning:
+		answer.Status = http.StatusTooManyRequests
+	case "":
+		answer.Status, status = http.StatusNotFound, "not found"
+	default:
+		answer.Status = http.StatusServiceUnavailable
+	}
+	c.header.Set("X-Consul-Reason", status)
+	accept := c.request.Header.Get("Accept")
+	if c.params.Get("format") == "text" || strings.HasPrefix(accept, "text/plain") && !strings.Contains(accept, api.TypeJSON) {
+		return textAnswer(answer.Status, status)
+	}
+	return answer
+}

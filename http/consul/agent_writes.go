@@ -1,0 +1,235 @@
+package consul
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+// serviceRequest is what the agent's and the catalog's registration of an instance have in common.
+type serviceRequest struct {
+	ID                   string
+	Tags                 []string
+	Address              string
+	Port                 int
+	Meta                 map[string]string
+	Weights              *weights
+	Namespace, Partition string
+	serviceDetails
+}
+
+// instance returns the instance of a service on a host, without checks.
+func (r *serviceRequest) instance(service string, host node.Host, agent bool) (registry.Instance, error) {
+	w := *cmp.Or(r.Weights, &weights{1, 1})
+	if w.Passing <= 0 {
+		return registry.Instance{}, badRequest("Invalid Weights: Passing must be greater than 0")
+	}
+	if r.Port != 0 && len(r.Ports) > 0 {
+		return registry.Instance{}, badRequest("Validation failed: a service has either Port or Ports")
+	}
+	if err := checkNamespace(r.Namespace, r.Partition); err != nil {
+		return registry.Instance{}, err
+	}
+	i := registry.Instance{
+		Service: service, Address: cmp.Or(r.Address, host.Address), Port: r.Port, Weight: w.Passing, Tags: r.Tags, Metadata: r.Meta,
+		Consul: &registry.Consul{
+			Host: host.Key, ID: cmp.Or(r.ID, service), Agent: agent, Address: r.Address, WarningWeight: w.Warning,
+			Details: encodeDetails(r.serviceDetails),
+		},
+	}
+	if n := slices.IndexFunc(r.Ports, func(p namedPort) bool { return p.Default }); len(r.Ports) > 0 {
+		i.Port = r.Ports[max(n, 0)].Port
+	}
+	if r.Locality != nil {
+		i.Zone = r.Locality.Zone
+	}
+	return i, nil
+}
+
+// usesConnect reports whether a registration asks for a part of Consul's service mesh.
+func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || encodeDetails(r.Connect) != "" }
+
+// edit changes the state, and answers as the agent's endpoints do.
+func (c *call) edit(change func(*node.Edit) error) (Answer, error) {
+	return Answer{Status: http.StatusOK}, c.node.Edit(c.request.Context(), c.caller, change)
+}
+
+func registerService(c *call) (Answer, error) {
+	var r struct {
+		serviceRequest
+		Name   string
+		Check  checkRequest
+		Checks []checkRequest
+	}
+	replace, err := c.flag("replace-existing-checks")
+	switch err := cmp.Or(err, c.decode(&r)); {
+	case err != nil:
+		return Answer{}, err
+	case r.Name == "":
+		return Answer{}, badRequest("Missing service name")
+	case r.usesConnect():
+		return Answer{}, badRequest("%s; register the service without Kind and Connect", noConnect)
+	}
+	requests := slices.DeleteFunc(append([]checkRequest{r.Check}, r.Checks...), checkRequest.isEmpty)
+	if len(requests) > registry.MaxChecks {
+		return Answer{}, badRequest("Invalid check: a service can have at most %d checks", registry.MaxChecks)
+	}
+	return c.edit(func(e *node.Edit) error {
+		host := e.Hosts.OfCaller()
+		i, err := r.instance(r.Name, host, true)
+		if err != nil {
+			return err
+		}
+		for n, request := range requests {
+			id := "service:" + i.Consul.ID
+			if len(requests) > 1 {
+				id += ":" + strconv.Itoa(n+1)
+			}
+			request.Name = cmp.Or(request.Name, "Service '"+r.Name+"' check")
+			check, err := request.check(cmp.Or(request.CheckID, id), &i, host)
+			if err != nil {
+				return err
+			}
+			i.Checks = append(i.Checks, check)
+		}
+		e.Register(i, !replace)
+		return nil
+	})
+}
+
+// editInstance changes the instance that the caller means with an ID.
+func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instance) error) (Answer, error) {
+	return c.edit(func(e *node.Edit) error {
+		i, err := e.Hosts.AgentInstance(id)
+		if err != nil || i == nil {
+			return cmp.Or(err, refuse(http.StatusNotFound, "Unknown service ID %q on the host %s", id, e.Hosts.OfCaller().Name))
+		}
+		return change(e, i)
+	})
+}
+
+func deregisterService(c *call) (Answer, error) {
+	return c.editInstance(c.argument, func(e *node.Edit, i *registry.Instance) error {
+		e.Deregister(i)
+		return nil
+	})
+}
+
+// maintenance returns the maintenance in the parameters. Its reason is shortened to what Muster accepts.
+func (c *call) maintenance() (m registry.Maintenance, err error) {
+	if c.params.Get("enable") == "" {
+		return m, badRequest("Missing value for enable")
+	}
+	reason := cmp.Or(c.params.Get("reason"), "Maintenance mode is enabled, and no reason was given")
+	m.Reason = strings.Map(func(r rune) rune {
+		if unicode.IsGraphic(r) {
+			return r
+		}
+		return ' '
+	}, strings.ToValidUTF8(reason[:min(len(reason), registry.MaxReasonBytes)], ""))
+	m.Enabled, err = c.flag("enable")
+	return m, err
+}
+
+func setServiceMaintenance(c *call) (Answer, error) {
+	m, err := c.maintenance()
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.editInstance(c.argument, func(e *node.Edit, i *registry.Instance) error {
+		e.SetMaintenance(i, m)
+		return nil
+	})
+}
+
+// setHostMaintenance starts or ends the maintenance of the caller's host. As in Consul, that is a critical check.
+func setHostMaintenance(c *call) (Answer, error) {
+	m, err := c.maintenance()
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.edit(func(e *node.Edit) error {
+		if host := e.Hosts.OfCaller(); m.Enabled {
+			e.PutCheck(e.Record(host), registry.Check{
+				Name: hostMaintenanceID, Type: registry.CheckTTL, Status: registry.Unhealthy,
+				Consul: &registry.ConsulCheck{Name: "Node Maintenance Mode", Notes: m.Reason, Details: encodeDetails(checkDetails{Type: maintenance})},
+			})
+		} else {
+			e.RemoveCheck(host, hostMaintenanceID)
+		}
+		return nil
+	})
+}
+
+// registerCheck adds a check to an instance, or to the caller's host.
+func registerCheck(c *call) (Answer, error) {
+	var r struct {
+		checkRequest
+		ID, ServiceID string
+	}
+	if err := c.decode(&r); err != nil {
+		return Answer{}, err
+	}
+	if r.Name == "" {
+		return Answer{}, badRequest("Missing check name")
+	}
+	add := func(e *node.Edit, i *registry.Instance) error {
+		check, err := r.check(cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
+		e.PutCheck(i, check)
+		return err
+	}
+	if r.ServiceID != "" {
+		return c.editInstance(r.ServiceID, add)
+	}
+	return c.edit(func(e *node.Edit) error { return add(e, e.Record(e.Hosts.OfCaller())) })
+}
+
+func deregisterCheck(c *call) (Answer, error) {
+	return c.edit(func(e *node.Edit) error {
+		i, err := e.Hosts.AgentCheck(c.argument)
+		if err != nil || i == nil {
+			return cmp.Or(err, c.unknownCheck())
+		}
+		e.RemoveCheck(e.Hosts.Of(i), c.argument)
+		return nil
+	})
+}
+
+func (c *call) unknownCheck() error {
+	return refuse(http.StatusNotFound, "Unknown check ID %q on the host %s", c.argument, c.caller.Address)
+}
+
+func reportAs(status registry.Status) func(*call) (Answer, error) {
+	return func(c *call) (Answer, error) { return c.report(status, c.params.Get("note")) }
+}
+
+func updateCheck(c *call) (Answer, error) {
+	var r struct{ Status, Output string }
+	if err := c.decode(&r); err != nil {
+		return Answer{}, err
+	}
+	status, ok := parseStatus(r.Status)
+	if !ok {
+		return Answer{}, badRequest("Invalid check status: %.100q", r.Status)
+	}
+	return c.report(status, r.Output)
+}
+
+func (c *call) report(status registry.Status, output string) (Answer, error) {
+	err := c.node.ReportCheck(c.request.Context(), c.caller, c.argument, registry.Report{Status: status, Output: output})
+	switch {
+	case errors.Is(err, registry.ErrCheckNotFound):
+		err = c.unknownCheck()
+	case errors.Is(err, fault.ErrConflict):
+		err = refuse(http.StatusInternalServerError, "CheckID %q does not have associated TTL", c.argument)
+	}
+	return Answer{Status: http.StatusOK}, err
+}

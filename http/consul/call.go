@@ -1,0 +1,217 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+)
+
+// call is one request.
+type call struct {
+	*API
+	request  *http.Request
+	caller   node.Caller
+	route    string // its path
+	argument string // the rest of the request's path
+	params   url.Values
+	body     []byte
+	header   http.Header // of the answer
+
+	filter *filter // nil unless the request has one
+}
+
+// Answer is a response without its other headers. The body may be shared, and may be empty.
+type Answer struct {
+	Status      int
+	ContentType string
+	Body        []byte
+}
+
+func jsonAnswer(body []byte) Answer { return Answer{http.StatusOK, api.TypeJSON, body} }
+
+func textAnswer(status int, text string) Answer {
+	return Answer{status, "text/plain; charset=utf-8", []byte(text)}
+}
+
+// refusal is an error with the status that Consul has for it.
+type refusal struct {
+	status int
+	text   string
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func refuse(status int, format string, args ...any) error {
+	return &refusal{status, fmt.Sprintf(format, args...)}
+}
+
+func badRequest(format string, args ...any) error {
+	return refuse(http.StatusBadRequest, format, args...)
+}
+
+// AnswerFor returns the answer for an error of package node. Consul's clients repeat a call after the status 500 and know some texts,
+// but they give up after 400, and take 401 to mean that there are no tokens.
+func AnswerFor(p *api.Problem) Answer {
+	switch p.Code {
+	case api.CodeUnauthorized, api.CodeForbidden:
+		return textAnswer(http.StatusForbidden, "Permission denied: "+p.Detail)
+	case api.CodeNoLeader:
+		return textAnswer(http.StatusInternalServerError, "No cluster leader: "+p.Detail)
+	case api.CodeInvalidRequest, api.CodeTooLarge, api.CodeRateLimited, api.CodeOverloaded, api.CodeNotReady:
+		return textAnswer(p.Status, p.Detail)
+	default:
+		return textAnswer(http.StatusInternalServerError, p.Detail)
+	}
+}
+
+// finish turns a refusal into an answer, and indents JSON if the request asks for it.
+func (c *call) finish(answer Answer, err error) (Answer, error) {
+	if r, ok := errors.AsType[*refusal](err); ok {
+		return textAnswer(r.status, r.text), nil
+	}
+	if err != nil || answer.ContentType != api.TypeJSON || !c.params.Has("pretty") {
+		return answer, err
+	}
+	err = c.compute(func(context.Context) error {
+		indented := jsontext.Value(slices.Clone(answer.Body))
+		err := indented.Indent(jsontext.WithIndent("    "))
+		answer.Body = append(indented, '\n')
+		return cmp.Or(err, c.caller.Hold(nil, len(answer.Body)))
+	})
+	return answer, err
+}
+
+func (c *call) compute(work func(context.Context) error) error {
+	return c.node.Compute(c.request.Context(), c.caller, work)
+}
+
+// encode returns v as JSON. Missing lists and maps are empty, not null.
+func encode(v any) []byte {
+	encoded, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	if err != nil {
+		panic(fmt.Sprintf("encode %T: %v", v, err)) // The types of this package can't fail.
+	}
+	return encoded
+}
+
+// answer returns an answer whose size has a small limit.
+func (c *call) answer(v any) (Answer, error) {
+	body := encode(v)
+	return jsonAnswer(body), c.caller.Hold(nil, len(body))
+}
+
+// decode decodes the body as leniently as Consul's clients need it: names may have any case and underscores, and may be unknown.
+func (c *call) decode(v any) error {
+	return c.compute(func(context.Context) error {
+		if err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true)); err != nil {
+			return badRequest("Request decode failed: %v", err)
+		}
+		return nil
+	})
+}
+
+// flag returns a parameter that is true if it has no value.
+func (c *call) flag(name string) (bool, error) {
+	if text := c.params.Get(name); text != "" {
+		value, err := strconv.ParseBool(text)
+		if err != nil {
+			return false, badRequest("Invalid value for ?%s: %.100q", name, text)
+		}
+		return value, nil
+	}
+	return c.params.Has(name), nil
+}
+
+// duration is a string with a unit or a number of nanoseconds in a request, and a string in an answer.
+type duration time.Duration
+
+func (d duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
+
+func (d *duration) UnmarshalJSON(b []byte) error {
+	var nanoseconds float64
+	if json.Unmarshal(b, &nanoseconds) == nil {
+		const limit = 1 << 62
+		*d = duration(max(min(nanoseconds, limit), -limit))
+		return nil
+	}
+	var text string
+	if err := json.Unmarshal(b, &text); err != nil {
+		return err
+	}
+	parsed, err := time.ParseDuration(cmp.Or(text, "0"))
+	*d = duration(parsed)
+	return err
+}
+
+// list collects the elements of an answer that match the filter of a call.
+type list struct {
+	call     *call
+	ctx      context.Context
+	elements []element
+	shared   bool  // the caller counts the finished answer, which is no larger than a service
+	err      error // the first one
+}
+
+type element struct {
+	key     string
+	encoded []byte
+}
+
+// add adds an element, and reports whether more can follow. The keys give the order. An answer about all services can be larger than
+// the state, so it counts for the caller while it grows.
+func (l *list) add(v any, keys ...string) bool {
+	if l.err = cmp.Or(l.err, context.Cause(l.ctx)); l.err == nil && l.call.filter.matches(v) {
+		e := element{strings.Join(keys, "\x00"), encode(v)}
+		if l.elements = append(l.elements, e); !l.shared {
+			l.err = l.call.caller.Hold(nil, len(e.encoded))
+		}
+	}
+	return l.err == nil
+}
+
+// array returns the elements as a JSON array.
+func (l *list) array() []byte { return l.join('[', ']', func(element) []byte { return nil }) }
+
+// object returns the elements as a JSON object. Each must have one key, which is its name.
+func (l *list) object() []byte {
+	return l.join('{', '}', func(e element) []byte { return append(encode(e.key), ':') })
+}
+
+func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
+	slices.SortStableFunc(l.elements, func(a, b element) int { return strings.Compare(a.key, b.key) })
+	size := 2
+	for _, e := range l.elements {
+		size += len(e.encoded) + 1
+	}
+	b := append(make([]byte, 0, size), open)
+	for n, e := range l.elements {
+		if n > 0 {
+			b = append(b, ',')
+		}
+		b = append(append(b, prefix(e)...), e.encoded...)
+	}
+	return append(b, end)
+}
+
+// answerList answers with what build returns after it has filled a list.
+func (c *call) answerList(build func(*list) []byte) (answer Answer, err error) {
+	err = c.compute(func(ctx context.Context) error {
+		l := &list{call: c, ctx: ctx}
+		answer = jsonAnswer(build(l))
+		return l.err
+	})
+	return answer, err
+}

@@ -1,0 +1,170 @@
+package consul
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+// catalogRequest describes a host that has no agent in Consul, such as a hosted database, with one of its instances and checks.
+type catalogRequest struct {
+	nodeDetails
+	scope
+	Address        string
+	NodeMeta       map[string]string
+	SkipNodeUpdate bool
+	Service        *struct {
+		serviceRequest
+		Service string
+	}
+	Check  *catalogCheck
+	Checks []*catalogCheck
+}
+
+// scope says where a request applies.
+type scope struct{ Datacenter, Namespace, Partition string }
+
+// catalogCheck is a check whose status only further registrations change.
+type catalogCheck struct {
+	Node, CheckID, Name, Status, Notes, Output, ServiceID string
+	checkDetails
+}
+
+// editCatalog changes the state, and answers as the catalog's endpoints do. They have the status 500 for an invalid request.
+func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, node.Host) error) (Answer, error) {
+	_, err := c.edit(func(e *node.Edit) error {
+		if err := cmp.Or(c.checkDatacenter(s.Datacenter), checkNamespace(s.Namespace, s.Partition)); err != nil {
+			return err
+		}
+		if hostName == "" {
+			return badRequest("Must provide node")
+		}
+		return change(e, e.Hosts.Named(hostName))
+	})
+	if _, refused := errors.AsType[*refusal](err); refused || errors.Is(err, registry.ErrInvalid) {
+		err = refuse(http.StatusInternalServerError, "%v", err)
+	}
+	return jsonAnswer([]byte("true")), err
+}
+
+func registerInCatalog(c *call) (Answer, error) {
+	var r catalogRequest
+	if err := c.decode(&r); err != nil {
+		return Answer{}, err
+	}
+	return c.editCatalog(r.Node, r.scope, func(e *node.Edit, host node.Host) error {
+		host, err := r.describe(e, host)
+		if err != nil {
+			return err
+		}
+		if s := r.Service; s != nil {
+			if s.Service == "" {
+				return badRequest("Must provide service name (Service.Service)")
+			}
+			if s.Weights != nil && *s.Weights == (weights{}) { // Consul's Go client always sends the field.
+				s.Weights = nil
+			}
+			i, err := s.instance(s.Service, host, false)
+			if err != nil {
+				return err
+			}
+			e.Register(i, true)
+		}
+		if len(r.Checks) > 2*registry.MaxChecks {
+			return badRequest("a node and a service can each have at most %d checks", registry.MaxChecks)
+		}
+		for _, check := range append([]*catalogCheck{r.Check}, r.Checks...) {
+			if err := check.addTo(e, host, r.Node); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+var uuid = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+
+// describe creates or updates the host.
+func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, error) {
+	switch {
+	case r.ID != "" && !uuid.MatchString(r.ID):
+		return host, badRequest("Bad node ID: %.100q is not a UUID", r.ID)
+	case r.SkipNodeUpdate && e.Hosts.Exists(host):
+		return host, nil
+	case r.Address == "":
+		return host, badRequest("Must provide address, unless the node exists and SkipNodeUpdate is set")
+	}
+	return e.Describe(host, r.Address, r.NodeMeta, encodeDetails(r.nodeDetails))
+}
+
+// addTo adds a check, which may be nil, to a host or one of its instances.
+func (r *catalogCheck) addTo(e *node.Edit, host node.Host, hostName string) error {
+	if r == nil {
+		return nil
+	}
+	id := cmp.Or(r.CheckID, r.Name)
+	status, known := parseStatus(cmp.Or(r.Status, critical))
+	switch {
+	case id == "":
+		return badRequest("Must provide the CheckID or the Name of each check")
+	case !known:
+		return badRequest("Invalid status %.100q for check %q", r.Status, id)
+	case r.Node != "" && !strings.EqualFold(r.Node, hostName):
+		return badRequest("Node %q for check %q doesn't match register request node %q", r.Node, id, hostName)
+	}
+	var owner *registry.Instance
+	if r.ServiceID == "" {
+		owner = e.Record(host)
+	} else if owner = e.Instance(host, r.ServiceID); owner == nil {
+		return badRequest("Unknown service ID %q for check ID %q", r.ServiceID, id)
+	}
+	details := r.checkDetails
+	details.Type = cmp.Or(details.Type, details.Definition.checkType())
+	e.PutCheck(owner, registry.Check{
+		Name: id, Type: registry.CheckTTL, Status: status, Output: r.Output,
+		Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes, Details: encodeDetails(details)},
+	})
+	return nil
+}
+
+func (d *definition) checkType() string {
+	switch {
+	case d.HTTP != "":
+		return "http"
+	case d.TCP != "":
+		return "tcp"
+	case d.GRPC != "":
+		return "grpc"
+	default:
+		return ""
+	}
+}
+
+// deregisterFromCatalog removes an instance, or else a check, or else a whole host. What does not exist is no error.
+func deregisterFromCatalog(c *call) (Answer, error) {
+	var r struct {
+		scope
+		Node, ServiceID, CheckID string
+	}
+	if err := c.decode(&r); err != nil {
+		return Answer{}, err
+	}
+	return c.editCatalog(r.Node, r.scope, func(e *node.Edit, host node.Host) error {
+		switch {
+		case r.ServiceID != "":
+			if i := e.Instance(host, r.ServiceID); i != nil {
+				e.Deregister(i)
+			}
+		case r.CheckID != "":
+			e.RemoveCheck(host, r.CheckID)
+		default:
+			e.RemoveHost(host)
+		}
+		return nil
+	})
+}

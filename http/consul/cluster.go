@@ -1,0 +1,120 @@
+package consul
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+)
+
+// version is the version of Consul whose API this package follows. Nomad places no service below 1.8.0.
+const version = "1.22.0"
+
+// wireMember is a node of the cluster, or the caller's host in its place.
+type wireMember struct {
+	Name   string
+	Addr   string
+	Port   int
+	Tags   map[string]string
+	Status int
+}
+
+// Values of [wireMember.Status].
+const (
+	memberAlive  = 1
+	memberFailed = 4
+)
+
+func (c *call) showMember(host node.Host) wireMember {
+	shown := wireMember{Name: host.Name, Addr: host.Address, Status: memberAlive, Tags: map[string]string{
+		"role": "node", "dc": c.node.Datacenter(), "id": nodeID(host.Name), "build": version + ":muster", "segment": "",
+	}}
+	if m := host.Member; m != nil {
+		shown.Port, shown.Tags["role"], shown.Tags["port"] = node.PortOf(m.Gossip), "consul", strconv.Itoa(node.PortOf(m.Peer))
+		if !m.Alive() {
+			shown.Status = memberFailed
+		}
+	}
+	return shown
+}
+
+// members answers with the nodes of the cluster.
+func members(c *call) (Answer, error) {
+	if err := takeFilter[wireMember](c); err != nil {
+		return Answer{}, err
+	}
+	all, err := c.node.Members(c.caller)
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.answerList(func(l *list) []byte {
+		for _, m := range all {
+			l.add(c.showMember(node.Host{Name: m.ID, Address: m.Address, Member: &m}))
+		}
+		return l.array()
+	})
+}
+
+// self describes the caller's host as an agent. Clients ask for it first, so it needs no leader.
+func self(c *call) (Answer, error) {
+	host, err := c.node.HostOf(c.caller)
+	if err != nil {
+		return Answer{}, err
+	}
+	datacenter, dnsPort, dnsAddrs := c.node.Datacenter(), -1, []string{}
+	if c.dnsAddr != "" {
+		dnsPort, dnsAddrs = node.PortOf(c.dnsAddr), []string{"tcp://" + c.dnsAddr, "udp://" + c.dnsAddr}
+	}
+	type fields = map[string]any
+	return c.answer(fields{
+		"Config": fields{
+			"Datacenter": datacenter, "PrimaryDatacenter": datacenter, "NodeName": host.Name, "NodeID": nodeID(host.Name),
+			"Server": host.Member != nil, "Version": version, "Revision": "muster",
+		},
+		"DebugConfig": fields{"ConnectEnabled": false, "GRPCPort": -1, "GRPCTLSPort": -1, "DNSPort": dnsPort, "DNSAddrs": dnsAddrs},
+		"Member":      c.showMember(host),
+		"Meta":        c.showNode(host).Meta,
+		"Stats":       fields{},
+	})
+}
+
+// hostInfo answers agent/host, which go-micro uses as a ping. Muster knows only the name of the caller's host.
+func hostInfo(c *call) (Answer, error) {
+	host, err := c.node.HostOf(c.caller)
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.answer(map[string]any{"Host": map[string]string{"hostname": host.Name}, "CollectionTime": time.Now().UnixNano()})
+}
+
+// leader answers with the peer address of the leader, or with "".
+func leader(c *call) (Answer, error) {
+	all, err := c.node.Members(c.caller)
+	if err != nil {
+		return Answer{}, err
+	}
+	for _, m := range all {
+		if m.State == api.StateLeader {
+			return c.answer(m.Peer)
+		}
+	}
+	return c.answer("")
+}
+
+// peers answers with the peer addresses of the voters.
+func peers(c *call) (Answer, error) {
+	all, err := c.node.Members(c.caller)
+	if err != nil {
+		return Answer{}, err
+	}
+	var addresses []string
+	for _, m := range all {
+		if m.Role == "voter" {
+			addresses = append(addresses, m.Peer)
+		}
+	}
+	return c.answer(addresses)
+}
+
+func datacenters(c *call) (Answer, error) { return c.answer([]string{c.node.Datacenter()}) }

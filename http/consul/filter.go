@@ -1,0 +1,202 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/hashicorp/go-bexpr/grammar"
+)
+
+// The limits of a filter. They bound the time to parse it, and to match one element.
+const (
+	maxFilterBytes  = 4_096
+	maxFilterSteps  = 200_000 // of the parser
+	maxPatternBytes = 256     // of a regular expression
+	maxInstructions = 512     // of all compiled regular expressions
+)
+
+// filter is an expression over the fields of the elements of an answer.
+//
+// Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status == passing" holds if any check
+// passes. Newer versions refuse that. So the library only parses the expression, and this file evaluates it.
+type filter struct {
+	holds        func(reflect.Value) bool
+	instructions int
+}
+
+// matches reports whether an element matches. All match the nil filter.
+func (f *filter) matches(element any) bool { return f == nil || f.holds(reflect.ValueOf(element)) }
+
+// takeFilter compiles the filter of a call, if it has one, for elements of type T.
+func takeFilter[T any](c *call) error {
+	expression := c.params.Get("filter")
+	if expression == "" {
+		return nil
+	}
+	return c.compute(func(context.Context) (err error) {
+		if c.filter, err = compileFilter(expression, reflect.TypeFor[T]()); err != nil {
+			return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
+		}
+		const syntaxTreeBytes, instructionBytes = 16, 128
+		return c.caller.Hold(nil, syntaxTreeBytes*len(expression)+instructionBytes*c.filter.instructions)
+	})
+}
+
+func compileFilter(expression string, element reflect.Type) (*filter, error) {
+	if len(expression) > maxFilterBytes {
+		return nil, fmt.Errorf("the filter is longer than %d bytes", maxFilterBytes)
+	}
+	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
+	if err != nil {
+		return nil, err
+	}
+	f := &filter{}
+	f.holds, err = f.compile(parsed, element)
+	return f, err
+}
+
+type predicate = func(reflect.Value) bool
+
+func (f *filter) compile(e any, t reflect.Type) (predicate, error) {
+	switch e := e.(type) {
+	case *grammar.UnaryExpression:
+		operand, err := f.compile(e.Operand, t)
+		return func(v reflect.Value) bool { return !operand(v) }, err
+	case *grammar.BinaryExpression:
+		left, err := f.compile(e.Left, t)
+		if err != nil {
+			return nil, err
+		}
+		right, err := f.compile(e.Right, t)
+		if e.Operator == grammar.BinaryOpAnd {
+			return func(v reflect.Value) bool { return left(v) && right(v) }, err
+		}
+		return func(v reflect.Value) bool { return left(v) || right(v) }, err
+	case *grammar.MatchExpression:
+		holds, err := f.follow(e, e.Selector.Path, t)
+		if err != nil {
+			return nil, fmt.Errorf("selector %q: %w", e.Selector, err)
+		}
+		return holds, nil
+	default:
+		return nil, errors.New(`there is no "any" or "all" here; a selector such as Checks.Status matches any element`)
+	}
+}
+
+// negations has the operators that are the opposite of another one.
+func negations() []grammar.MatchOperator {
+	return []grammar.MatchOperator{
+		grammar.MatchNotEqual, grammar.MatchNotIn, grammar.MatchNotContains, grammar.MatchIsNotEmpty, grammar.MatchNotMatches,
+	}
+}
+
+// follow compiles a comparison with the value at the end of a path.
+func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Type) (predicate, error) {
+	negated := slices.Contains(negations(), e.Operator)
+	ifMissing := e.Operator == grammar.MatchIsEmpty || negated && e.Operator != grammar.MatchIsNotEmpty
+	switch kind := t.Kind(); {
+	case kind == reflect.Pointer:
+		inner, err := f.follow(e, path, t.Elem())
+		return func(v reflect.Value) bool { return v.IsNil() && ifMissing || !v.IsNil() && inner(v.Elem()) }, err
+	case len(path) == 0:
+		holds, err := f.compare(e, t)
+		return func(v reflect.Value) bool { return holds(v) != negated }, err
+	case kind == reflect.Slice:
+		inner, err := f.follow(e, path, t.Elem())
+		return func(v reflect.Value) bool { return anyElement(v, inner) }, err
+	case kind == reflect.Map:
+		inner, err := f.follow(e, path[1:], t.Elem())
+		key := reflect.ValueOf(path[0])
+		return func(v reflect.Value) bool {
+			v = v.MapIndex(key)
+			return !v.IsValid() && ifMissing || v.IsValid() && inner(v)
+		}, err
+	case kind == reflect.Struct:
+		if field, ok := t.FieldByName(path[0]); ok && field.IsExported() {
+			inner, err := f.follow(e, path[1:], field.Type)
+			return func(v reflect.Value) bool { return inner(v.FieldByIndex(field.Index)) }, err
+		}
+	}
+	return nil, fmt.Errorf("there is no field %q", path[0])
+}
+
+func anyElement(list reflect.Value, holds predicate) bool {
+	for n := range list.Len() {
+		if holds(list.Index(n)) {
+			return true
+		}
+	}
+	return false
+}
+
+// compare compiles a comparison with a value of a type, without its negation.
+func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate, error) {
+	kind := t.Kind()
+	switch e.Operator {
+	case grammar.MatchEqual, grammar.MatchNotEqual:
+		return equalTo(e.Value.Raw, t)
+	case grammar.MatchIn, grammar.MatchNotIn, grammar.MatchContains, grammar.MatchNotContains:
+		switch kind {
+		case reflect.String:
+			return func(v reflect.Value) bool { return strings.Contains(v.String(), e.Value.Raw) }, nil
+		case reflect.Map:
+			return func(v reflect.Value) bool { return v.MapIndex(reflect.ValueOf(e.Value.Raw)).IsValid() }, nil
+		case reflect.Slice:
+			equal, err := equalTo(e.Value.Raw, t.Elem())
+			return func(v reflect.Value) bool { return anyElement(v, equal) }, err
+		}
+	case grammar.MatchIsEmpty, grammar.MatchIsNotEmpty:
+		if kind == reflect.String || kind == reflect.Map || kind == reflect.Slice {
+			return func(v reflect.Value) bool { return v.Len() == 0 }, nil
+		}
+	case grammar.MatchMatches, grammar.MatchNotMatches:
+		if kind == reflect.String {
+			return f.matching(e.Value.Raw)
+		}
+	}
+	return nil, fmt.Errorf("%q does not work on this field", strings.ToLower(e.Operator.String()))
+}
+
+func equalTo(literal string, t reflect.Type) (predicate, error) {
+	switch t.Kind() {
+	case reflect.String:
+		return func(v reflect.Value) bool { return v.String() == literal }, nil
+	case reflect.Bool:
+		want, err := strconv.ParseBool(literal)
+		return func(v reflect.Value) bool { return v.Bool() == want }, err
+	case reflect.Int:
+		want, err := strconv.ParseInt(literal, 0, 64)
+		return func(v reflect.Value) bool { return v.Int() == want }, err
+	default:
+		return nil, errors.New("this field can't be compared with a value")
+	}
+}
+
+func (f *filter) matching(pattern string) (predicate, error) {
+	tooLarge := errors.New("the regular expressions are too long")
+	if len(pattern) > maxPatternBytes {
+		return nil, tooLarge
+	}
+	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if err != nil {
+		return nil, err
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err == nil {
+		f.instructions += len(program.Inst)
+	}
+	if err != nil || f.instructions > maxInstructions {
+		return nil, cmp.Or(err, tooLarge)
+	}
+	re, err := regexp.Compile(pattern)
+	return func(v reflect.Value) bool { return re.MatchString(v.String()) }, err
+}

@@ -1,0 +1,69 @@
+package consul
+
+import "net/http"
+
+// What Muster does not have. A write to it must never look as if it had worked: two programs could then hold one lock.
+const (
+	noKeys     = "Muster is a service registry and has no key-value store"
+	noSessions = "Muster is a service registry and has no sessions or locks"
+	noConnect  = "Muster does not have Consul's service mesh, Connect"
+	noAgents   = "Muster has no agents to manage; use the command muster"
+)
+
+// missingRoutes lists the endpoints of the parts of Consul that Muster does not have.
+func missingRoutes() []Route {
+	all := []Route{
+		{Name: "consul_kv", path: "kv/", handle: readKeys},
+		{Name: "consul_missing", path: "acl/", handle: func(*call) (Answer, error) {
+			return Answer{}, refuse(http.StatusUnauthorized, "ACL support disabled: use 'muster token' to manage the tokens of Muster")
+		}},
+	}
+	add := func(handle func(*call) (Answer, error), paths ...string) {
+		for _, path := range paths {
+			all = append(all, Route{Name: "consul_missing", path: path, handle: handle})
+		}
+	}
+	add(alwaysEmpty(noSessions), "session/list", "session/info/", "session/node/")
+	add(alwaysEmpty("Muster has no prepared queries"), "query")
+	add(alwaysEmpty("Muster has no user events"), "event/list")
+	add(alwaysEmpty("Muster has no network coordinates"), "coordinate/nodes")
+	add(missing(noSessions), "session/")
+	add(missing(noKeys+" and no transactions"), "txn")
+	add(missing("Muster has no prepared queries"), "query/")
+	add(missing("Muster has no user events"), "event/")
+	add(missing("Muster has no network coordinates"), "coordinate/")
+	add(missing(noConnect), "connect/", "agent/connect/", "catalog/connect/", "health/connect/", "health/ingress/",
+		"catalog/gateway-services/", "config/", "discovery-chain/", "peering/", "peerings")
+	add(missing(noAgents), "agent/join/", "agent/leave", "agent/force-leave/", "agent/reload", "agent/monitor", "agent/metrics",
+		"agent/token/", "operator/", "snapshot")
+	return all
+}
+
+func missing(what string) func(*call) (Answer, error) {
+	return func(c *call) (Answer, error) {
+		return Answer{}, refuse(http.StatusNotImplemented, "%s %.200s is not implemented: %s", c.request.Method, c.request.URL.Path, what)
+	}
+}
+
+// alwaysEmpty answers a read with an empty list, and refuses a write.
+func alwaysEmpty(what string) func(*call) (Answer, error) {
+	return func(c *call) (Answer, error) {
+		if c.request.Method != http.MethodGet {
+			return missing(what)(c)
+		}
+		return jsonAnswer([]byte("[]")), c.readNothing()
+	}
+}
+
+// readKeys answers as an empty store does, because many programs read optional keys. A program that has kept its configuration
+// there starts with its defaults, so the read is logged.
+func readKeys(c *call) (Answer, error) {
+	if c.request.Method != http.MethodGet {
+		return missing(noKeys)(c)
+	}
+	if c.params.Get("index") != "1" { // Otherwise it is a blocking query that follows a logged read.
+		c.keyLog.Warn("a client has read a key of Consul's key-value store, which is always empty in Muster",
+			"key", c.argument[:min(len(c.argument), 200)], "from", c.caller.Address)
+	}
+	return Answer{Status: http.StatusNotFound}, c.readNothing()
+}

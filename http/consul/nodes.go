@@ -1,0 +1,193 @@
+package consul
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/netip"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+
+	"github.com/musterhq/muster/node"
+)
+
+// wireNode is a host as Consul shows it.
+type wireNode struct {
+	ID              string
+	Node            string
+	Address         string
+	Datacenter      string
+	TaggedAddresses map[string]string
+	Meta            map[string]string
+	Locality        *locality `json:",omitzero"`
+	CreateIndex     uint64
+	ModifyIndex     uint64
+}
+
+type locality struct{ Region, Zone string }
+
+// nodeDetails are the details in the record of a host.
+type nodeDetails struct {
+	ID              string            `json:",omitzero"`
+	Node            string            // as it was sent
+	TaggedAddresses map[string]string `json:",omitempty"`
+	Locality        *locality         `json:",omitzero"`
+}
+
+// encodeDetails returns the fields that Muster only stores, or "" if none is set.
+func encodeDetails(v any) string {
+	if details := string(encode(v)); details != "{}" {
+		return details
+	}
+	return ""
+}
+
+// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any text, which then counts as empty.
+func decodeDetails[T any](details string) (v T) {
+	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
+		return *new(T)
+	}
+	return v
+}
+
+// isExternal reports whether a host comes from the catalog's endpoints. In Consul, such a node has no agent.
+func isExternal(host node.Host) bool {
+	return host.Member == nil && host.Record != nil && host.Record.Consul != nil && !host.Record.Consul.Agent
+}
+
+// nameOf returns the name under which a host is shown.
+func nameOf(host node.Host) string {
+	if isExternal(host) {
+		return cmp.Or(decodeDetails[nodeDetails](host.Record.Consul.Details).Node, host.Name)
+	}
+	return host.Name
+}
+
+func (c *call) showNode(host node.Host) wireNode {
+	n := wireNode{Node: host.Name, Address: host.Address, Datacenter: c.node.Datacenter(), CreateIndex: 1, ModifyIndex: 1}
+	if isExternal(host) {
+		details := decodeDetails[nodeDetails](host.Record.Consul.Details)
+		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, nameOf(host), details.TaggedAddresses, details.Locality
+		n.Meta, n.CreateIndex, n.ModifyIndex = host.Record.Metadata, host.Record.CreateIndex, host.Record.ModifyIndex
+	} else {
+		n.TaggedAddresses = map[string]string{"lan": host.Address, "wan": host.Address}
+		for _, tag := range addressTags(host.Address) {
+			n.TaggedAddresses[tag] = host.Address
+		}
+	}
+	if host.Member != nil {
+		n.Meta = map[string]string{"consul-version": version, "consul-network-segment": ""}
+		maps.Copy(n.Meta, host.Member.Meta)
+	}
+	if n.ID == "" {
+		n.ID = nodeID(host.Name)
+	}
+	return n
+}
+
+// nodeID returns a UUID that depends only on the name of a host. Traefik tells the instances of different hosts apart by it.
+func nodeID(name string) string {
+	b := sha256.Sum256([]byte(name))
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+// addressTags returns the tags under which Consul repeats an IP address. A host name has none.
+func addressTags(address string) []string {
+	switch ip, err := netip.ParseAddr(address); {
+	case err != nil:
+		return nil
+	case ip.Is4():
+		return []string{"lan_ipv4", "wan_ipv4"}
+	default:
+		return []string{"lan_ipv6", "wan_ipv6"}
+	}
+}
+
+// hasNodeMeta reports whether a host has all the metadata that the parameter node-meta asks for.
+func (c *call) hasNodeMeta(host node.Host) bool {
+	if !c.params.Has("node-meta") {
+		return true
+	}
+	meta := c.showNode(host).Meta
+	for _, pair := range c.params["node-meta"] {
+		key, want, _ := strings.Cut(pair, ":")
+		if value, ok := meta[key]; !ok || value != want {
+			return false
+		}
+	}
+	return true
+}
+
+// allHosts returns the hosts that have the metadata which the call asks for. It reads all instances.
+func (c *call) allHosts(hosts node.Hosts) map[string]node.Host {
+	all := map[string]node.Host{}
+	for _, host := range hosts.Described() {
+		all[host.Key] = host
+	}
+	for i := range hosts.AllInstances() {
+		if _, ok := all[i.Host()]; !ok {
+			host := hosts.Named(strings.Clone(i.Host())) // The text is a part of the whole instance.
+			all[host.Key] = host
+		}
+	}
+	maps.DeleteFunc(all, func(_ string, host node.Host) bool { return !c.hasNodeMeta(host) })
+	return all
+}
+
+func catalogNodes(c *call) (Answer, error) {
+	return answerAll[wireNode](c, func(view node.View, l *list) []byte {
+		for key, host := range c.allHosts(view.Hosts()) {
+			if !l.add(c.showNode(host), strings.ToLower(host.Name), key) {
+				break
+			}
+		}
+		return l.array()
+	})
+}
+
+// answerAll answers a blocking query about all services with a list of elements of type T.
+func answerAll[T any](c *call, build func(node.View, *list) []byte) (Answer, error) {
+	if err := takeFilter[T](c); err != nil {
+		return Answer{}, err
+	}
+	view, err := c.readAll()
+	if err != nil {
+		return Answer{}, err
+	}
+	return c.answerList(func(l *list) []byte { return build(view, l) })
+}
+
+func catalogNode(c *call) (Answer, error) { return c.answerNode((*list).object, "null") }
+func catalogNodeServices(c *call) (Answer, error) {
+	return c.answerNode((*list).array, `{"Node":null,"Services":null}`)
+}
+
+// answerNode answers with the host in the path and its instances.
+func (c *call) answerNode(join func(*list) []byte, ifUnknown string) (Answer, error) {
+	if c.argument == "" {
+		return Answer{}, badRequest("Missing node name")
+	}
+	return answerAll[wireService](c, func(view node.View, l *list) []byte {
+		hosts := view.Hosts()
+		host, taken := hosts.Named(c.argument), map[string]bool{}
+		for i := range hosts.AllInstances() {
+			if i.Host() != host.Key {
+				continue
+			}
+			s := showService(i)
+			key := s.ID
+			if taken[key] { // The IDs of the native API are unique only within a service.
+				key = s.Service + "/" + s.ID
+			}
+			if taken[key] = true; !l.add(s, key) {
+				break
+			}
+		}
+		if len(taken) == 0 && !hosts.Exists(host) {
+			return []byte(ifUnknown)
+		}
+		return fmt.Appendf(nil, `{"Node":%s,"Services":%s}`, encode(c.showNode(host)), join(l))
+	})
+}

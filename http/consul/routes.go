@@ -1,0 +1,168 @@
+package consul
+
+import (
+	"cmp"
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/ratelog"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+// API is Consul's API on one node. It is safe for concurrent use.
+type API struct {
+	node    *node.Node
+	dnsAddr string
+	keyLog  *slog.Logger
+	routes  map[string][]Route // by the first part of the path
+}
+
+// New returns the API of a node. The address of its DNS server may be "". Reads of keys are logged.
+func New(n *node.Node, dnsAddr string, log *slog.Logger) *API {
+	a := &API{node: n, dnsAddr: dnsAddr, keyLog: ratelog.New(log), routes: map[string][]Route{}}
+	for _, rt := range append(routes(), missingRoutes()...) {
+		rt.api = a
+		area, _, _ := strings.Cut(rt.path, "/")
+		a.routes[area] = append(a.routes[area], rt)
+	}
+	return a
+}
+
+// Route is an endpoint of the API.
+type Route struct {
+	Name    string // in metrics and logs
+	HasBody bool   // [Route.Serve] needs the body of the request
+
+	method string // "" means any
+	path   string // below /v1/; if it ends with a slash, the rest of the request's path is the argument of the call
+	handle func(*call) (Answer, error)
+	api    *API
+}
+
+// RouteReport is the name of the routes that update a TTL check. They count as heartbeats in the limits.
+const RouteReport = "consul_report"
+
+func get(name, path string, handle func(*call) (Answer, error)) Route {
+	return Route{Name: "consul_" + name, method: http.MethodGet, path: path, handle: handle}
+}
+
+func put(name, path string, handle func(*call) (Answer, error)) Route {
+	return Route{Name: "consul_" + name, method: http.MethodPut, path: path, handle: handle}
+}
+
+func (rt Route) withBody() Route {
+	rt.HasBody = true
+	return rt
+}
+
+// routes lists the endpoints. The first one that matches a path answers.
+func routes() []Route {
+	return []Route{
+		put("register", "agent/service/register", registerService).withBody(),
+		put("deregister", "agent/service/deregister/", deregisterService),
+		put("maintenance", "agent/service/maintenance/", setServiceMaintenance),
+		put("maintenance", "agent/maintenance", setHostMaintenance),
+		put("register_check", "agent/check/register", registerCheck).withBody(),
+		put("deregister_check", "agent/check/deregister/", deregisterCheck),
+		put("report", "agent/check/pass/", reportAs(registry.Healthy)),
+		put("report", "agent/check/warn/", reportAs(registry.Warning)),
+		put("report", "agent/check/fail/", reportAs(registry.Unhealthy)),
+		put("report", "agent/check/update/", updateCheck).withBody(),
+
+		get("agent", "agent/services", agentServices),
+		get("agent", "agent/service/", agentService),
+		get("agent", "agent/checks", agentChecks),
+		get("agent", "agent/health/service/id/", agentHealthByID),
+		get("agent", "agent/health/service/name/", agentHealthByName),
+
+		get("cluster", "agent/self", self),
+		get("cluster", "agent/host", hostInfo),
+		get("cluster", "agent/members", members),
+		get("cluster", "status/leader", leader),
+		get("cluster", "status/peers", peers),
+		get("cluster", "catalog/datacenters", datacenters),
+
+		put("catalog_register", "catalog/register", registerInCatalog).withBody(),
+		put("catalog_deregister", "catalog/deregister", deregisterFromCatalog).withBody(),
+
+		get("service", "health/service/", healthOfService),
+		get("service", "health/checks/", checksOfService),
+		get("service", "catalog/service/", catalogService),
+		get("services", "catalog/services", catalogServices),
+		get("state", "health/state/", checksInState),
+		get("nodes", "health/node/", checksOfNode),
+		get("nodes", "catalog/nodes", catalogNodes),
+		get("nodes", "catalog/node/", catalogNode),
+		get("nodes", "catalog/node-services/", catalogNodeServices),
+	}
+}
+
+// Find returns the route of a request, or false if its path does not belong to Consul's API. It does not clean the path, because
+// names may contain slashes.
+func (a *API) Find(r *http.Request) (Route, bool) {
+	path, ok := strings.CutPrefix(r.URL.Path, "/v1/")
+	area, _, _ := strings.Cut(path, "/")
+	if !ok || a.routes[area] == nil {
+		return Route{}, false
+	}
+	for _, rt := range a.routes[area] {
+		if prefix, isPrefix := strings.CutSuffix(rt.path, "/"); path == prefix && rt.method == "" || path == rt.path ||
+			isPrefix && strings.HasPrefix(path, rt.path) {
+			rt.HasBody = rt.HasBody && r.Method == rt.method
+			return rt, true
+		}
+	}
+	return Route{Name: "consul_unmatched", api: a, handle: func(*call) (Answer, error) {
+		return Answer{}, refuse(http.StatusNotFound, "Invalid URL path: Muster has no such endpoint of Consul's API; see docs/consul.md")
+	}}, true
+}
+
+// Token returns the token that a request has in one of Consul's own places, or "".
+func (Route) Token(r *http.Request) auth.Secret {
+	token := r.Header.Get("X-Consul-Token")
+	if token == "" && strings.Contains(r.URL.RawQuery, "token=") {
+		token = r.URL.Query().Get("token")
+	}
+	return auth.Secret(strings.TrimSpace(token))
+}
+
+// Serve answers the request of an admitted caller, and sets the headers of the answer. Pass its error to [AnswerFor].
+func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Answer, error) {
+	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
+	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)
+	var answer Answer
+	err := cmp.Or(c.allowOnly(rt.method), c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter"))),
+		checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer")))
+	if err == nil {
+		answer, err = rt.handle(c)
+	}
+	return c.finish(answer, err)
+}
+
+func (c *call) allowOnly(method string) error {
+	if method == "" || c.request.Method == method {
+		return nil
+	}
+	c.header.Set("Allow", method)
+	return refuse(http.StatusMethodNotAllowed, "method %s not allowed", c.request.Method)
+}
+
+func (c *call) checkDatacenter(datacenter string) error {
+	if ours := c.node.Datacenter(); datacenter != "" && !strings.EqualFold(datacenter, ours) {
+		return refuse(http.StatusInternalServerError, "No path to datacenter: this cluster is in %q, and knows no other", ours)
+	}
+	return nil
+}
+
+// checkNamespace refuses the names of namespaces, partitions and peers, except for the default.
+func checkNamespace(names ...string) error {
+	for _, name := range names {
+		if name != "" && name != "default" {
+			return badRequest("Muster has no namespaces, partitions or peers, so there is no %.100q", name)
+		}
+	}
+	return nil
+}

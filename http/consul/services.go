@@ -1,0 +1,260 @@
+package consul
+
+import (
+	"context"
+	"crypto/sha256"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// wireService is an instance as Consul's catalog shows it.
+type wireService struct {
+	ID                string
+	Service           string
+	Kind              string `json:",omitzero"`
+	Tags              []string
+	Address           string
+	TaggedAddresses   map[string]taggedAddress `json:",omitempty"`
+	Meta              map[string]string
+	Port              int
+	Ports             []namedPort `json:",omitempty"`
+	SocketPath        string      `json:",omitzero"`
+	Weights           weights
+	EnableTagOverride bool
+	Locality          *locality      `json:",omitzero"`
+	Proxy             jsontext.Value `json:",omitzero"`
+	Connect           *connect       `json:",omitzero"`
+	Datacenter        string         `json:",omitzero"` // only from the agent's endpoints
+	ContentHash       string         `json:",omitzero"` // only from agent/service
+	CreateIndex       uint64         `json:",omitzero"`
+	ModifyIndex       uint64         `json:",omitzero"`
+}
+
+type taggedAddress struct {
+	Address string
+	Port    int
+}
+
+type namedPort struct {
+	Name    string
+	Port    int
+	Default bool
+}
+
+type weights struct{ Passing, Warning int }
+
+type connect struct {
+	Native         bool           `json:",omitzero"`
+	SidecarService jsontext.Value `json:",omitempty"`
+}
+
+// serviceDetails are the details of an instance, in a request and in the state.
+type serviceDetails struct {
+	Kind              string                   `json:",omitzero"`
+	TaggedAddresses   map[string]taggedAddress `json:",omitempty"`
+	Ports             []namedPort              `json:",omitempty"`
+	SocketPath        string                   `json:",omitzero"`
+	EnableTagOverride bool                     `json:",omitzero"`
+	Locality          *locality                `json:",omitzero"`
+	Proxy             jsontext.Value           `json:",omitempty"`
+	Connect           connect                  `json:",omitempty"`
+}
+
+// idOf returns the ID under which an instance is shown.
+func idOf(i *registry.Instance) string {
+	if i.Consul != nil {
+		return i.Consul.ID
+	}
+	return i.ID
+}
+
+func showService(i *registry.Instance) wireService {
+	s := wireService{
+		ID: idOf(i), Service: i.Service, Tags: i.Tags, Address: i.Address, Meta: i.Metadata, Port: i.Port,
+		Weights: weights{i.Weight, i.Weight}, Proxy: jsontext.Value("{}"), Connect: &connect{},
+		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
+	}
+	if i.Zone != "" {
+		s.Locality = &locality{Zone: i.Zone}
+	}
+	if i.Consul == nil {
+		return s
+	}
+	d := decodeDetails[serviceDetails](i.Consul.Details)
+	s.Address, s.Weights.Warning = i.Consul.Address, i.Consul.WarningWeight
+	s.Kind, s.TaggedAddresses, s.Ports, s.SocketPath = d.Kind, d.TaggedAddresses, d.Ports, d.SocketPath
+	s.EnableTagOverride, s.Locality, s.Connect = d.EnableTagOverride, d.Locality, &d.Connect
+	if d.Proxy != nil {
+		s.Proxy = d.Proxy
+	}
+	if tags := addressTags(s.Address); i.Consul.Agent && tags != nil { // Consul's agent adds these to the ones that were sent.
+		s.TaggedAddresses = map[string]taggedAddress{tags[0]: {s.Address, s.Port}, tags[1]: {s.Address, s.Port}}
+		maps.Copy(s.TaggedAddresses, d.TaggedAddresses)
+	}
+	return s
+}
+
+// healthEntry is an element of the answer to health/service.
+type healthEntry struct {
+	Node    wireNode
+	Service wireService
+	Checks  []wireCheck
+}
+
+// catalogEntry is an element of the answer to catalog/service.
+type catalogEntry struct {
+	ID                       string
+	Node                     string
+	Address                  string
+	Datacenter               string
+	TaggedAddresses          map[string]string
+	NodeMeta                 map[string]string
+	ServiceKind              string
+	ServiceID                string
+	ServiceName              string
+	ServiceTags              []string
+	ServiceAddress           string
+	ServiceTaggedAddresses   map[string]taggedAddress `json:",omitempty"`
+	ServiceWeights           weights
+	ServiceMeta              map[string]string
+	ServicePort              int
+	ServicePorts             []namedPort `json:",omitempty"`
+	ServiceSocketPath        string
+	ServiceEnableTagOverride bool
+	ServiceProxy             jsontext.Value
+	ServiceConnect           *connect
+	ServiceLocality          *locality
+	CreateIndex              uint64
+	ModifyIndex              uint64
+}
+
+func (c *call) showInCatalog(i *registry.Instance, host node.Host) catalogEntry {
+	n, s := c.showNode(host), showService(i)
+	return catalogEntry{
+		ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
+		ServiceKind: s.Kind, ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, ServiceAddress: s.Address,
+		ServiceTaggedAddresses: s.TaggedAddresses, ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port,
+		ServicePorts: s.Ports, ServiceSocketPath: s.SocketPath, ServiceEnableTagOverride: s.EnableTagOverride,
+		ServiceProxy: s.Proxy, ServiceConnect: s.Connect, ServiceLocality: s.Locality,
+		CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+	}
+}
+
+func healthOfService(c *call) (Answer, error) {
+	onlyPassing, err := c.flag("passing")
+	if err != nil {
+		return Answer{}, err
+	}
+	return answerService[healthEntry](c, func(l *list, i *registry.Instance, host node.Host) {
+		checks := slices.Concat(checksOfHost(host), checksOfInstance(i, host))
+		if !onlyPassing || aggregate(checks) == passing {
+			l.add(healthEntry{c.showNode(host), showService(i), checks}, strings.ToLower(host.Name), idOf(i))
+		}
+	})
+}
+
+func checksOfService(c *call) (Answer, error) {
+	return answerService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
+		addChecks(l, checksOfInstance(i, host))
+	})
+}
+
+func catalogService(c *call) (Answer, error) {
+	return answerService[catalogEntry](c, func(l *list, i *registry.Instance, host node.Host) {
+		l.add(c.showInCatalog(i, host), strings.ToLower(host.Name), idOf(i))
+	})
+}
+
+// answerService answers a blocking query about the service in the path with a list of elements of type T. Calls with the same query
+// share the answer.
+func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Answer, error) {
+	name := c.argument
+	if name == "" {
+		return Answer{}, badRequest("Missing service name")
+	}
+	if err := takeFilter[T](c); err != nil {
+		return Answer{}, err
+	}
+	var services []*catalog.Service
+	view, err := c.read(node.Poll{InAnyCase: name}, func(v node.View) (index uint64, err error) {
+		services, index, err = v.InAnyCase(name)
+		return index, err
+	})
+	if err != nil {
+		return Answer{}, err
+	}
+	hosts := view.Hosts()
+	build := func(l *list) []byte {
+		for i := range hosts.InService(name, services) {
+			if host := hosts.Of(i); l.err == nil && node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
+				add(l, i, host)
+			}
+		}
+		return l.array()
+	}
+	if len(services) != 1 || strings.EqualFold(name, node.MembersService) {
+		return c.answerList(build)
+	}
+	var shared *catalog.Encoding
+	err = c.compute(func(ctx context.Context) error {
+		shared, err = services[0].EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
+			l := &list{call: c, ctx: ctx, shared: true}
+			body := build(l)
+			return body, l.err
+		})
+		return err
+	})
+	if err != nil {
+		return Answer{}, err
+	}
+	return jsonAnswer(shared.Data), c.caller.Hold(shared, len(shared.Data))
+}
+
+// encodingKey identifies all that an answer about a service depends on, except the service.
+func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
+	var query []byte
+	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
+		query = append(query, name...)
+		for _, value := range c.params[name] {
+			query = strconv.AppendQuote(query, value)
+		}
+	}
+	return catalog.EncodingKey{Kind: c.route, From: hosts.Version(), Query: sha256.Sum256(query)}
+}
+
+// catalogServices answers with the tags of each service.
+func catalogServices(c *call) (Answer, error) {
+	return answerAll[catalogEntry](c, func(view node.View, l *list) []byte {
+		hosts, tags := view.Hosts(), map[string][]string{}
+		instances := hosts.AllInstances()
+		if c.filter == nil && !c.params.Has("node-meta") { // Then the summaries are enough, which each service keeps.
+			summaries, _ := view.Summaries(l.ctx, registry.Query{}) // Only a filter can fail.
+			for _, s := range summaries {
+				tags[s.Name] = slices.Clip(s.Tags)
+			}
+			instances = hosts.InService(node.MembersService, nil)
+		}
+		for i := range instances {
+			if l.err = context.Cause(l.ctx); l.err != nil {
+				return nil
+			}
+			if host := hosts.Of(i); c.hasNodeMeta(host) && (c.filter == nil || c.filter.matches(c.showInCatalog(i, host))) {
+				tags[i.Service] = append(tags[i.Service], i.Tags...)
+			}
+		}
+		for name, list := range tags {
+			tags[name] = slices.Compact(slices.Sorted(slices.Values(list)))
+		}
+		body := encode(tags)
+		l.err = c.caller.Hold(nil, len(body))
+		return body
+	})
+}

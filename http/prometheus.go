@@ -1,0 +1,103 @@
+package http
+
+import (
+	"context"
+	"net"
+	nethttp "net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/history"
+)
+
+// targetGroup is an element of an answer to http_sd; see https://prometheus.io/docs/prometheus/latest/http_sd/.
+type targetGroup struct {
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
+}
+
+// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns those in any status:
+// the metrics of an unhealthy instance tell what is wrong with it.
+func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	services := p.list(api.ParamService)
+	query := h.query(w, r, p)
+	if query.Status = p.status(); query.Status == "" {
+		query.Status = registry.StatusAny
+	}
+	view, err := h.read(w, r, p)
+	if err != nil {
+		return err
+	}
+	for _, name := range services {
+		if _, err := view.Service(name); err != nil && api.ErrorCode(err) != api.CodeServiceNotFound {
+			return err
+		}
+	}
+	var body []byte
+	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
+		body, err = encodeTargets(ctx, w.caller, view, services, query)
+		return err
+	})
+	if err == nil {
+		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
+	}
+	return err
+}
+
+// encodeTargets counts the answer for the caller while it grows, because it can be larger than the whole state.
+func encodeTargets(ctx context.Context, caller node.Caller, view node.View, services []string, query registry.Query) ([]byte, error) {
+	body, separator := []byte("["), ""
+	for s := range view.Services() {
+		if len(services) > 0 && !slices.Contains(services, s.Name()) {
+			continue
+		}
+		instances, err := s.Select(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		before := len(body)
+		for _, i := range instances {
+			if i.Port != 0 { // Consul's API allows instances without one.
+				encoded, _ := api.Encode(targetOf(i)) // Texts can't fail.
+				body, separator = append(append(body, separator...), encoded...), ","
+			}
+		}
+		if err := caller.Hold(nil, len(body)-before); err != nil {
+			return nil, err
+		}
+	}
+	return append(body, "]\n"...), nil
+}
+
+func targetOf(i *registry.Instance) targetGroup {
+	const prefix = "__meta_muster_"
+	port := strconv.Itoa(i.Port)
+	labels := map[string]string{
+		prefix + "service": i.Service,
+		prefix + "id":      i.ID,
+		prefix + "address": i.Address,
+		prefix + "port":    port,
+		prefix + "zone":    i.Zone,
+		prefix + "tags":    "," + strings.Join(i.Tags, ",") + ",", // So one pattern finds a tag at any position.
+		prefix + "health":  history.ConditionOf(i).String(),
+	}
+	for key, value := range i.Metadata {
+		// Several keys can have the same label. The choice must not change from one answer to the next.
+		label := prefix + "metadata_" + strings.Map(labelRune, key)
+		labels[label] = max(labels[label], value)
+	}
+	return targetGroup{Targets: []string{net.JoinHostPort(i.Address, port)}, Labels: labels}
+}
+
+// labelRune replaces the characters that the name of a label can't have.
+func labelRune(r rune) rune {
+	if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
+		return r
+	}
+	return '_'
+}
