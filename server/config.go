@@ -23,6 +23,7 @@ type Config struct {
 	HTTPAddr   string // the API
 	PeerAddr   string // Raft and calls between nodes
 	GossipAddr string // memberlist, TCP and UDP
+	DNSAddr    string // DNS, TCP and UDP; "" turns it off
 
 	// The addresses that other nodes and clients get, if they differ from those above. They are required if the node listens on
 	// all interfaces.
@@ -35,6 +36,12 @@ type Config struct {
 	TLSDir   string
 	Insecure bool
 	Public   auth.Patterns // the services that callers without a token may read on a closed node
+
+	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
+	TrustedProxies []netip.Prefix
+
+	// DNSTTL is how long resolvers may keep an answer, in whole seconds.
+	DNSTTL time.Duration
 
 	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never

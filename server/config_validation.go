@@ -47,6 +47,12 @@ func (c Config) Validate() error {
 			return fmt.Errorf("--advertise-%s %s is not an address that other nodes can connect to", b.flag, b.advertised)
 		}
 	}
+	if err := validateAddress("--dns-addr", c.DNSAddr); err != nil && c.DNSAddr != "" {
+		return err
+	}
+	if c.DNSTTL < 0 || c.DNSTTL > 24*time.Hour || c.DNSTTL%time.Second != 0 {
+		return fmt.Errorf("--dns-ttl must be whole seconds from 0s to 24h, not %s", c.DNSTTL)
+	}
 	for _, address := range c.Join {
 		if err := validateAddress("--join", address); err != nil {
 			return err

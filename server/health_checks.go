@@ -10,7 +10,7 @@ import (
 
 // createChecker creates the part that runs health checks.
 func (s *Server) createChecker() {
-	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.PeerAddr())
+	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.PeerAddr(), s.DNSAddr())
 	s.prober = probe.New(probe.Config{
 		Guard:     probe.Guard{Loopback: s.onlyLocal(), Own: own.get, Allow: s.config.CheckAllow, Deny: s.config.CheckDeny},
 		UserAgent: "muster/" + s.config.Version,

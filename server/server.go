@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/dns"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
@@ -38,6 +39,7 @@ type Server struct {
 	dataDir      *datadir.Dir
 	disk         *diskspace.Monitor
 	listener     net.Listener
+	dnsPorts     *dns.Ports // nil without DNS
 	checkpoint   *checkpoint.File
 	machine      *fsm.Machine
 	member       *cluster.Member
@@ -102,6 +104,11 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if s.listener, err = sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr); err != nil {
 		return fmt.Errorf("open the HTTP port: %w", err)
 	}
+	if s.config.DNSAddr != "" {
+		if s.dnsPorts, err = dns.Listen(ctx, s.config.DNSAddr); err != nil {
+			return fmt.Errorf("open the DNS port: %w", err)
+		}
+	}
 
 	// The state.
 	checkpoint, state, err := openCheckpoint(s.config)
@@ -124,7 +131,8 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.createChecker()
 	log := RaftLog{s.member}
 	s.node = node.New(node.Config{
-		Name: s.config.ID, Version: s.config.Version, Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
+		Name: s.config.ID, Version: s.config.Version, Datacenter: s.config.Datacenter,
+		Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
 		Access: s.access(), Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart,
 		Memory: s.config.MemoryLimit, MaxConnections: maxConnections(), Logger: s.config.Logger,
 	})
@@ -137,8 +145,11 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if err := s.member.Start(); err != nil {
 		return err
 	}
-	s.http, err = http.New(http.Config{Node: s.node, Logger: s.config.Logger, Metrics: s.config.Metrics})
-	if err != nil {
+	s.http, err = http.New(http.Config{
+		Node: s.node, TrustedProxies: s.config.TrustedProxies, DNSAddr: s.DNSAddr(), Logger: s.config.Logger, Metrics: s.config.Metrics,
+	})
+	dnsServer := dns.New(s.node, s.config.DNSTTL)
+	if err := cmp.Or(err, s.config.Metrics.Register(dnsServer.Metrics())); err != nil {
 		return err
 	}
 	background := context.Background()
@@ -148,6 +159,11 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.reloadTLS,
 		func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) },
 		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
+		func(ctx context.Context) {
+			if s.dnsPorts != nil {
+				dnsServer.Serve(ctx, s.dnsPorts)
+			}
+		},
 	)
 	return nil
 }
@@ -205,6 +221,9 @@ func (s *Server) close(ctx context.Context) error {
 	if s.checkpoint != nil {
 		check("close the checkpoint", s.checkpoint.Close())
 	}
+	if s.dnsPorts != nil {
+		s.dnsPorts.Close()
+	}
 	if s.listener != nil {
 		if err := s.listener.Close(); !errors.Is(err, net.ErrClosed) {
 			check("close the HTTP port", err)
@@ -224,6 +243,14 @@ func (s *Server) Ready() error { return s.node.Ready() }
 
 // HTTPAddr returns the address of the API for clients.
 func (s *Server) HTTPAddr() string { return cmp.Or(s.config.AdvertiseHTTP, s.listener.Addr().String()) }
+
+// DNSAddr returns the address on which the node answers DNS, or "".
+func (s *Server) DNSAddr() string {
+	if s.dnsPorts == nil {
+		return ""
+	}
+	return s.dnsPorts.Addr()
+}
 
 // PeerAddr returns the address for calls from other nodes.
 func (s *Server) PeerAddr() string { return s.member.PeerAddr() }

@@ -31,6 +31,10 @@ func (c Config) validateAccess() error {
 				"close the node with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
 		}
 	}
+	if c.DNSAddr != "" && !c.Insecure && !isLoopback(c.DNSAddr) {
+		return fmt.Errorf("--dns-addr %s is not a loopback address, so everybody who reaches it could read the registry: "+
+			"close the node with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
+	}
 	return nil
 }
 

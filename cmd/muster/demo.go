@@ -89,7 +89,7 @@ func (p *program) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.
 	}
 	for i := range d.nodes {
 		n := &demo.Node{Name: nodeName(i)}
-		n.HTTP, n.Peer, n.Gossip = d.addresses(i)
+		n.HTTP, n.Peer, n.Gossip, n.DNS = d.addresses(i)
 		nodes = append(nodes, n)
 	}
 	return nodes, checkPorts(ctx, d.listenAddresses()...)
@@ -239,6 +239,7 @@ func (d *liveDemo) printBox() {
 		"",
 		"Dashboard  " + urls[0] + "/ui/",
 		"Discover   curl " + urls[0] + "/v1/services/payments",
+		"DNS        " + digCommand(d.cluster.Nodes[0].DNS, "payments"),
 		"Check      muster doctor --addr " + urls[0],
 		"Nodes      " + strings.ReplaceAll(strings.Join(urls, "  "), "http://", ""),
 		"Logs       " + d.cluster.Dir,

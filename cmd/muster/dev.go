@@ -53,7 +53,7 @@ func (p *program) dev() *cobra.Command {
 		Use:   "dev",
 		Short: "Run a cluster on this machine for development",
 		Long: `Run a cluster on the loopback interface in a single process. The nodes are real and use Raft over TCP. Each
-node uses three consecutive ports, for HTTP, Raft and gossip. The ports of the next node are higher by 10.`,
+node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of the next node are higher by 10.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := d.validate(); err != nil {
@@ -78,7 +78,7 @@ func (d *devCommand) validate() error {
 	if d.nodes < 1 || d.nodes > cluster.MaxInitialVoters {
 		return usagef("--nodes must be 1 to %d, not %d", cluster.MaxInitialVoters, d.nodes)
 	}
-	if last := d.httpPort + (d.nodes-1)*portStep + 2; d.httpPort < 0 || last > 65535 {
+	if last := d.httpPort + (d.nodes-1)*portStep + 3; d.httpPort < 0 || last > 65535 {
 		return usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535", d.httpPort, last)
 	}
 	return nil
@@ -158,7 +158,7 @@ func (d *devCommand) startSamples(ctx context.Context, nodes []*devNode) (*demo.
 
 func nodeName(i int) string { return "n" + strconv.Itoa(i+1) }
 
-func (d *devCommand) addresses(i int) (http, peer, gossip string) {
+func (d *devCommand) addresses(i int) (http, peer, gossip, dns string) {
 	address := func(offset int) string {
 		port := 0
 		if d.httpPort != 0 {
@@ -166,16 +166,17 @@ func (d *devCommand) addresses(i int) (http, peer, gossip string) {
 		}
 		return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	}
-	return address(0), address(1), address(2)
+	return address(0), address(1), address(2), address(3)
 }
 
 func (d *devCommand) listenAddresses() (all []listenAddress) {
 	for i := range d.nodes {
-		http, peer, gossip := d.addresses(i)
+		http, peer, gossip, dns := d.addresses(i)
 		all = append(all,
 			listenAddress{http, "--http-port", []string{"tcp"}},
 			listenAddress{peer, "--http-port", []string{"tcp"}},
 			listenAddress{gossip, "--http-port", []string{"tcp", "udp"}},
+			listenAddress{dns, "--http-port", []string{"tcp", "udp"}},
 		)
 	}
 	return all
@@ -203,7 +204,7 @@ func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			Logger:          log.With("node", nodeName(i)),
 			CheckAllow:      []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}, // for expect_body
 		}
-		c.HTTPAddr, c.PeerAddr, c.GossipAddr = d.addresses(i)
+		c.HTTPAddr, c.PeerAddr, c.GossipAddr, c.DNSAddr = d.addresses(i)
 		if d.secure {
 			c.TLSDir = d.tls.file(c.ID)
 		}
@@ -243,7 +244,7 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 // restart starts a failed node again at the same addresses.
 func (p *program) restart(ctx context.Context, n *devNode) error {
 	c := n.config
-	c.HTTPAddr, c.GossipAddr = n.HTTPAddr(), n.GossipAddr()
+	c.HTTPAddr, c.GossipAddr, c.DNSAddr = n.HTTPAddr(), n.GossipAddr(), n.DNSAddr()
 	if err := closeNode(ctx, n.runningServer); err != nil {
 		return err
 	}
@@ -305,6 +306,7 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 		b.WriteString(d.tls.firstSteps(first, last))
 	} else {
 		b.WriteString(firstSteps(first, last))
+		fmt.Fprintf(&b, "\nOr ask DNS, or Consul's API:\n\n  %s\n  curl %s/v1/health/service/hello\n", digCommand(nodes[0].DNSAddr(), "hello"), first)
 	}
 	fmt.Fprintf(&b, "\nThe data is in %s. Press Ctrl-C to stop.\n", dataDir)
 	_, err := io.WriteString(w, b.String())
@@ -331,4 +333,10 @@ Or use this program:
   muster register hello --address 127.0.0.1 --port 8081%s
   muster discover hello%s
 `, first, last, addrFlag(first), addrFlag(last))
+}
+
+// digCommand returns a command that asks the DNS server at an address for the instances of a service.
+func digCommand(address, service string) string {
+	host, port, _ := net.SplitHostPort(address)
+	return fmt.Sprintf("dig @%s -p %s %s.service.muster SRV", host, port, service)
 }

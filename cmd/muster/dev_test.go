@@ -6,8 +6,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/server"
 )
@@ -26,12 +29,12 @@ func TestDevRunsCluster(t *testing.T) {
 			examples = append(examples, line)
 		}
 	}
-	if len(addresses) != 3 || len(examples) != 4 {
-		t.Fatalf("got the addresses %q and the examples %q, want 3 and 4", addresses, examples)
+	if len(addresses) != 3 || len(examples) != 5 {
+		t.Fatalf("got the addresses %q and the examples %q, want 3 and 5", addresses, examples)
 	}
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Log("NOT TESTED: the examples with curl, which is not installed")
-		examples = append(examples[2:], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
+		examples = append(examples[2:4], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
 	}
 	for _, example := range examples {
 		run(t, addresses[2], "services --consistent").wantSuccess() // The examples read there, and a follower may be behind.
@@ -49,6 +52,14 @@ func TestDevRunsCluster(t *testing.T) {
 		if !strings.Contains(got, "127.0.0.1:8080") || !strings.Contains(got, "127.0.0.1:8081") {
 			t.Errorf("%s returned, want the ports 8080 and 8081\n%s", addr, got)
 		}
+	}
+	port := regexp.MustCompile(`dig @127.0.0.1 -p (\d+) hello.service.muster SRV`).FindStringSubmatch(c.stdout.String())
+	if port == nil {
+		t.Fatalf("no example with dig in\n%s", c.stdout.String())
+	}
+	question := new(dns.Msg).SetQuestion("hello.service.muster.", dns.TypeSRV)
+	if reply, err := dns.Exchange(question, "127.0.0.1:"+port[1]); err != nil || len(reply.Answer) != 2 {
+		t.Errorf("DNS answers %v, %v; want 2 records", reply, err)
 	}
 	if got := run(t, addresses[0], "cluster").wantSuccess().stdout; strings.Count(got, "voter") != 3 {
 		t.Errorf("want 3 voters, got\n%s", got)

@@ -287,6 +287,7 @@ func newStubServer() *stubServer { return &stubServer{failed: make(chan error, 1
 func (n *stubServer) URL() string          { return "http://127.0.0.1:7300" }
 func (n *stubServer) HTTPAddr() string     { return "127.0.0.1:7300" }
 func (n *stubServer) GossipAddr() string   { return "127.0.0.1:7302" }
+func (n *stubServer) DNSAddr() string      { return "127.0.0.1:7303" }
 func (n *stubServer) Ready() error         { return nil }
 func (n *stubServer) Failed() <-chan error { return n.failed }
 

@@ -15,7 +15,7 @@ import (
 
 // listenAddress is an address that a node will listen on.
 type listenAddress struct {
-	address  string
+	address  string   // "" if the port is turned off
 	flag     string   // that sets the address
 	networks []string // tcp, udp
 }
@@ -23,6 +23,9 @@ type listenAddress struct {
 // checkPorts returns a helpful error for the first address that a node can't listen on.
 func checkPorts(ctx context.Context, addresses ...listenAddress) error {
 	for _, a := range addresses {
+		if a.address == "" {
+			continue
+		}
 		for _, network := range a.networks {
 			if err := tryListen(ctx, network, a.address); err != nil {
 				return a.explain(err)

@@ -34,6 +34,7 @@ type runningServer interface {
 	HTTPAddr() string
 	URL() string
 	GossipAddr() string
+	DNSAddr() string
 	Ready() error
 	Failed() <-chan error
 	Close(ctx context.Context) error
@@ -147,6 +148,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.HTTPAddr, "http-addr", "127.0.0.1:7300", "listen address for the API and metrics")
 	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:7301", "listen address for Raft and requests of other nodes")
 	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:7302", "listen address for gossip, TCP and UDP")
+	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS, TCP and UDP (default no DNS)")
+	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may keep a DNS answer")
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
 	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address that others use instead of --peer-addr")
 	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address that others use instead of --gossip-addr")
@@ -154,6 +157,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
 		"`service` that callers without a token may read, or a prefix with *; can be repeated")
+	flags.Var((*networks)(&c.TrustedProxies), "trusted-proxy",
+		"address or network of a load balancer whose header X-Forwarded-For names the client; can be repeated")
 	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that answers there")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster when this many voters have found each other (default 1 without --join)")
@@ -184,6 +189,7 @@ func (p *program) runServer(ctx context.Context, c server.Config) error {
 		listenAddress{c.HTTPAddr, "--http-addr", []string{"tcp"}},
 		listenAddress{c.PeerAddr, "--peer-addr", []string{"tcp"}},
 		listenAddress{c.GossipAddr, "--gossip-addr", []string{"tcp", "udp"}},
+		listenAddress{c.DNSAddr, "--dns-addr", []string{"tcp", "udp"}},
 	); err != nil {
 		return err
 	}

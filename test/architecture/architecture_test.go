@@ -23,7 +23,7 @@ const (
 var layers = [][]string{
 	{"cmd", "clienttest", "examples"},
 	{"server"},
-	{"http"},
+	{"http", "dns"},
 	{"node"},
 	{"cluster", "fsm", "health", "client"},
 	{"store", "lb"},

@@ -23,8 +23,8 @@ const askTimeout = time.Second
 
 // Node is a muster server process. Set the exported fields before [StartCluster]. The addresses are host:port.
 type Node struct {
-	Name               string
-	HTTP, Peer, Gossip string
+	Name                    string
+	HTTP, Peer, Gossip, DNS string
 
 	client  *api.Client
 	process *os.Process
@@ -137,7 +137,7 @@ func (c *Cluster) StartNode(n *Node) error {
 	defer func() { _ = log.Close() }()
 	command := exec.Command(program, "server", //nolint:noctx // Close ends it
 		"--node-id", n.Name, "--data-dir", filepath.Join(c.Dir, n.Name), "--zone", zone(slices.Index(c.Nodes, n)),
-		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip,
+		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip, "--dns-addr", n.DNS,
 		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))
 	for _, other := range c.Nodes {
 		command.Args = append(command.Args, "--join", other.Gossip)

@@ -1,0 +1,208 @@
+package dns
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/quota"
+)
+
+const (
+	// maxQuestion is the size in bytes of the largest message that the server reads. It is the usual size for EDNS.
+	maxQuestion = 1232
+
+	// maxDatagram is the most that a UDP packet over IPv4 can carry.
+	maxDatagram = 65_507
+
+	// tcpTimeout is how long a client may take to send a question and to receive its answer. RFC 7766 recommends some seconds.
+	tcpTimeout = 10 * time.Second
+
+	// errorPause follows an error of a socket, such as too many open files.
+	errorPause = 50 * time.Millisecond
+)
+
+// Ports are the sockets of a server. Both have the same address.
+type Ports struct {
+	UDP *net.UDPConn
+	TCP net.Listener
+}
+
+// Listen opens the ports at a host:port. Port 0 chooses one that is free for both protocols.
+func Listen(ctx context.Context, address string) (*Ports, error) {
+	var config net.ListenConfig
+	for attempt := 1; ; attempt++ {
+		tcp, err := config.Listen(ctx, "tcp", address)
+		if err != nil {
+			return nil, err
+		}
+		udp, err := config.ListenPacket(ctx, "udp", tcp.Addr().String())
+		if err == nil {
+			// An answer must come from the address that was asked, also if the socket has several. One of the calls may not apply.
+			_ = ipv4.NewPacketConn(udp).SetControlMessage(ipv4.FlagDst, true)
+			_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst, true)
+			return &Ports{udp.(*net.UDPConn), tcp}, nil
+		}
+		if _ = tcp.Close(); !strings.HasSuffix(address, ":0") || attempt == 10 {
+			return nil, err
+		}
+	}
+}
+
+// Addr returns the address of both ports.
+func (p *Ports) Addr() string { return p.TCP.Addr().String() }
+
+// Close closes the ports. It may be called more than once.
+func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
+
+// Server answers the DNS questions of one node.
+//
+// It has its own loops, because the server of miekg/dns starts a goroutine for each packet without a limit.
+type Server struct {
+	node      *node.Node
+	ttl       uint32 // seconds
+	questions *prometheus.CounterVec
+}
+
+// New returns a server. The TTL applies to all records and to negative answers, in whole seconds.
+func New(n *node.Node, ttl time.Duration) *Server {
+	return &Server{node: n, ttl: uint32(ttl / time.Second), questions: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "muster_dns_questions_total",
+		Help: "DNS questions by response code.",
+	}, []string{"code"})}
+}
+
+// Metrics returns the metrics of the server.
+func (s *Server) Metrics() prometheus.Collector { return s.questions }
+
+// Serve answers questions until ctx ends. Then it closes the ports, and returns when all connections are closed.
+func (s *Server) Serve(ctx context.Context, ports *Ports) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	context.AfterFunc(ctx, ports.Close)
+	for range runtime.GOMAXPROCS(0) { // An answer never waits. During a flood, the kernel drops the packets that are too many.
+		running.Go(func() { s.serveUDP(ctx, ports.UDP) })
+	}
+	listener := s.node.LimitConnections(ports.TCP)
+	for ctx.Err() == nil {
+		if conn, err := listener.Accept(); err == nil {
+			running.Go(func() { s.serveTCP(ctx, conn.(*quota.Conn)) })
+		} else {
+			pause.For(ctx, errorPause)
+		}
+	}
+}
+
+func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
+	packet := make([]byte, maxQuestion)
+	for {
+		n, session, err := dns.ReadFromSessionUDP(conn, packet)
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil {
+			pause.For(ctx, errorPause)
+		} else if answer := s.respond(ctx, callerAt(session.RemoteAddr()), packet[:n], false); answer != nil {
+			_, _ = dns.WriteToSessionUDP(conn, answer, session) // The client asks again.
+		}
+	}
+}
+
+func callerAt(address net.Addr) node.Caller {
+	ip, _, _ := net.SplitHostPort(address.String())
+	return node.Caller{Address: ip, Call: "dns"}
+}
+
+// serveTCP answers the questions of a connection, one after the other.
+func (s *Server) serveTCP(ctx context.Context, conn *quota.Conn) {
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	packet := make([]byte, maxQuestion)
+	for conn.SetDeadline(time.Now().Add(tcpTimeout)) == nil {
+		var size uint16
+		if err := binary.Read(conn, binary.BigEndian, &size); err != nil || size > maxQuestion {
+			return
+		}
+		if _, err := io.ReadFull(conn, packet[:size]); err != nil {
+			return
+		}
+		conn.SetIdle(false)
+		if s.answerTCP(conn, packet[:size]) != nil {
+			return
+		}
+		conn.SetIdle(true)
+	}
+}
+
+// answerTCP answers one question within the limits of the client. After an error the connection must be closed.
+func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
+	caller, err := s.node.Admit(callerAt(conn.RemoteAddr()), len(packet), false)
+	defer caller.Release()
+	if err != nil {
+		return err
+	}
+	var answer []byte
+	err = s.node.Compute(conn.Context(), caller, func(ctx context.Context) error {
+		if answer = s.respond(ctx, caller, packet, true); answer == nil {
+			return errors.New("the message is not a question")
+		}
+		answer = append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...)
+		return caller.Hold(nil, len(answer))
+	})
+	if err == nil {
+		conn.BeforeWrite(len(answer))
+		_, err = conn.Write(answer)
+	}
+	return err
+}
+
+// respond returns the answer to a message, or nil if the message is not a question.
+func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte, overTCP bool) []byte {
+	var request dns.Msg
+	if request.Unpack(packet) != nil || request.Response {
+		return nil
+	}
+	reply, size := new(dns.Msg).SetReply(&request), dns.MinMsgSize
+	edns := request.IsEdns0()
+	if edns != nil {
+		size = min(max(int(edns.UDPSize()), size), maxDatagram)
+	}
+	if overTCP {
+		size = dns.MaxMsgSize
+	}
+	switch {
+	case request.Opcode != dns.OpcodeQuery:
+		reply.Rcode = dns.RcodeNotImplemented
+	case len(request.Question) != 1:
+		reply.Rcode = dns.RcodeFormatError
+	case edns != nil && edns.Version() != 0:
+		reply.Rcode = dns.RcodeBadVers
+	default:
+		s.answer(ctx, caller, reply, size)
+	}
+	if edns != nil {
+		reply.SetEdns0(maxQuestion, edns.Do())
+	}
+	records := len(reply.Answer)
+	reply.Truncate(size)
+	reply.Truncated = len(reply.Answer) < records // Missing additional records do not count; see RFC 2181, section 9.
+	answer, err := reply.Pack()
+	if err != nil { // A name that the server has built is too long.
+		reply = new(dns.Msg).SetRcode(&request, dns.RcodeServerFailure)
+		answer, _ = reply.Pack()
+	}
+	s.questions.WithLabelValues(dns.RcodeToString[reply.Rcode]).Inc()
+	return answer
+}
