@@ -1,7 +1,8 @@
 // Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. With -growth, it measures how
-// Muster's costs grow with the number of instances. It needs Linux, and runs in the root of the repository.
+// Muster's costs grow with the number of instances. With -consul-api, Muster and Consul get the same calls of Consul's API and DNS.
+// It needs Linux, and runs in the root of the repository.
 //
-// make bench-registries and make bench-growth build the programs and run it. The two templates describe the methods.
+// make bench-registries, make bench-growth and make bench-consul build the programs and run it. The two templates describe the methods.
 package main
 
 import (
@@ -26,7 +27,7 @@ import (
 
 type options struct {
 	bin, docs, baseline string
-	growth              bool
+	growth, consulAPI   bool
 	sizes               string
 	rows, systems       string
 	rounds              int
@@ -43,6 +44,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each turn")
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
+	flag.BoolVar(&o.consulAPI, "consul-api", false, "compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.StringVar(&o.docs, "docs", "", "folder for the page; by default docs, unless a flag limits or changes the measurements")
 	flag.Parse()
@@ -114,11 +116,15 @@ func runComparison(ctx context.Context, o options) error {
 		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
 		"Rounds": o.rounds, "Kills": killTurns, "Loads": loadTurns, "Duration": o.duration,
 	}
-	fmt.Print(page["Conditions"], "\n", page["Details"], "\n", page["Summary"])
 	var failed failures
 	for _, f := range c.failed {
 		failed.add(f)
 	}
+	if o.consulAPI {
+		fmt.Print(page["Conditions"], "\n", page["Summary"])
+		return errors.Join(err, failed.first)
+	}
+	fmt.Print(page["Conditions"], "\n", page["Details"], "\n", page["Summary"])
 	if o.docs == "" || err != nil {
 		return errors.Join(err, failed.first)
 	}
@@ -134,20 +140,27 @@ func choose(o options) ([]*system, []group, error) {
 		return nil, nil, err
 	}
 	consul, _ := exec.LookPath("consul")
-	systems := slices.DeleteFunc([]*system{
+	systems, all := []*system{
 		musterSystem("Muster", filepath.Join(o.bin, "muster")),
 		musterSystem("baseline", o.baseline),
 		etcdSystem(filepath.Join(o.bin, "etcd")),
 		sharedEtcdSystem(filepath.Join(o.bin, "etcd")),
 		consulSystem(consul),
 		floorSystem(filepath.Join(o.bin, "floor")),
-	}, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })
-	if closed := closedSystem(filepath.Join(o.bin, "muster")); o.systems != "" && systemPattern.MatchString(closed.name) {
+	}, groups(o.duration)
+	if o.consulAPI {
+		if consul == "" {
+			return nil, nil, errors.New("the program consul was not found: add its folder to PATH")
+		}
+		systems, all = consulAPISystems(filepath.Join(o.bin, "muster"), consul), consulAPIGroups(o.duration)
+	}
+	systems = slices.DeleteFunc(systems, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })
+	if closed := closedSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" && systemPattern.MatchString(closed.name) {
 		systems = slices.Insert(systems, 0, closed) // The ratios divide the first system by the others.
 	}
 
 	var selected []group
-	for _, g := range groups(o.duration) {
+	for _, g := range all {
 		if g.rows = slices.DeleteFunc(g.rows, func(r row) bool { return !rowPattern.MatchString(r.name) }); len(g.rows) > 0 {
 			selected = append(selected, g)
 		}

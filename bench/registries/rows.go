@@ -199,8 +199,6 @@ func discovery(q query, want int, d time.Duration) measurement {
 // fanOut measures the time from sending a change until the last watcher has it. It makes changes for d, and at least one.
 func fanOut(watchers int, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
-		defer cancel()
 		changed, err := fill(ctx, c, serviceSize, false)
 		if err != nil {
 			return result{}, err
@@ -209,48 +207,60 @@ func fanOut(watchers int, d time.Duration) measurement {
 		if err != nil {
 			return result{}, err
 		}
-		l, err := newLoad(c, 1+watchers, hosts...)
-		if err != nil {
-			return result{}, err
-		}
-		defer l.close()
-		atLeader, watches := l.clients[0], make([]func() ([]byte, error), watchers)
-		var opening errgroup.Group
-		opening.SetLimit(32)
-		for n := range watches {
-			opening.Go(func() (err error) {
-				watches[n], err = l.clients[1+n].watch(ctx, changed.service())
-				return err
-			})
-		}
-		if err := cmp.Or(opening.Wait(), c.awaitIdle(ctx, 200*time.Millisecond)); err != nil {
-			return result{}, err
-		}
-
-		var latencies []float64
-		var cpu, spent time.Duration
-		for spent < d {
-			changed.version++
-			before := c.cpuTime() // A blocking query already costs time before the change.
-			received := awaitEvents(watches, fmt.Appendf(nil, `"version":"2.3.%d"`, changed.version))
-			err := c.awaitIdle(ctx, 50*time.Millisecond)
-			sent := time.Now()
-			if err == nil {
-				err = atLeader.register(ctx, changed)
-			}
-			if err != nil {
-				cancel()
-				_ = received.Wait()
-				return result{}, err
-			}
-			if err := received.Wait(); err != nil {
-				return result{}, err
-			}
-			latencies = append(latencies, millisecondsSince(sent))
-			cpu, spent = cpu+c.cpuTime()-before, spent+time.Since(sent)
-		}
-		return summarize(latencies, cpu), nil
+		return measureChanges(ctx, c, hosts, changed, watchers, connection.watch, d)
 	}
+}
+
+// watchFunc is like [connection.watch].
+type watchFunc func(node connection, ctx context.Context, service string) (next func() ([]byte, error), err error)
+
+// measureChanges spreads the watchers over the hosts, and changes the instance at the first host.
+func measureChanges(
+	ctx context.Context, c *cluster, hosts []string, changed instance, watchers int, watch watchFunc, d time.Duration,
+) (result, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	l, err := newLoad(c, 1+watchers, hosts...)
+	if err != nil {
+		return result{}, err
+	}
+	defer l.close()
+	changer, watches := l.clients[0], make([]func() ([]byte, error), watchers)
+	var opening errgroup.Group
+	opening.SetLimit(32)
+	for n := range watches {
+		opening.Go(func() (err error) {
+			watches[n], err = watch(l.clients[1+n], ctx, changed.service())
+			return err
+		})
+	}
+	if err := cmp.Or(opening.Wait(), c.awaitIdle(ctx, 200*time.Millisecond)); err != nil {
+		return result{}, err
+	}
+
+	var latencies []float64
+	var cpu, spent time.Duration
+	for spent < d {
+		changed.version++
+		before := c.cpuTime() // A blocking query already costs time before the change.
+		received := awaitEvents(watches, fmt.Appendf(nil, `"version":"2.3.%d"`, changed.version))
+		err := c.awaitIdle(ctx, 50*time.Millisecond)
+		sent := time.Now()
+		if err == nil {
+			err = changer.register(ctx, changed)
+		}
+		if err != nil {
+			cancel()
+			_ = received.Wait()
+			return result{}, err
+		}
+		if err := received.Wait(); err != nil {
+			return result{}, err
+		}
+		latencies = append(latencies, millisecondsSince(sent))
+		cpu, spent = cpu+c.cpuTime()-before, spent+time.Since(sent)
+	}
+	return summarize(latencies, cpu), nil
 }
 
 // awaitEvents reads each watch in the background, up to an event that contains want.

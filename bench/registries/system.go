@@ -11,6 +11,7 @@ const (
 	clientPort = ":17300"
 	peerPort   = ":17301"
 	gossipPort = ":17302"
+	dnsPort    = ":17303"
 )
 
 // system is a registry that is measured.
@@ -103,15 +104,24 @@ func (i instance) service() string { return fmt.Sprintf("service-%05d", i.number
 
 func (i instance) id() string { return fmt.Sprintf("instance-%07d", i.number) }
 
+func (i instance) address() string {
+	return fmt.Sprintf("10.%d.%d.%d", byte(i.number>>16), byte(i.number>>8), byte(i.number))
+}
+
 // fields returns the members of a JSON object. Consul has another name for the metadata, and ignores the case of names.
 func (i instance) fields(metadata string) string {
+	return fmt.Sprintf(`"service":%q,%s`, i.service(), i.ownFields(metadata))
+}
+
+// ownFields is like fields, without the name of the service.
+func (i instance) ownFields(metadata string) string {
 	tag := "stable"
 	if i.number%(serviceSize/canaries) == 0 {
 		tag = "canary"
 	}
-	return fmt.Sprintf(`"service":%q,"id":%q,"address":"10.%d.%d.%d","port":8080,"tags":["http",%q],`+
+	return fmt.Sprintf(`"id":%q,"address":%q,"port":8080,"tags":["http",%q],`+
 		`%q:{"version":"2.3.%d","region":"eu-west-1","team":"payments"}`,
-		i.service(), i.id(), byte(i.number>>16), byte(i.number>>8), byte(i.number), tag, metadata, i.version)
+		i.id(), i.address(), tag, metadata, i.version)
 }
 
 func (i instance) document() string { return "{" + i.fields("metadata") + "}" }
