@@ -172,9 +172,9 @@ func (m *Member) assemble() {
 	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
 	m.reader = &reader{
 		raft: m.raft, removalWatcher: m.removalWatcher, diagnosis: m.diagnosis, router: m.router, interval: c.ReadIndexInterval,
-		machine: c.Machine,
+		leadership: m.leadership, machine: c.Machine,
 	}
-	m.reader.rounds = newCoalescer(m.reader.confirm)
+	m.reader.rounds, m.reader.leaderRounds = newCoalescer(m.reader.confirm), newCoalescer(m.reader.askLeader)
 
 	// The leader's work on the cluster.
 	m.membership = &membership{
@@ -193,6 +193,7 @@ func (m *Member) assemble() {
 func (m *Member) setHandlers() {
 	m.Handle(callTerm, m.confirmer.handleTerm)
 	m.Handle(callReadIndex, m.confirmer.handleReadIndex)
+	m.Handle(callLeaderIndex, m.reader.handleLeaderIndex)
 	m.Handle(callStatus, m.handleStatus)
 	m.Handle(callCanVote, peer.JSONHandler(m.bootstrapper.handleCanVote))
 	m.Handle(callVote, peer.JSONHandler(m.bootstrapper.handleVote))
@@ -294,6 +295,7 @@ func (m *Member) Close(ctx context.Context) error {
 	m.cancel()
 	m.stopAdvertiser() // It must not start gossip again.
 	m.reader.rounds.close()
+	m.reader.leaderRounds.close()
 	m.confirmer.rounds.close()
 	err := errors.Join(m.gossip.stop(), m.port.StopServing(ctx), m.raft.stop(m.port))
 	m.wait.Wait()

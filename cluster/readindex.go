@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	callTerm      = "term"       // returns the term of a node
-	callReadIndex = "read-index" // returns a [confirmation] of the leader
+	callTerm        = "term"         // returns the term of a node
+	callReadIndex   = "read-index"   // returns a [confirmation] of the leader
+	callLeaderIndex = "leader-index" // returns the applied index of the leader
 )
 
 const (
@@ -37,14 +38,16 @@ type confirmation struct {
 // reader gets read indexes from the leader.
 type reader struct {
 	raft           *raftNode
+	leadership     *leadership
 	removalWatcher *removalWatcher
 	diagnosis      *diagnosis
 	router         *router
 	interval       time.Duration
 	machine        StateMachine
 
-	rounds    *coalescer[confirmation] // for the reads on this node
-	freshness freshness
+	rounds       *coalescer[confirmation] // for the reads on this node
+	leaderRounds *coalescer[uint64]       // for [reader.LeaderIndex]
+	freshness    freshness
 }
 
 // ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied it can
@@ -89,6 +92,33 @@ func (r *reader) confirm(ctx context.Context) (confirmation, error) {
 		return confirmation{}, noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
 	}
 	return decodeConfirmation(answer)
+}
+
+// LeaderIndex is like [Member.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the leader. A
+// leader that was paused or isolated can return an old index until it notices that.
+func (r *reader) LeaderIndex(ctx context.Context) (uint64, error) {
+	if r.leadership.ReadyTerm() != 0 {
+		return r.machine.Applied(), nil // A leader applies a write before it acknowledges it.
+	}
+	return r.leaderRounds.ask(ctx)
+}
+
+// askLeader is a round of [reader.LeaderIndex].
+func (r *reader) askLeader(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
+	defer cancel()
+	answer, err := r.router.CallLeaderIdempotent(ctx, callLeaderIndex, nil)
+	if err != nil || len(answer) != 8 {
+		return 0, noLeaderError(r.diagnosis.WriteError(), "has told its index")
+	}
+	return binary.BigEndian.Uint64(answer), nil
+}
+
+func (r *reader) handleLeaderIndex(context.Context, []byte) ([]byte, error) {
+	if r.leadership.ReadyTerm() == 0 {
+		return nil, fault.ErrNotLeader
+	}
+	return binary.BigEndian.AppendUint64(nil, r.machine.Applied()), nil
 }
 
 // confirmer is the leader's side of a read index: it has a majority confirm its leadership.

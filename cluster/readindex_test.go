@@ -28,6 +28,9 @@ func TestReadIndexCoversEarlierCommitsOnEveryNode(t *testing.T) {
 				if err != nil || read < index {
 					t.Fatalf("%s: read index %d (%v), committed %d", n.config.Name, read, err, index)
 				}
+				if read, err := n.LeaderIndex(testContext(t)); err != nil || read < index {
+					t.Fatalf("%s: index of the leader %d (%v), committed %d", n.config.Name, read, err, index)
+				}
 			}
 		}
 	})

@@ -25,7 +25,7 @@ const (
 // Consistency is what a read requires of the state. The zero value accepts any state after the node has caught up.
 type Consistency struct {
 	Linearizable bool           // The state must include every write that was acknowledged before the read.
-	Latest       bool           // Like Linearizable, but if no leader answers within a second, the state of this node is good enough.
+	Latest       bool           // The state should include what the leader has applied. The read waits for that for a second at most.
 	MaxStale     *time.Duration // limit for [View.Age]; nil means none
 
 	MinIndex uint64        // The state must include this index.
@@ -107,11 +107,18 @@ func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consiste
 		confirmedAt = time.Now()
 		err = n.waitForReadIndex(ctx)
 	} else if c.Latest && n.HasLeader() {
-		ctx, cancel := context.WithTimeout(ctx, leaderContactWait)
-		defer cancel()
-		_ = n.waitForReadIndex(ctx) // The view tells its age.
+		n.tryCatchUp(ctx)
 	}
 	return confirmedAt, err
+}
+
+// tryCatchUp waits until this node has applied what the leader has, but not for long. It has no error, because a view tells its age.
+func (n *Node) tryCatchUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaderContactWait)
+	defer cancel()
+	if index, err := n.log.LeaderIndex(ctx); err == nil {
+		_ = n.machine.WaitForIndex(ctx, index)
+	}
 }
 
 func (n *Node) waitForMinIndex(ctx context.Context, caller Caller, c Consistency) error {

@@ -160,6 +160,9 @@ type Log interface {
 	// ReadIndex returns an index that includes every write that was acknowledged before the call. A quorum has confirmed it.
 	ReadIndex(ctx context.Context) (uint64, error)
 
+	// LeaderIndex is like ReadIndex without the quorum. A leader that does not know yet that it was replaced can return an old index.
+	LeaderIndex(ctx context.Context) (uint64, error)
+
 	// MaxCommitIndex returns an index that no committed entry had exceeded when the call began. A quorum has confirmed it.
 	MaxCommitIndex(ctx context.Context) (uint64, error)
 

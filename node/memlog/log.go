@@ -189,6 +189,9 @@ func (m *Member) ReadIndex(context.Context) (uint64, error) {
 	return leader.Machine.Applied(), nil
 }
 
+// LeaderIndex implements [node.Log].
+func (m *Member) LeaderIndex(ctx context.Context) (uint64, error) { return m.ReadIndex(ctx) }
+
 // MaxCommitIndex implements [node.Log].
 func (m *Member) MaxCommitIndex(ctx context.Context) (uint64, error) { return m.ReadIndex(ctx) }
 
