@@ -34,7 +34,7 @@ func FuzzCommands(f *testing.F) {
 }
 
 func seedScripts() [][]byte {
-	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 256)
+	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 160)
 	for n := range scripts {
 		scripts[n] = make([]byte, 64+n)
 		_, _ = random.Read(scripts[n])

@@ -141,9 +141,12 @@ func (e *Edit) draftOf(service, id string) *draft {
 	return d
 }
 
-// Register registers an instance with [registry.Instance.Consul], sets its ID, and returns it for further calls. It replaces the
+// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the
 // instance that has Consul's ID on the same host, even one of another service. With keepChecks, checks stay that it does not name.
-func (e *Edit) Register(i registry.Instance, keepChecks bool) *registry.Instance {
+func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
+	if i.Service == registry.HostService {
+		return invalid("service", "%q is reserved for the records of hosts", i.Service)
+	}
 	i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
 	checks := i.Checks
 	i.Checks = nil
@@ -158,7 +161,7 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) *registry.Instance
 	for _, c := range checks {
 		e.PutCheck(&i, c)
 	}
-	return &i
+	return nil
 }
 
 // Deregister removes an instance.

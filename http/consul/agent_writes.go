@@ -100,8 +100,7 @@ func registerService(c *call) (Answer, error) {
 			}
 			i.Checks = append(i.Checks, check)
 		}
-		e.Register(i, !replace)
-		return nil
+		return e.Register(i, !replace)
 	})
 }
 

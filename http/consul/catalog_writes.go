@@ -70,10 +70,12 @@ func registerInCatalog(c *call) (Answer, error) {
 				s.Weights = nil
 			}
 			i, err := s.instance(s.Service, host, false)
+			if err == nil {
+				err = e.Register(i, true)
+			}
 			if err != nil {
 				return err
 			}
-			e.Register(i, true)
 		}
 		if len(r.Checks) > 2*registry.MaxChecks {
 			return badRequest("a node and a service can each have at most %d checks", registry.MaxChecks)

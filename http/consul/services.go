@@ -52,8 +52,8 @@ type namedPort struct {
 type weights struct{ Passing, Warning int }
 
 type connect struct {
-	Native         bool           `json:",omitzero"`
-	SidecarService jsontext.Value `json:",omitempty"`
+	Native         bool      `json:",omitzero"`
+	SidecarService *struct{} `json:",omitzero"`
 }
 
 // serviceDetails are the details of an instance, in a request and in the state.

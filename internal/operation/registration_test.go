@@ -116,7 +116,7 @@ func eachField(v reflect.Value, visit func(name string, change func(*registry.In
 		case reflect.Struct:
 			for field := range t.Fields() {
 				if field.Name == "Consul" {
-					continue // see TestConsulRegistrationIsAChangeOnlyIfItDiffers in package http
+					continue // see TestConsulRegistrationIsAChangeOnlyIfItDiffers in package http/consul
 				}
 				within := field.Tag.Get("bexpr")
 				if name != "" {

@@ -23,8 +23,11 @@ const RULES = {
   host: 'followed a check of the host',
 };
 
-function describe({from, to, cause: {rule, check}}) {
-  if (rule === 'lease_reaped' && check) return 'removed after a check had failed for too long';
+/** Reports whether the registry has removed an instance because of a check, and not because of its lease. */
+export const removedByCheck = ({rule, evidence}) => rule === 'lease_reaped' && /the check has been unhealthy/.test(evidence);
+
+function describe({from, to, cause: {rule, evidence}}) {
+  if (removedByCheck({rule, evidence})) return 'removed after a check had failed for too long';
   if (rule === 'reported') return 'reported as ' + to;
   if (rule === 'restored' && to === 'absent') return 'removed by the restore of a snapshot';
   if (rule === 'maintenance' && to !== 'maintenance') return 'back from maintenance';

@@ -7,7 +7,7 @@ import {
 } from './components.js';
 import {earliest, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
-import {overviewFeed} from './feed.js';
+import {overviewFeed, removedByCheck} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, list, number} from './format.js';
 import {readLimit} from './notices.js';
 import {curl} from './session.js';
@@ -107,7 +107,7 @@ function whereToLook(view, all, {down, partly}, failedMachines) {
 
   const [expired] = expiredServices();
   if (expired) {
-    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${expired.cause.check ? ': a check had failed for too long' : ': no heartbeat'}.`];
+    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${removedByCheck(expired.cause) ? ': a check had failed for too long' : ': no heartbeat'}.`];
   }
   const [worst] = [...down, ...partly].sort(byShare);
   if (worst) {

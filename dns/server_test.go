@@ -1,0 +1,224 @@
+package dns
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/memlog"
+	"github.com/musterhq/muster/registry"
+)
+
+// fixture is a server on real ports, with a node in memory.
+type fixture struct {
+	testing.TB
+	log     *memlog.Log
+	member  *memlog.Member
+	server  *Server
+	address string
+}
+
+func newFixture(t testing.TB, options ...func(*node.Config)) fixture {
+	f := fixture{TB: t, log: memlog.New("cluster")}
+	t.Cleanup(f.log.Close)
+	f.member = f.log.Join("n1", "", options...)
+	ports, err := Listen(t.Context(), "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.server, f.address = New(f.member.Node, 5*time.Second), ports.Addr()
+	t.Cleanup(concurrent.Start(context.Background(), func(ctx context.Context) { f.server.Serve(ctx, ports) }))
+	return f
+}
+
+func (f fixture) register(i registry.Instance) {
+	f.Helper()
+	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
+	if _, err := f.member.Propose(f.Context(), write); err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f fixture) exchange(network string, question *dns.Msg) *dns.Msg {
+	f.Helper()
+	reply, _, err := (&dns.Client{Net: network, Timeout: time.Minute}).Exchange(question, f.address)
+	if err != nil {
+		f.Fatal(err)
+	}
+	return reply
+}
+
+// want asks a question such as "web.service.muster. A". It expects the response code and the data of all records, sorted.
+func (f fixture) want(question, want string) {
+	f.Helper()
+	name, recordType, _ := strings.Cut(question, " ")
+	reply := f.exchange("udp", new(dns.Msg).SetQuestion(name, dns.StringToType[recordType]))
+	var records []string
+	for _, r := range slices.Concat(reply.Answer, reply.Extra, reply.Ns) {
+		data := strings.TrimPrefix(r.String(), r.Header().String())
+		if soa, ok := r.(*dns.SOA); ok {
+			data = fmt.Sprint("SOA ", soa.Hdr.Name, " ", soa.Minttl)
+		}
+		if records = append(records, data); r.Header().Ttl != 5 || !reply.Authoritative {
+			f.Errorf("%s: got %v, want an authoritative answer with the TTL 5", question, reply)
+		}
+	}
+	slices.Sort(records)
+	if got := strings.Join(append([]string{dns.RcodeToString[reply.Rcode]}, records...), ", "); got != want {
+		f.Errorf("%s: got %q, want %q", question, got, want)
+	}
+}
+
+func TestNames(t *testing.T) {
+	f := newFixture(t)
+	f.register(registry.Instance{Service: "Web", Address: "10.0.0.1", Port: 80, Tags: []string{"v1.2"}})
+	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 81, Weight: 7, Tags: []string{"Blue"}})
+	f.register(registry.Instance{Service: "web", Address: "2001:db8::1", Port: 80})
+	f.register(registry.Instance{Service: "web", Address: "10.0.0.9", Port: 80, Checks: []registry.Check{{Type: registry.CheckTCP}}})
+	f.register(registry.Instance{Service: "db", Address: "db.example", Port: 5432})
+	f.register(registry.Instance{
+		Service: "slow", ID: "slow:10.0.0.2", Address: "10.0.0.2", Consul: &registry.Consul{Host: "10.0.0.2", ID: "slow", WarningWeight: 3},
+		Checks: []registry.Check{{Type: registry.CheckTTL, Status: registry.Warning, Consul: &registry.ConsulCheck{}}},
+	})
+	const noData, noName = "NOERROR, SOA muster. 5", "NXDOMAIN, SOA muster. 5"
+	for question, want := range map[string]string{
+		"web.service.muster. A":                             "NOERROR, 10.0.0.1",
+		"WEB.Service.DC1.Consul. AAAA":                      "NOERROR, 2001:db8::1",
+		"v1.2.web.service.muster. SRV":                      "NOERROR, 1 100 80 0a000001.addr.muster., 10.0.0.1",
+		"_web._blue.service.consul. SRV":                    "NOERROR, 1 7 81 0a000001.addr.consul., 10.0.0.1",
+		"_slow._tcp.dc1.muster. SRV":                        "NOERROR, 1 3 0 0a000002.addr.muster., 10.0.0.2",
+		"db.service.muster. A":                              "NOERROR, db.example.",
+		"db.service.muster. SRV":                            "NOERROR, 1 100 5432 db.example.",
+		"consul.service.muster. A":                          "NOERROR, 127.0.0.1",
+		"N1.node.muster. A":                                 "NOERROR, 127.0.0.1",
+		"10.0.0.2.node.dc1.muster. A":                       "NOERROR, 10.0.0.2",
+		"20010db8000000000000000000000001.addr.muster. ANY": "NOERROR, 2001:db8::1",
+		"muster. SOA":                                       noData,
+		"slow.service.muster. AAAA":                         noData,
+		"web.service.muster. MX":                            noData,
+		"service.muster. A":                                 noData,
+		"dc1.muster. A":                                     noData,
+		"_tcp.service.muster. A":                            noData,
+		"red.web.service.muster. A":                         noName,
+		"web.service.dc2.muster. A":                         noName,
+		"none.service.muster. A":                            noName,
+		"none.node.muster. A":                               noName,
+		"0a00.addr.muster. A":                               noName,
+		"example.com. A":                                    "REFUSED",
+		". NS":                                              "REFUSED",
+		"muster. AXFR":                                      "REFUSED",
+	} {
+		f.want(question, want)
+	}
+}
+
+func TestLargeServiceIsTruncatedOverUDP(t *testing.T) {
+	f := newFixture(t)
+	for n := range 500 {
+		f.register(registry.Instance{Service: "web", Address: fmt.Sprintf("10.0.%d.%d", n/250, n%250), Port: 80})
+	}
+	var firsts []string
+	for _, test := range []struct {
+		network      string
+		recordType   uint16
+		size         uint16 // 0 without EDNS
+		answers, all int    // at least; with the additional records
+	}{
+		{"udp", dns.TypeA, 0, 29, 29},
+		{"udp", dns.TypeA, 1232, 74, 75},
+		{"udp", dns.TypeA, 8192, 500, 501},
+		{"udp", dns.TypeSRV, 0, 11, 11},
+		{"udp", dns.TypeSRV, 21_000, 500, 501}, // Only additional records are missing.
+		{"tcp", dns.TypeSRV, 0, 500, 1000},
+	} {
+		question := new(dns.Msg).SetQuestion("web.service.muster.", test.recordType)
+		if test.size > 0 {
+			question.SetEdns0(test.size, false)
+		}
+		reply := f.exchange(test.network, question)
+		if got := len(reply.Answer); got < test.answers || got+len(reply.Extra) < test.all || reply.Truncated != (got < 500) {
+			t.Fatalf("%+v: got %d answers and %d additional records, truncated: %t", test, got, len(reply.Extra), reply.Truncated)
+		}
+		firsts = append(firsts, reply.Answer[0].String()+reply.Answer[1].String())
+	}
+	if len(slices.Compact(firsts[:3])) == 1 {
+		t.Errorf("three answers begin with %s, want a random order", firsts[0])
+	}
+}
+
+// startingLog is the log of a node that has not caught up since its start.
+type startingLog struct{ node.Log }
+
+func (startingLog) Age() (time.Duration, bool) { return 0, false }
+
+func TestNodeAnswersWithoutALeaderButNotBeforeItHasCaughtUp(t *testing.T) {
+	f := newFixture(t)
+	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 80})
+	f.log.SetLeader(nil)
+	f.want("web.service.muster. A", "NOERROR, 10.0.0.1")
+	newFixture(t, func(c *node.Config) { c.Log = startingLog{c.Log} }).want("web.service.muster. A", "SERVFAIL")
+}
+
+func TestClosedNodeAnswersOnlyForPublicServices(t *testing.T) {
+	f := newFixture(t, func(c *node.Config) { c.Access = &node.Access{Public: []string{"web"}} })
+	for service, address := range map[string]string{"web": "10.0.0.1", "WEB": "10.0.0.2", "db": "10.0.0.3"} {
+		f.register(registry.Instance{Service: service, ID: "i:" + address, Address: address, Consul: &registry.Consul{Host: address, ID: "i"}})
+	}
+	f.want("WEB.service.muster. A", "NOERROR, 10.0.0.1")
+	f.want("10.0.0.1.node.muster. A", "NOERROR, 10.0.0.1")
+	for _, name := range []string{"db.service", "none.service", "consul.service"} {
+		f.want(name+".muster. A", "REFUSED")
+	}
+	for _, name := range []string{"10.0.0.3.node", "n1.node"} {
+		f.want(name+".muster. A", "NXDOMAIN, SOA muster. 5")
+	}
+}
+
+func TestOtherMessagesGetAnError(t *testing.T) {
+	f := newFixture(t)
+	newer := new(dns.Msg).SetQuestion("muster.", dns.TypeSOA).SetEdns0(1232, false)
+	newer.IsEdns0().SetVersion(1)
+	for message, want := range map[*dns.Msg]int{
+		newer: dns.RcodeBadVers, new(dns.Msg): dns.RcodeFormatError, new(dns.Msg).SetUpdate("muster."): dns.RcodeNotImplemented,
+	} {
+		if got := f.exchange("tcp", message).Rcode; got != want {
+			t.Errorf("got the response code %d, want %d for %v", got, want, message)
+		}
+	}
+}
+
+// FuzzMessage expects no answer, or a valid one that is no larger than the question allows.
+func FuzzMessage(f *testing.F) {
+	for _, name := range []string{"web.service.muster.", "_web._a.dc1.consul.", "n1.node.consul.", "7f000001.addr.muster."} {
+		packet, _ := new(dns.Msg).SetQuestion(name, dns.TypeSRV).SetEdns0(600, true).Pack()
+		f.Add(packet)
+	}
+	shared := newFixture(f)
+	for n := range 50 {
+		shared.register(registry.Instance{Service: "web", Address: fmt.Sprintf("10.0.0.%d", n), Port: 80})
+	}
+	f.Fuzz(func(t *testing.T, packet []byte) {
+		answer := shared.server.respond(t.Context(), node.Caller{}, packet, false)
+		if answer == nil {
+			return
+		}
+		var question, reply dns.Msg
+		_ = question.Unpack(packet)
+		size := dns.MinMsgSize
+		if edns := question.IsEdns0(); edns != nil {
+			size = max(size, int(edns.UDPSize()))
+		}
+		if err := reply.Unpack(answer); err != nil || !reply.Response || question.Response || len(answer) > size {
+			t.Fatalf("got %d bytes with %v, %v for %v; want a response of at most %d bytes", len(answer), &reply, err, &question, size)
+		}
+	})
+}

@@ -1,0 +1,182 @@
+package consul_test
+
+import (
+	"fmt"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestBothAPIsShowTheHealthOfAHost(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a, b := c.from("10.0.0.1"), c.from("10.0.0.2")
+		a.register(`{"Name": "web"}`)
+		b.register(`{"Name": "web"}`)
+		query := b.block("health/service/web?passing")
+		a.put("agent/maintenance?enable=true&reason=kernel", "")
+		query.wantWoken("")
+		a.register(`{"Name": "later"}`)
+		b.wantHealthy("web", 1)
+		b.wantHealthy("later", 0)
+		a.want(503, "maintenance", "GET", "agent/health/service/id/web?format=text", "")
+		b.wantValues("services", "services.name", "later web")
+		a.put("agent/maintenance?enable=false", "")
+		b.wantHealthy("web", 2)
+		b.wantHealthy("later", 1)
+
+		a.put("agent/check/register", `{"Name": "disk", "TTL": "10s", "Status": "passing"}`)
+		a.put("agent/check/pass/disk?note=half+full", "")
+		b.wantValues("health/service/later", "Checks.Output", "Muster has no agents half full")
+		a.put("agent/check/pass/disk?note=full", "")
+		b.wantValues("health/service/later", "Checks.Output", "Muster has no agents full")
+		sleep(11 * time.Second)
+		b.wantHealthy("web", 1)
+		b.want(200, `"rule":"host"`, "GET", "services/later/instances/later:10.0.0.1/history", "")
+		a.put("agent/check/deregister/disk", "")
+		b.wantHealthy("web", 2)
+		if record := c.members[0].Machine.Catalog().State().HostRecord("10.0.0.1"); record != nil {
+			t.Errorf("the host still has the record %+v, want none without checks", record)
+		}
+	})
+}
+
+func TestBothAPIsShowTheHealthOfANativeInstance(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		const path = "services/web/instances/w1"
+		a := c.from("10.0.0.1")
+		a.want(201, "", "PUT", path, `{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "10s"}, "checks": [{"type": "tcp"}]}`)
+		a.wantValues("health/service/web", "Checks.CheckID", "serfHealth service:w1 service:w1:tcp")
+		a.wantValues("catalog/nodes", "Node", "10.0.0.7 n1 n2 n3")
+		a.wantHealthy("web", 0)
+		update := operation.UpdateCheck{Service: "web", ID: "w1", Check: "tcp", Incarnation: c.instance("web", "w1").Incarnation}
+		for _, update.Report = range []registry.Report{
+			{Status: registry.Warning, Output: registry.PartlyReachable + "n1 can reach the instance"}, {Status: registry.Healthy},
+		} {
+			if _, err := c.members[0].Node.Decide(t.Context(), 1, []operation.Operation{update}); err != nil {
+				t.Fatal(err)
+			}
+			a.wantHealthy("web", 1)
+		}
+		for _, change := range [][3]string{
+			{"/health", `{"status": "unhealthy"}`, `{"status": "healthy"}`},
+			{"/maintenance", `{"enabled": true}`, `{"enabled": false}`},
+		} {
+			a.put(path+change[0], change[1])
+			a.wantHealthy("web", 0)
+			a.put(path+change[0], change[2])
+			a.wantHealthy("web", 1)
+		}
+		sleep(11 * time.Second)
+		a.wantHealthy("web", 0)
+	})
+}
+
+func TestCatalogChangesAHostWithItsInstances(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.put("catalog/register", `{"Node": "DB1", "Address": "10.1.0.1", "Service": {"Service": "db", "Port": 5432},
+			"Check": {"Name": "alive", "ServiceID": "db", "Status": "passing"}}`)
+		a.wantValues("health/service/db", "Node.Node", "DB1")
+		query := a.block("catalog/service/db?stale")
+		a.put("catalog/register", `{"Node": "db1", "Address": "10.1.0.2"}`)
+		query.wantWoken("10.1.0.2")
+		a.wantValues("services/db", "instances.address", "10.1.0.2")
+
+		a.put("catalog/register", `{"Node": "db1", "SkipNodeUpdate": true, "Check": {"Name": "alive", "ServiceID": "db"}}`)
+		a.wantHealthy("db", 0)
+		a.want(404, "Unknown check ID", "PUT", "agent/check/pass/alive", "")
+		a.want(500, "Unknown service ID", "PUT", "catalog/register",
+			`{"Node": "half", "Address": "10.1.0.3", "Service": {"Service": "half"}, "Check": {"Name": "x", "ServiceID": "none"}}`)
+		a.want(500, "must be 10.0.0.2", "PUT", "catalog/register", `{"Node": "10.0.0.2", "Address": "10.6.6.6"}`)
+		a.wantValues("catalog/nodes", "Node", "db1 n1 n2 n3")
+
+		for n := range 600 { // more than one write can remove
+			a.put("catalog/register", fmt.Sprintf(`{"Node": "db1", "SkipNodeUpdate": true, "Service": {"Service": "s%d"}}`, n))
+		}
+		a.put("catalog/deregister", `{"Node": "db1"}`)
+		if left := c.members[0].Machine.Catalog().State().Len(); left != 0 {
+			t.Errorf("%d instances are left, want none", left)
+		}
+	})
+}
+
+func TestBlockingQueryWakesOnlyForItsService(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		query := a.at(1).block("health/service/orders?wait=1m")
+		a.register(`{"Name": "other"}`)
+		query.wantWaiting()
+		a.register(`{"Name": "Orders", "Check": {"TTL": "1m", "Status": "passing"}}`)
+		query.wantWoken("Orders")
+
+		query, all := a.block("health/service/ORDERS?stale"), a.block("health/state/any?stale")
+		a.put("agent/check/pass/service:Orders?note=only+the+output", "")
+		query.wantWaiting()
+		all.wantWaiting()
+		a.put("agent/service/deregister/Orders", "")
+		query.wantWoken("[]")
+		all.wantWoken("")
+	})
+}
+
+func TestIndexOfAnotherClusterIsAnsweredAtOnce(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a, start := c.from("10.0.0.1"), time.Now()
+		a.register(`{"Name": "web"}`)
+		if got := indexOf(a.send("GET", "health/service/web?index=9000", "")); got != 2 || time.Since(start) > 0 {
+			t.Errorf("got the index %d after %s, want 2 at once", got, time.Since(start))
+		}
+		a.register(`{"Name": "other"}`)
+		if got := indexOf(a.send("GET", "health/service/web?index=3&wait=1s", "")); got != 3 {
+			t.Errorf("got the index %d, want 3: it must not go back", got)
+		}
+	})
+}
+
+func TestReadsWithoutALeader(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web"}`)
+		c.log.SetLeader(nil)
+		for _, mode := range []string{"", "stale"} {
+			if got := a.want(200, "web", "GET", "health/service/web?"+mode, "").Header().Get("X-Consul-KnownLeader"); got != "false" {
+				t.Errorf("?%s: X-Consul-KnownLeader is %q, want false", mode, got)
+			}
+		}
+		a.want(500, "No cluster leader", "GET", "health/service/web?consistent", "")
+		a.want(500, "No cluster leader", "PUT", "agent/service/register", `{"Name": "web"}`)
+		a.want(200, `""`, "GET", "status/leader", "")
+		c.members[0].Pause()
+		sleep(time.Minute)
+		a.want(500, "No cluster leader", "GET", "health/service/web?max_stale=10s", "")
+	})
+}
+
+func TestQueriesDoNotShareTheirAnswers(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web", "ID": "a", "Tags": ["x"], "Meta": {"v": "1"}, "Checks": [{"TTL": "1m", "Status": "passing"}, {"TTL": "1m"}]}`)
+		a.register(`{"Name": "web", "ID": "b", "Port": 81, "Tags": ["x", "y"]}`)
+		for query, want := range map[string]string{"": "a b", "passing": "b", "passing=0": "a b", "tag=X": "a b", "tag=x&tag=y": "b", "node-meta=a:b": ""} {
+			a.wantValues("health/service/web?"+query, "Service.ID", want)
+		}
+		for filter, want := range map[string]string{
+			`Checks.Status == critical`:                             "a",
+			`Checks.Status != critical`:                             "a b", // as in Consul: any check
+			`not Checks.Status == critical`:                         "b",
+			`Service.Meta.v != 1`:                                   "b",
+			`Service.Meta.v is empty or Service.Port == 7`:          "b",
+			`v in Service.Meta and Service.Tags is not empty`:       "a",
+			`y not in Service.Tags and Service.ID matches "^[a-c]"`: "a",
+			`Service.Locality.Zone == z`:                            "",
+		} {
+			a.wantValues("health/service/web?filter="+url.QueryEscape(filter), "Service.ID", want)
+		}
+		for _, filter := range []string{"Nothing == 1", "Service.Port == x", "Service == 1", "(", `Service.ID matches "a{600}"`} {
+			a.want(500, "expression", "GET", "health/service/web?filter="+url.QueryEscape(filter), "")
+		}
+	})
+}

@@ -1,0 +1,86 @@
+package consul_test
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/auth"
+)
+
+func writes(services ...string) auth.Rights { return auth.Rights{Write: services} }
+
+// Both programs run on the same host, so only their tokens tell them apart.
+func TestWriteNeedsTheRightForEveryServiceThatItChanges(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		host := c.from("10.0.0.1")
+		owner, other := host.withToken(writes("db")), host.withToken(auth.Rights{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
+		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", "TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
+		owner.register(db)
+		owner.register(`{"Name": "db", "ID": "db2"}`)
+		owner.put("agent/check/register", `{"Name": "disk", "TTL": "1m"}`)
+		owner.put("catalog/register", external+`, "Service": {"Service": "db"}}`)
+		other.put("catalog/register", external+`, "Service": {"Service": "web"}}`)
+		unchanged := c.wantNoWrite()
+		for _, call := range [][2]string{
+			{"agent/service/register", db},
+			{"agent/service/register", `{"Name": "db", "ID": "db2"}`}, // It would change nothing.
+			{"agent/service/register", `{"Name": "web", "ID": "db1"}`},
+			{"agent/service/register", `{"Name": "web", "Check": {"CheckID": "alive", "TTL": "1m"}}`},
+			{"agent/service/register", `{"Name": "web", "Check": {"CheckID": "disk", "TTL": "1m"}}`},
+			{"agent/service/deregister/db1"},
+			{"agent/service/maintenance/db1?enable=true"},
+			{"agent/maintenance?enable=true"},
+			{"agent/check/register", `{"Name": "new", "ServiceID": "db1", "TTL": "1m"}`},
+			{"agent/check/register", `{"Name": "new", "TTL": "1m"}`},
+			{"agent/check/deregister/alive"},
+			{"agent/check/deregister/disk"},
+			{"agent/check/pass/alive"},
+			{"agent/check/fail/alive"}, // It would be a heartbeat.
+			{"agent/check/pass/disk"},
+			{"catalog/register", `{"Node": "x1", "Address": "10.6.6.6"}`},
+			{"catalog/deregister", `{"Node": "x1"}`},
+			{"catalog/deregister", `{"Node": "10.0.0.1", "ServiceID": "db1"}`},
+		} {
+			other.want(403, "write on service db", "PUT", call[0], call[1])
+			host.want(403, "send a token", "PUT", call[0], call[1])
+		}
+		other.with("Authorization", "Bearer "+other.headers["X-Consul-Token"]).want(403, "write on service db",
+			"PUT", "services/_hosts/instances/host:10.0.0.1/health", `{"check": "disk", "status": "healthy"}`)
+		other.want(403, "checks", "PUT", "agent/service/register", `{"Name": "web", "Check": {"TCP": "localhost:80", "Interval": "1s"}}`)
+		other.want(403, "_hosts", "PUT", "catalog/register", `{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
+		c.from("10.0.0.2").with("X-Consul-Token", string(auth.NewSecret())).want(403, "token is wrong", "GET", "agent/self", "")
+		unchanged()
+		c.from("10.0.0.2").withToken(auth.Rights{Read: auth.Patterns{"*"}}).want(403, "", "PUT", "agent/maintenance?enable=true", "")
+	}, closed())
+}
+
+func TestReadsShowOnlyReadableServices(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		anonymous := c.from("10.0.0.1")
+		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Rights{Read: auth.Patterns{"web"}})
+		for _, name := range []string{"web", "WEB", "db", "open"} {
+			all.register(`{"Name": "` + name + `", "Check": {"TTL": "1m"}}`)
+		}
+		all.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"}}`)
+		all.wantValues("health/service/web", "Service.Service", "WEB web")
+		for c, want := range map[*client]string{&reader: "open web", &anonymous: "open"} {
+			c.wantValues("catalog/services", "*", want)
+			c.wantValues("agent/services", "*", want)
+			c.wantValues("catalog/node/10.0.0.1", "Services.*", want)
+			c.wantValues("health/state/critical", "ServiceName", want)
+			c.wantValues("health/node/10.0.0.1?filter=Type==ttl", "ServiceName", want)
+			for _, path := range []string{
+				"health/service/db", "health/service/none", "health/checks/db?index=1", "catalog/service/consul", "agent/service/db",
+				"agent/health/service/id/db",
+			} {
+				c.want(403, "read on service", "GET", path, "")
+			}
+		}
+		reader.wantValues("health/service/WEB", "Service.Service", "web")
+		anonymous.wantValues("catalog/nodes", "Node", "10.0.0.1")
+		anonymous.want(200, "null", "GET", "catalog/node/x1", "")
+		for _, path := range []string{"agent/self", "agent/members", "status/leader", "status/peers"} {
+			anonymous.want(403, "", "GET", path, "")
+			anonymous.want(200, "", "GET", path+"?token="+reader.headers["X-Consul-Token"], "")
+		}
+	}, closed("open"))
+}
