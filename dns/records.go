@@ -55,12 +55,12 @@ func (l *lookup) find(view node.View) int {
 	case kindAddress:
 		var ip netip.Addr
 		if ip, exists = parseAddress(l.name.subject); exists {
-			l.addAddresses(slices.Values([]string{ip.String()}))
+			l.addAddresses(ip.String())
 		}
 	case kindHost:
 		host := hosts.Named(l.name.subject)
 		if exists = hosts.Exists(host); exists {
-			l.addAddresses(slices.Values([]string{host.Address}))
+			l.addAddresses(host.Address)
 		}
 	case kindService:
 		services, _, err := view.InAnyCase(l.name.subject)
@@ -86,19 +86,21 @@ func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) 
 	rand.Shuffle(len(instances), func(a, b int) { instances[a], instances[b] = instances[b], instances[a] })
 	if l.Qtype == dns.TypeSRV {
 		l.addSRV(hosts, instances)
-	} else {
-		l.addAddresses(func(yield func(string) bool) {
-			_ = slices.ContainsFunc(instances, func(i *registry.Instance) bool { return !yield(i.Address) })
-		})
+		return len(instances) > 0
 	}
+	addresses := make([]string, 0, 16)
+	for _, i := range instances {
+		addresses = append(addresses, i.Address)
+	}
+	l.addAddresses(addresses...)
 	return len(instances) > 0
 }
 
 // addAddresses adds each IP address of the type of the question once. A name can't have both addresses and an alias, and only one
 // alias. So a host name is added only if there is no IP address of any type.
-func (l *lookup) addAddresses(addresses iter.Seq[string]) {
+func (l *lookup) addAddresses(addresses ...string) {
 	seen, alias := map[netip.Addr]bool{}, ""
-	for address := range addresses {
+	for _, address := range addresses {
 		ip, err := netip.ParseAddr(address)
 		if err != nil {
 			alias = address

@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"golang.org/x/net/ipv6"
 
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/quota"
 )
@@ -74,15 +77,17 @@ func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
 type Server struct {
 	node      *node.Node
 	ttl       uint32 // seconds
+	log       *slog.Logger
 	questions *prometheus.CounterVec
 }
 
 // New returns a server. The TTL applies to all records and to negative answers, in whole seconds.
-func New(n *node.Node, ttl time.Duration) *Server {
-	return &Server{node: n, ttl: uint32(ttl / time.Second), questions: prometheus.NewCounterVec(prometheus.CounterOpts{
+func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
+	questions := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
 		Help: "DNS questions by response code.",
-	}, []string{"code"})}
+	}, []string{"code"})
+	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), questions: questions}
 }
 
 // Metrics returns the metrics of the server.
@@ -170,6 +175,11 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 
 // respond returns the answer to a message, or nil if the message is not a question.
 func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte, overTCP bool) []byte {
+	defer func() { // As in net/http, one message must not end the node.
+		if cause := recover(); cause != nil {
+			s.log.Error("panic in a DNS question", "from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
+		}
+	}()
 	var request dns.Msg
 	if request.Unpack(packet) != nil || request.Response {
 		return nil

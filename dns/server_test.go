@@ -3,6 +3,7 @@ package dns
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -35,10 +36,15 @@ func newFixture(t testing.TB, options ...func(*node.Config)) fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.server, f.address = New(f.member.Node, 5*time.Second), ports.Addr()
+	f.server, f.address = New(f.member.Node, 5*time.Second, slog.New(slog.NewTextHandler(failingWriter{}, nil))), ports.Addr()
 	t.Cleanup(concurrent.Start(context.Background(), func(ctx context.Context) { f.server.Serve(ctx, ports) }))
 	return f
 }
+
+// failingWriter fails the test for each line in the log. The server logs only panics.
+type failingWriter struct{}
+
+func (failingWriter) Write(line []byte) (int, error) { panic(string(line)) }
 
 func (f fixture) register(i registry.Instance) {
 	f.Helper()
@@ -171,7 +177,8 @@ func TestNodeAnswersWithoutALeaderButNotBeforeItHasCaughtUp(t *testing.T) {
 func TestClosedNodeAnswersOnlyForPublicServices(t *testing.T) {
 	f := newFixture(t, func(c *node.Config) { c.Access = &node.Access{Public: []string{"web"}} })
 	for service, address := range map[string]string{"web": "10.0.0.1", "WEB": "10.0.0.2", "db": "10.0.0.3"} {
-		f.register(registry.Instance{Service: service, ID: "i:" + address, Address: address, Consul: &registry.Consul{Host: address, ID: "i"}})
+		onHost := &registry.Consul{Host: address, ID: "i"}
+		f.register(registry.Instance{Service: service, ID: "i:" + address, Address: address, Consul: onHost})
 	}
 	f.want("WEB.service.muster. A", "NOERROR, 10.0.0.1")
 	f.want("10.0.0.1.node.muster. A", "NOERROR, 10.0.0.1")

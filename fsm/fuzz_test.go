@@ -138,14 +138,15 @@ func (r *scriptRun) instance() registry.Instance {
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"A": "b"}}}
 	}
 	if kind := r.choose(6); kind < 2 {
-		i.Consul, i.Lease = &registry.Consul{Host: "x1", ID: i.ID}, nil
+		i.Consul, i.Lease = &registry.Consul{Host: pick(r, "10.0.0.1", "10.0.0.1", "x1"), ID: i.ID}, nil
 		if kind == 0 {
 			i.Service, i.Consul.ID = registry.HostService, registry.HostRecordID
 		}
 		i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
 		i.Checks = []registry.Check{{
-			Name: "http", Type: registry.CheckTTL, TTL: pick(r, 0, registry.Duration(time.Second)), DeregisterAfter: registry.Duration(time.Second),
-			Status: pick(r, registry.Healthy, registry.Unhealthy), Consul: &registry.ConsulCheck{},
+			Name: "http", Type: registry.CheckTTL, TTL: pick(r, 0, registry.Duration(time.Second)),
+			DeregisterAfter: registry.Duration(time.Second),
+			Status:          pick(r, registry.Healthy, registry.Unhealthy), Consul: &registry.ConsulCheck{},
 		}}
 	}
 	return i.Normalize()
@@ -161,7 +162,10 @@ func (r *scriptRun) checkHosts() {
 			}
 			onHosts++
 			hosts[i.Host()] = true
-			if want := (registry.Revision{}).SetHost(i, state.HostRecord(i.Host())); !r.restored && (want.HostFailure != i.HostFailure || want.Status != i.Status) {
+			record := state.HostRecord(i.Host())
+			want := registry.Revision{}.SetHost(i, record)
+			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && (record != nil || !registry.IsNamedHost(i.Host()))
+			if !agrees && !r.restored {
 				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
 			}
 		}

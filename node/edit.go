@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/musterhq/muster/auth"
@@ -23,9 +22,8 @@ const maxEditAttempts = 2 * registry.MaxChecks
 type Edit struct {
 	Hosts Hosts
 
-	drafts    []*draft
-	updates   []operation.Operation // of instances without a draft
-	otherHost bool                  // the checks of another host than the caller's are changed
+	drafts  []*draft
+	updates []operation.Operation // of instances without a draft
 }
 
 // draft is the next version of an instance.
@@ -72,10 +70,11 @@ func isOutdated(err error) bool {
 
 func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 	var ops, unchanged []operation.Operation
+	otherHost, own := false, e.Hosts.OfCaller().Key
 	for _, d := range e.drafts {
 		switch op, changes := d.operation(); {
 		case changes:
-			ops = append(ops, op)
+			ops, otherHost = append(ops, op), otherHost || e.affectsOtherHost(d, own)
 		case d.old != nil && d.old.Service != registry.HostService:
 			unchanged = append(unchanged, op)
 		}
@@ -86,7 +85,7 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 			return err
 		}
 	}
-	if e.otherHost {
+	if otherHost {
 		if err := n.authorize(caller, auth.Write, registry.HostService); err != nil {
 			return err
 		}
@@ -99,9 +98,28 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 	return nil
 }
 
+// affectsOtherHost reports whether a change needs the right for all hosts, because it could harm programs that register on another
+// host later. They get its checks. If it is an address or a member, they also can't choose another one to avoid a stranger's instance.
+func (e *Edit) affectsOtherHost(d *draft, own string) bool {
+	i := cmp.Or(d.next, d.old)
+	isMachine := !registry.IsNamedHost(i.Host()) || e.Hosts.members.find(i.Host()) != nil
+	switch {
+	case i.Host() == own:
+		return false
+	case i.Service != registry.HostService:
+		return isMachine && d.old == nil
+	default:
+		var before, after registry.Instance
+		before, after = *cmp.Or(d.old, &before), *cmp.Or(d.next, &after)
+		return isMachine || !slices.EqualFunc(before.Checks, after.Checks, func(a, b registry.Check) bool {
+			return a.SameDefinition(b) && a.Status == b.Status
+		})
+	}
+}
+
 // writeAndApply writes for a client that knows neither idempotency keys nor indexes.
 func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operation.Operation) error {
-	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, chooseKey: true})
+	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, fromEdit: true})
 	if err == nil {
 		_ = n.waitForIndex(ctx, result.Index, leaderContactWait, func() error { return nil }) // The write has succeeded anyway.
 	}
@@ -114,8 +132,7 @@ func (d *draft) operation() (op operation.Operation, changes bool) {
 	if d.old != nil {
 		condition = operation.Precondition{Match: d.old.ModifyIndex}
 	}
-	// The record that an agent's call has created lasts as long as its checks.
-	if d.next == nil || d.next.Service == registry.HostService && d.next.Consul.Agent && len(d.next.Checks) == 0 {
+	if d.next == nil || isEmptyRecord(d.next) {
 		if d.old == nil {
 			return nil, false
 		}
@@ -124,6 +141,11 @@ func (d *draft) operation() (op operation.Operation, changes bool) {
 	op = operation.Register{Instance: d.next.Normalize(), If: condition}
 	next, _ := op.Next(d.old, registry.Revision{})
 	return op, next != d.old
+}
+
+// isEmptyRecord reports whether an instance is the record of a host that needs none.
+func isEmptyRecord(i *registry.Instance) bool {
+	return i.Service == registry.HostService && !registry.IsNamedHost(i.Host()) && i.Consul.Details == "" && len(i.Checks) == 0
 }
 
 // draftOf returns the draft of an instance. It begins as the current version, which may be nil.
@@ -156,6 +178,9 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 			i.Checks = slices.Clone(old.Checks)
 		}
 		e.Deregister(old)
+	}
+	if host := e.Hosts.withKey(i.Host()); host.Member != nil && registry.IsNamedHost(host.Key) {
+		e.Record(host) // It keeps the address if the member is removed.
 	}
 	e.draftOf(i.Service, i.ID).next = &i
 	for _, c := range checks {
@@ -192,7 +217,7 @@ func (e *Edit) PutCheck(i *registry.Instance, c registry.Check) {
 			e.removeCheck(other, c.Name)
 		}
 	}
-	next := e.editChecks(i)
+	next := e.draftOf(i.Service, i.ID).next
 	if same := next.Check(c.Name); same != nil {
 		*same = c
 	} else {
@@ -208,16 +233,9 @@ func (e *Edit) RemoveCheck(host Host, name string) {
 }
 
 func (e *Edit) removeCheck(i *registry.Instance, name string) {
-	if next := e.editChecks(i); next != nil {
+	if next := e.draftOf(i.Service, i.ID).next; next != nil {
 		next.Checks = slices.DeleteFunc(next.Checks, func(c registry.Check) bool { return c.Name == name })
 	}
-}
-
-// editChecks returns the next version of an instance whose checks change. The checks of a host also apply to instances that others
-// register there later. So only the host itself may change them without the right for all hosts.
-func (e *Edit) editChecks(i *registry.Instance) *registry.Instance {
-	e.otherHost = e.otherHost || i.Service == registry.HostService && i.Host() != e.Hosts.OfCaller().Key
-	return e.draftOf(i.Service, i.ID).next
 }
 
 // Record returns the record of a host, and creates it if there is none.
@@ -227,23 +245,23 @@ func (e *Edit) Record(host Host) *registry.Instance {
 	if d.next == nil {
 		d.next = &registry.Instance{
 			Service: registry.HostService, ID: id, Address: host.Address,
-			Consul: &registry.Consul{Host: host.Key, ID: registry.HostRecordID, Agent: true},
+			Consul: &registry.Consul{Host: host.Key, ID: registry.HostRecordID},
 		}
 	}
 	return d.next
 }
 
-// Describe sets what a client of the catalog says about a host, and returns the host. A member keeps its own description.
-func (e *Edit) Describe(host Host, address string, metadata map[string]string, details string) (Host, error) {
+// SetRecord sets what a client of the catalog says about a host, and returns the host. A member keeps its own description.
+func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, details string) (Host, error) {
 	if host.Member != nil {
 		return host, nil
 	}
 	// Otherwise a client could redirect the instances that this address registers later.
-	if _, err := netip.ParseAddr(host.Key); err == nil && canonicalHost(address) != host.Key {
+	if !registry.IsNamedHost(host.Key) && canonicalHost(address) != host.Key {
 		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
 	}
 	record := e.Record(host)
-	record.Address, record.Metadata, record.Consul.Details, record.Consul.Agent = address, metadata, details, false
+	record.Address, record.Metadata, record.Consul.Details = address, metadata, details
 	host.Address = address
 	return host, nil
 }

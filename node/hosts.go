@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -37,13 +38,11 @@ const MembersService = "consul"
 type Member struct {
 	api.Node
 	Address string // without a port
+	Alive   bool   // by the events of the cluster, so all nodes agree
 
 	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their names.
 	HostKey string
 }
-
-// Alive reports whether gossip reaches the node.
-func (m *Member) Alive() bool { return m.GossipState == "alive" }
 
 // membersMaxAge is how long the list of members is reused. Each read of Consul's API needs it.
 const membersMaxAge = 250 * time.Millisecond
@@ -52,20 +51,26 @@ type memberList struct {
 	all     []Member // sorted by name
 	own     string   // the address of this node; "" if it is no member yet
 	version uint64   // a hash of all
+	index   uint64   // of the newest event of the cluster
 	readAt  time.Time
 }
 
 func (n *Node) members() *memberList {
-	if list := n.memberCache.Load(); list != nil && list.own != "" && time.Since(list.readAt) < membersMaxAge {
+	list := n.memberCache.Load()
+	if list != nil && list.own != "" && list.index == lastIndex(n.machine.ClusterEvents()) && time.Since(list.readAt) < membersMaxAge {
 		return list
 	}
 	return n.readMembers()
 }
 
 func (n *Node) readMembers() *memberList {
-	list := &memberList{readAt: time.Now()}
+	events := n.machine.ClusterEvents()
+	list := &memberList{index: lastIndex(events), readAt: time.Now()}
 	for _, described := range n.config.Admin.Members() {
-		m := Member{Node: described}
+		m := Member{Node: described, Alive: described.GossipState == "alive"}
+		if last, ok := events.Latest(m.RaftID, store.NodeStarted, store.NodeReachable, store.NodeStopped, store.NodeUnreachable); ok {
+			m.Alive = last.Type == store.NodeStarted || last.Type == store.NodeReachable
+		}
 		m.Address, _, _ = net.SplitHostPort(cmp.Or(m.Gossip, m.Peer)) // Gossip always has an IP address.
 		m.HostKey = canonicalHost(m.Address)
 		if list.find(m.HostKey) != nil {
@@ -80,6 +85,16 @@ func (n *Node) readMembers() *memberList {
 	n.memberCache.Store(list)
 	return list
 }
+
+func lastIndex(events store.ClusterEvents) uint64 {
+	if all := events.All(); len(all) > 0 {
+		return all[len(all)-1].Index
+	}
+	return 0
+}
+
+// membersIndex returns the index of the last event of the cluster, which may have changed the members.
+func (v View) membersIndex() uint64 { return min(lastIndex(v.node.machine.ClusterEvents()), v.Index()) }
 
 func (l *memberList) find(key string) *Member {
 	if n := slices.IndexFunc(l.all, func(m Member) bool { return m.HostKey == key }); n >= 0 {
@@ -110,17 +125,25 @@ func (n *Node) Datacenter() string { return cmp.Or(n.config.Datacenter, "dc1") }
 // HasLeader reports whether this node receives new writes.
 func (n *Node) HasLeader() bool { return n.log.FollowError() == nil }
 
-// Hosts finds the hosts of a [View].
+// Hosts finds the hosts of a [View]. It must not be used concurrently.
 type Hosts struct {
 	view    View
 	members *memberList
+	records map[string]*registry.Instance // each is decoded once, not for each of its instances; nil if no host has one
 }
 
 // Hosts returns the hosts, with the members as they are now.
-func (v View) Hosts() Hosts { return Hosts{v, v.node.members()} }
+func (v View) Hosts() Hosts {
+	h := Hosts{view: v, members: v.node.members()}
+	if v.state.Service(registry.HostService) != nil {
+		h.records = map[string]*registry.Instance{}
+	}
+	return h
+}
 
-// Version identifies the members. Together with the version of a service it decides what [Hosts.Of] returns for its instances.
-func (h Hosts) Version() uint64 { return h.members.version }
+// Version identifies the members and the outputs of the hosts' checks. Together with the version of a service it decides what
+// [Hosts.Of] returns for its instances.
+func (h Hosts) Version() uint64 { return h.members.version + h.view.state.HostOutputs() }
 
 // Of returns the host of an instance that the caller has read. Records apply only to instances of Consul's API.
 func (h Hosts) Of(i *registry.Instance) Host {
@@ -130,7 +153,14 @@ func (h Hosts) Of(i *registry.Instance) Host {
 	return h.withKey(i.Consul.Host)
 }
 
-func (h Hosts) withKey(key string) Host { return h.describe(key, h.view.state.HostRecord(key)) }
+func (h Hosts) withKey(key string) Host {
+	record, decoded := h.records[key]
+	if !decoded && h.records != nil {
+		record = h.view.state.HostRecord(key)
+		h.records[key] = record
+	}
+	return h.describe(key, record)
+}
 
 func (h Hosts) describe(key string, record *registry.Instance) Host {
 	host := Host{Key: key, Name: key, Address: key, Member: h.members.find(key), Record: record}
@@ -142,33 +172,37 @@ func (h Hosts) describe(key string, record *registry.Instance) Host {
 	return host
 }
 
-// OfCaller returns the host from which the caller has sent its request. A call from 127.0.0.1 or ::1 comes from the machine of this
-// node. If this node has a loopback address too, all nodes run on this machine, and must all name the same host.
-func (h Hosts) OfCaller() Host {
-	key := canonicalHost(h.view.caller.Address)
-	if key == "127.0.0.1" || key == "::1" {
-		key = "127.0.0.1"
-		if own, err := netip.ParseAddr(h.members.own); err == nil && (!own.IsLoopback() || own.Is6()) {
-			key = own.String()
-		}
+// OfCaller returns the host from which the caller has sent its request.
+func (h Hosts) OfCaller() Host { return h.withKey(h.members.keyOf(h.view.caller)) }
+
+// keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of this node. If this node has an
+// address in 127.0.0.0/8, all nodes run on this machine, and must name the same host although their addresses may differ.
+func (l *memberList) keyOf(caller Caller) string {
+	switch key := canonicalHost(caller.Address); {
+	case key != "127.0.0.1" && key != "::1":
+		return key
+	case registry.IsNamedHost(l.own), strings.HasPrefix(l.own, "127."):
+		return "127.0.0.1"
+	default:
+		return canonicalHost(l.own)
 	}
-	return h.withKey(key)
 }
 
 // HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no record.
 func (n *Node) HostOf(caller Caller) (Host, error) {
-	host := View{state: n.state(), node: n, caller: caller}.Hosts().OfCaller()
-	return Hosts{members: n.members()}.describe(host.Key, nil), n.authorizeAny(caller)
+	members := n.members()
+	return Hosts{members: members}.describe(members.keyOf(caller), nil), n.authorizeAny(caller)
 }
 
 // Named returns the host with a name in any case. It may not exist; see [Hosts.Exists].
 func (h Hosts) Named(name string) Host {
+	host := h.withKey(canonicalHost(name))
 	for _, m := range h.members.all {
-		if strings.EqualFold(m.ID, name) {
+		if host.Record == nil && strings.EqualFold(m.ID, name) {
 			return h.withKey(m.HostKey)
 		}
 	}
-	return h.withKey(canonicalHost(name))
+	return host
 }
 
 // Exists reports whether a host is a member, has a record, or has an instance of Consul's API. An anonymous caller sees only hosts
@@ -184,8 +218,8 @@ func (h Hosts) maySeeAll() bool {
 	return h.view.node.config.Access == nil || !h.view.caller.isAnonymous()
 }
 
-// Described returns the members and the hosts with a record, unless the caller is anonymous. Other hosts exist through instances.
-func (h Hosts) Described() (hosts []Host) {
+// MembersAndRecords returns the members and the hosts with a record, unless the caller is anonymous. Other hosts exist through instances.
+func (h Hosts) MembersAndRecords() (hosts []Host) {
 	if !h.maySeeAll() {
 		return nil
 	}
@@ -216,7 +250,7 @@ func (h Hosts) AllInstances() iter.Seq[*registry.Instance] {
 func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool) iter.Seq[*registry.Instance] {
 	return func(yield func(*registry.Instance) bool) {
 		for n := range h.members.all {
-			if m := &h.members.all[n]; withMembers && m.Alive() && h.view.mayRead(MembersService) && !yield(h.instanceOf(m)) {
+			if m := &h.members.all[n]; withMembers && m.Alive && h.view.mayRead(MembersService) && !yield(h.instanceOf(m)) {
 				return
 			}
 		}
@@ -279,17 +313,17 @@ func (h Hosts) Instances(host Host) iter.Seq[*registry.Instance] {
 
 // AgentInstance returns the instance that the caller means with one of Consul's IDs, or nil. The error is a refusal.
 func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
-	return h.meant(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithConsulID(id, host) })
+	return h.resolveID(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithConsulID(id, host) })
 }
 
 // AgentCheck is like [Hosts.AgentInstance] for the ID of a check. The result may be the record of the caller's host.
 func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
-	return h.meant(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithCheck(id, host) })
+	return h.resolveID(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithCheck(id, host) })
 }
 
-// meant returns the match on the caller's host. People also deregister instances from their own machines, so it otherwise returns
+// resolveID returns the match on the caller's host. People also deregister instances from their own machines, so it otherwise returns
 // the only match on all hosts, unless its ID is the default, which every host may have.
-func (h Hosts) meant(matches func(host string) iter.Seq[*registry.Instance]) (*registry.Instance, error) {
+func (h Hosts) resolveID(matches func(host string) iter.Seq[*registry.Instance]) (*registry.Instance, error) {
 	for i := range matches(h.OfCaller().Key) {
 		if i.Service == registry.HostService {
 			return i, h.view.node.authorizeAny(h.view.caller)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/store/catalog"
@@ -67,6 +68,7 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 	if foreign, err := n.isForeignIndex(ctx, p.After); foreign || err != nil {
 		return err
 	}
+	latest := func() View { return View{state: n.state(), node: n, caller: caller} }
 	switch {
 	case p.Service != "":
 		return waitFor(ctx, n.machine.Catalog().Subscribe(p.Service), func() bool {
@@ -80,12 +82,16 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 			return len(n.machine.Transitions(q).Transitions) > 0
 		})
 	case p.InAnyCase != "":
-		return waitFor(ctx, n.machine.Catalog().Subscribe(p.InAnyCase), func() bool {
-			_, index, err := View{state: n.state(), node: n, caller: caller}.InAnyCase(p.InAnyCase)
+		changed := func() bool {
+			_, index, err := latest().InAnyCase(p.InAnyCase)
 			return err != nil || index > p.After
-		})
+		}
+		if strings.EqualFold(p.InAnyCase, MembersService) {
+			return n.waitForEntries(ctx, changed)
+		}
+		return waitFor(ctx, n.machine.Catalog().Subscribe(p.InAnyCase), changed)
 	case p.AnyService:
-		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool { return n.state().ChangeIndex() > p.After })
+		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool { return latest().ChangeIndex() > p.After })
 	case p.Nothing:
 		<-ctx.Done()
 		return ctx.Err()
@@ -112,6 +118,16 @@ func waitFor(ctx context.Context, changes *catalog.Subscription, condition func(
 		case <-changes.C():
 		case <-ctx.Done():
 			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// waitForEntries is like [waitFor], but checks the condition after each entry of the log. Events of the cluster have no subscriptions.
+func (n *Node) waitForEntries(ctx context.Context, condition func() bool) error {
+	for applied := n.Applied(); !condition(); applied = n.Applied() {
+		if err := n.machine.WaitForIndex(ctx, applied+1); err != nil {
+			return err
 		}
 	}
 	return nil

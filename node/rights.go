@@ -34,10 +34,10 @@ func (n *Node) allows(c Caller, right auth.Right, service string) bool {
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
 // the records of hosts.
 func (n *Node) readable(c Caller) func(service string) bool {
-	return func(service string) bool { return n.lists(c, service) }
+	return func(service string) bool { return n.mayList(c, service) }
 }
 
-func (n *Node) lists(c Caller, service string) bool {
+func (n *Node) mayList(c Caller, service string) bool {
 	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 

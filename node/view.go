@@ -41,8 +41,9 @@ func (v View) Service(name string) (*catalog.Service, error) {
 	return service, nil
 }
 
-// ChangeIndex returns an index after which no service has changed. Unlike [View.Index], it ignores writes that watchers do not see.
-func (v View) ChangeIndex() uint64 { return v.state.ChangeIndex() }
+// ChangeIndex returns an index after which no service or member has changed. Unlike [View.Index], it ignores writes that watchers
+// do not see.
+func (v View) ChangeIndex() uint64 { return max(v.state.ChangeIndex(), v.membersIndex()) }
 
 // InAnyCase returns the services whose names differ from a name only in case, and an index after which they have not changed. They
 // may have no instances. The error is a refusal if the caller may read none of them, and not the name itself.
@@ -56,6 +57,9 @@ func (v View) InAnyCase(name string) (services []*catalog.Service, index uint64,
 	}
 	for _, s := range services {
 		index = max(index, s.Index())
+	}
+	if strings.EqualFold(name, MembersService) {
+		index = max(index, v.membersIndex())
 	}
 	return services, index, err
 }
@@ -105,7 +109,7 @@ func (v View) Services() iter.Seq[*catalog.Service] {
 	}
 }
 
-func (v View) mayRead(service string) bool    { return v.node.lists(v.caller, service) }
+func (v View) mayRead(service string) bool    { return v.node.mayList(v.caller, service) }
 func (v View) authorize(service string) error { return v.node.authorize(v.caller, auth.Read, service) }
 
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not

@@ -33,7 +33,8 @@ type WriteRequest struct {
 	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
 	Drain time.Duration
 
-	chooseKey bool // The node chooses the key, so that it can send the write again to the next leader.
+	// fromEdit allows changes to the records of hosts. The node also chooses the key, so it can repeat the write after an election.
+	fromEdit bool
 }
 
 // WriteResult is the result of a [WriteRequest].
@@ -66,7 +67,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if result, renewed, err := n.renewCheck(ctx, caller, write); renewed || err != nil {
 		return result, err
 	}
-	if r.chooseKey {
+	if r.fromEdit {
 		write.Key = rand.Text()
 	}
 	committed, err := n.commit(ctx, caller, write)
@@ -150,7 +151,13 @@ func (n *Node) authorizeOperation(caller Caller, op operation.Operation) (err er
 // validate checks the limits of a request. [fsm.Write.Validate] checks the operations.
 func (r WriteRequest) validate() error {
 	invisible := func(c rune) bool { return c <= ' ' || c > '~' }
+	changesHost := func(op operation.Operation) bool {
+		service, _ := op.Target()
+		return service == registry.HostService
+	}
 	switch count := len(r.Operations); {
+	case !r.fromEdit && slices.ContainsFunc(r.Operations, changesHost):
+		return invalid("service", "%q is reserved for the hosts of Consul's API", registry.HostService)
 	case len(r.Key) > api.MaxIdempotencyKey || strings.ContainsFunc(r.Key, invisible):
 		return invalid(api.HeaderIdempotencyKey, "must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
 	case r.Drain > api.MaxDrain:

@@ -130,11 +130,12 @@ func (c *Check) setResult(r checkResult) {
 }
 
 func (c *Check) normalize() {
-	var first Report
+	var kept checkResult
 	if c.Consul != nil {
-		first = Report{cmp.Or(c.Status, Unknown), c.Output}.Normalize()
+		first := Report{cmp.Or(c.Status, Unknown), c.Output}.Normalize()
+		kept = checkResult{status: first.Status, output: first.Output, leaseIndex: c.LeaseIndex}
 	}
-	c.setResult(checkResult{status: first.Status, output: first.Output})
+	c.setResult(kept)
 	c.Name = cmp.Or(c.Name, string(c.Type))
 	if len(c.Headers) == 0 {
 		c.Headers = nil
@@ -151,6 +152,10 @@ func (c *Check) normalize() {
 		c.Method = strings.ToUpper(cmp.Or(c.Method, defaultCheckMethod))
 	}
 }
+
+// keepsTimer reports whether a registration only carries a check along. Consul's API changes one check by registering the whole
+// instance. The others still have their LeaseIndex then, and their TTLs must not restart.
+func (c *Check) keepsTimer() bool { return c.Consul != nil && c.LeaseIndex != 0 }
 
 // Check returns the check with a name, or nil. Do not change it.
 func (i *Instance) Check(name string) *Check {

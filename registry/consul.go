@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -72,6 +72,12 @@ func (i *Instance) Host() string {
 	return i.Address
 }
 
+// IsNamedHost reports whether a [Consul.Host] is a name. Such a host needs a record, which has its address.
+func IsNamedHost(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil
+}
+
 // SetHost returns the version of an instance after the record of its host has changed. The record is nil if there is none. The
 // version is always new, because Consul's API shows the host as a part of the instance.
 func (r Revision) SetHost(old, record *Instance) *Instance {
@@ -82,7 +88,7 @@ func (r Revision) SetHost(old, record *Instance) *Instance {
 			next.Address = record.Address
 		}
 		if n := slices.IndexFunc(record.Checks, func(c Check) bool { return c.Status == Unhealthy || c.Status == Unknown }); n >= 0 {
-			next.HostFailure = fmt.Sprintf("check %q of the host does not pass", record.Checks[n].Name)
+			next.HostFailure = "the check " + truncate(record.Checks[n].Name, 64) + " of the host does not pass"
 		}
 	}
 	r.markModified(old, &next)

@@ -26,7 +26,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 		return nil, err
 	}
 	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
-		return r.restartTTLs(r.SetExpired(old, false)), nil
+		return r.restartTTLs(r.SetExpired(old, false), &i), nil
 	}
 
 	i.Checks = slices.Clone(i.Checks) // The only part that is changed below.
@@ -45,6 +45,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	}
 	for n := range i.Checks {
 		c := &i.Checks[n]
+		keepsTimer := c.keepsTimer()
 		var before *Check
 		if old != nil {
 			before = old.Check(c.Name)
@@ -59,7 +60,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 			c.setResult(checkResult{status: c.Status, output: c.Output})
 		}
 		// A check that stays unhealthy keeps its wait for the deregistration.
-		if before == nil || !before.AwaitsDeregistration() || !c.AwaitsDeregistration() {
+		if c.LeaseIndex == 0 || !keepsTimer && !c.AwaitsDeregistration() {
 			c.LeaseIndex = r.leaseIndexOf(c)
 		}
 	}
@@ -75,16 +76,17 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 	return r.Index
 }
 
-// restartTTLs restarts the running TTLs of checks. Watchers do not see that.
-func (r Revision) restartTTLs(old *Instance) *Instance {
-	if !slices.ContainsFunc(old.Checks, func(c Check) bool { return c.AwaitsReport() }) {
+// restartTTLs restarts the running TTLs of the checks that a repeated registration has. Watchers do not see that.
+func (r Revision) restartTTLs(old, registration *Instance) *Instance {
+	restarts := func(c Check) bool { return c.AwaitsReport() && !registration.Check(c.Name).keepsTimer() }
+	if !slices.ContainsFunc(old.Checks, restarts) {
 		return old
 	}
 	next := *old
 	next.Checks = slices.Clone(old.Checks)
-	for n := range next.Checks {
-		if c := &next.Checks[n]; c.AwaitsReport() {
-			c.LeaseIndex = r.Index
+	for n, c := range next.Checks {
+		if restarts(c) {
+			next.Checks[n].LeaseIndex = r.Index
 		}
 	}
 	return &next

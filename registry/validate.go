@@ -59,14 +59,14 @@ const (
 // Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
 // [InvalidError] for the first invalid field.
 func (i *Instance) Validate() error {
-	minPort := 1
-	if i.Consul != nil {
-		minPort = 0
+	minPort, address := 1, i.Address
+	if i.Consul != nil { // Docker Compose makes host names with underscores.
+		minPort, address = 0, strings.ReplaceAll(address, "_", "x")
 	}
 	return cmp.Or(
 		validateName("service", i.Service),
 		i.validateConsul(),
-		validateAddress("address", i.Address),
+		validateAddress("address", address),
 		validateRange("port", i.Port, minPort, 65_535),
 		validateName("id", i.ID), // After address and port, which its default consists of.
 		validateText("zone", i.Zone, 0, maxZoneBytes),

@@ -148,7 +148,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.http, err = http.New(http.Config{
 		Node: s.node, TrustedProxies: s.config.TrustedProxies, DNSAddr: s.DNSAddr(), Logger: s.config.Logger, Metrics: s.config.Metrics,
 	})
-	dnsServer := dns.New(s.node, s.config.DNSTTL)
+	dnsServer := dns.New(s.node, s.config.DNSTTL, s.config.Logger)
 	if err := cmp.Or(err, s.config.Metrics.Register(dnsServer.Metrics())); err != nil {
 		return err
 	}

@@ -306,7 +306,8 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 		b.WriteString(d.tls.firstSteps(first, last))
 	} else {
 		b.WriteString(firstSteps(first, last))
-		fmt.Fprintf(&b, "\nOr ask DNS, or Consul's API:\n\n  %s\n  curl %s/v1/health/service/hello\n", digCommand(nodes[0].DNSAddr(), "hello"), first)
+		fmt.Fprintf(&b, "\nOr ask DNS, or Consul's API:\n\n  %s\n  curl %s/v1/health/service/hello\n",
+			digCommand(nodes[0].DNSAddr(), "hello"), first)
 	}
 	fmt.Fprintf(&b, "\nThe data is in %s. Press Ctrl-C to stop.\n", dataDir)
 	_, err := io.WriteString(w, b.String())

@@ -86,7 +86,8 @@ func (c *Checker) HandleConfirm(ctx context.Context, request []byte) ([]byte, er
 	err := json.Unmarshal(request, &target)
 	// Another node must not make this one send a request that no client could register.
 	registered := registry.Instance{
-		Service: "s", ID: "i", Address: target.Address, Port: target.Port, Weight: 1, Checks: []registry.Check{target.Check},
+		Service: "s", ID: "i", Port: target.Port, Weight: 1, Checks: []registry.Check{target.Check},
+		Address: strings.ReplaceAll(target.Address, "_", "x"), // Consul's API allows underscores.
 	}
 	if err := cmp.Or(err, registered.Validate()); err != nil {
 		return nil, fmt.Errorf("invalid request to confirm a check: %w", err)

@@ -85,7 +85,7 @@ type Forwarder struct {
 
 // forwarded is a heartbeat with the leader's answer.
 type forwarded struct {
-	requested
+	sentHeartbeat
 	result result
 }
 
@@ -126,7 +126,7 @@ func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.H
 func (f *Forwarder) SendReport(ctx context.Context, r operation.ReportHealth) (unchanged bool, err error) {
 	digest := codec.ReportDigest(r.Report.Status, r.Report.Output)
 	heartbeat := api.Heartbeat{Service: r.Service, ID: r.ID, RegistrationID: r.RegistrationID, Digest: digest}
-	all := []forwarded{{requested: requested{heartbeat, r.Check}}}
+	all := []forwarded{{sentHeartbeat: sentHeartbeat{heartbeat, r.Check}}}
 	err = f.send(ctx, all)
 	return err == nil && all[0].result == renewed, err
 }
@@ -230,7 +230,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	for _, s := range batch {
 		for _, h := range s.heartbeats {
 			all = append(all, h)
-			r.Heartbeats = append(r.Heartbeats, h.requested)
+			r.Heartbeats = append(r.Heartbeats, h.sentHeartbeat)
 		}
 	}
 	request, err := json.Marshal(r)

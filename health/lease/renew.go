@@ -88,13 +88,13 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 
 // renewRequest is the request of [CallRenew]. The answer is one byte for each heartbeat, its [result].
 type renewRequest struct {
-	Via        string      `json:"via"`  // Raft ID of the node that forwards the heartbeats
-	Node       string      `json:"node"` // its name
-	Heartbeats []requested `json:"heartbeats"`
+	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
+	Node       string          `json:"node"` // its name
+	Heartbeats []sentHeartbeat `json:"heartbeats"`
 }
 
-// requested is a heartbeat in a [renewRequest].
-type requested struct {
+// sentHeartbeat is a heartbeat in a [renewRequest].
+type sentHeartbeat struct {
 	api.Heartbeat
 	Check string `json:"check,omitempty"`
 }

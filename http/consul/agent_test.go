@@ -160,7 +160,7 @@ func TestChecksAreTranslated(t *testing.T) {
 			Type: "http", Port: 443, Path: "/?a=b", Method: "GET", Headers: map[string]string{"A": "1, 2"}, TLS: true, TLSSkipVerify: true,
 			Interval: second, Timeout: second, Rise: 1, Fall: 1, Status: "healthy", DeregisterAfter: 3 * day,
 		},
-		`"GRPC": "Web.Example:9/pay", "Interval": "1m", "failures_before_critical": 4, "DeregisterCriticalServiceAfter": "1s"`: {
+		`"GRPC": "Shop_Web_1:9/pay", "Interval": "1m", "failures_before_critical": 4, "DeregisterCriticalServiceAfter": "1s"`: {
 			Type: "grpc", Port: 9, GRPCService: "pay", Interval: 60 * second, Timeout: 10 * second, Rise: 1, Fall: 4, Status: "unknown",
 			DeregisterAfter: 60 * second,
 		},
@@ -171,7 +171,7 @@ func TestChecksAreTranslated(t *testing.T) {
 		`"TTL": "48h"`: {Type: "ttl", TTL: 2 * day, Status: "unhealthy", DeregisterAfter: 3 * day},
 	} {
 		withCluster(t, func(c cluster) {
-			c.from("10.0.0.1").register(`{"Name": "web", "Address": "web.example", "Check": {` + request + `}}`)
+			c.from("10.0.0.1").register(`{"Name": "web", "Address": "shop_web_1", "Check": {` + request + `}}`)
 			got := c.instance("web", "web:10.0.0.1").Checks[0]
 			if want.Consul == nil {
 				want.Consul = &registry.ConsulCheck{}
@@ -195,6 +195,8 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 			`"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["a"]}}`: "not allowed",
 			`"Connect": {"SidecarService": {}}`:                                                  "Connect",
 			`"Connect": {"Native": true}`:                                                        "Connect",
+			`"Proxy": {"Upstreams": [{"Config": {"a": [[1]]}}]}`:                                 "must not contain lists",
+			`"Check": {"Name": "only a name"}`:                                                   "TTL must be",
 			`"Kind": "connect-proxy"`:                                                            "Connect",
 			`"Namespace": "team"`:                                                                "no namespaces",
 			`"Name": "_hosts"`:                                                                   "reserved",

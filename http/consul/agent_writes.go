@@ -39,7 +39,8 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 		return registry.Instance{}, err
 	}
 	i := registry.Instance{
-		Service: service, Address: cmp.Or(r.Address, host.Address), Port: r.Port, Weight: w.Passing, Tags: r.Tags, Metadata: r.Meta,
+		Service: service, Address: cmp.Or(strings.Trim(r.Address, "[]"), host.Address), Port: r.Port,
+		Weight: w.Passing, Tags: r.Tags, Metadata: r.Meta,
 		Consul: &registry.Consul{
 			Host: host.Key, ID: cmp.Or(r.ID, service), Agent: agent, Address: r.Address, WarningWeight: w.Warning,
 			Details: encodeDetails(r.serviceDetails),
@@ -55,7 +56,7 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 }
 
 // usesConnect reports whether a registration asks for a part of Consul's service mesh.
-func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || encodeDetails(r.Connect) != "" }
+func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || r.Connect != connect{} }
 
 // edit changes the state, and answers as the agent's endpoints do.
 func (c *call) edit(change func(*node.Edit) error) (Answer, error) {
@@ -159,7 +160,9 @@ func setHostMaintenance(c *call) (Answer, error) {
 		if host := e.Hosts.OfCaller(); m.Enabled {
 			e.PutCheck(e.Record(host), registry.Check{
 				Name: hostMaintenanceID, Type: registry.CheckTTL, Status: registry.Unhealthy,
-				Consul: &registry.ConsulCheck{Name: "Node Maintenance Mode", Notes: m.Reason, Details: encodeDetails(checkDetails{Type: maintenance})},
+				Consul: &registry.ConsulCheck{
+					Name: "Node Maintenance Mode", Notes: m.Reason, Details: encodeDetails(checkDetails{Type: maintenance}),
+				},
 			})
 		} else {
 			e.RemoveCheck(host, hostMaintenanceID)

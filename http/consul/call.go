@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/url"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
 )
 
 // call is one request.
@@ -85,13 +87,14 @@ func (c *call) finish(answer Answer, err error) (Answer, error) {
 	if err != nil || answer.ContentType != api.TypeJSON || !c.params.Has("pretty") {
 		return answer, err
 	}
-	err = c.compute(func(context.Context) error {
-		indented := jsontext.Value(slices.Clone(answer.Body))
-		err := indented.Indent(jsontext.WithIndent("    "))
-		answer.Body = append(indented, '\n')
-		return cmp.Or(err, c.caller.Hold(nil, len(answer.Body)))
-	})
-	return answer, err
+	const growth = 6 // of a list of empty texts, at the depth of tags
+	if err := c.caller.Hold(nil, growth*len(answer.Body)); err != nil {
+		return answer, err
+	}
+	indented := jsontext.Value(slices.Clone(answer.Body))
+	err = c.compute(func(context.Context) error { return indented.Indent(jsontext.WithIndent("    ")) })
+	indented = append(indented, '\n')
+	return Answer{answer.Status, answer.ContentType, indented}, err
 }
 
 func (c *call) compute(work func(context.Context) error) error {
@@ -100,7 +103,7 @@ func (c *call) compute(work func(context.Context) error) error {
 
 // encode returns v as JSON. Missing lists and maps are empty, not null.
 func encode(v any) []byte {
-	encoded, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	encoded, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
 		panic(fmt.Sprintf("encode %T: %v", v, err)) // The types of this package can't fail.
 	}
@@ -161,7 +164,6 @@ type list struct {
 	call     *call
 	ctx      context.Context
 	elements []element
-	shared   bool  // the caller counts the finished answer, which is no larger than a service
 	err      error // the first one
 }
 
@@ -170,16 +172,26 @@ type element struct {
 	encoded []byte
 }
 
-// add adds an element, and reports whether more can follow. The keys give the order. An answer about all services can be larger than
-// the state, so it counts for the caller while it grows.
-func (l *list) add(v any, keys ...string) bool {
-	if l.err = cmp.Or(l.err, context.Cause(l.ctx)); l.err == nil && l.call.filter.matches(v) {
-		e := element{strings.Join(keys, "\x00"), encode(v)}
-		if l.elements = append(l.elements, e); !l.shared {
-			l.err = l.call.caller.Hold(nil, len(e.encoded))
-		}
+// failed reports whether the answer has become too large, or has taken too long.
+func (l *list) failed() bool {
+	l.err = cmp.Or(l.err, context.Cause(l.ctx))
+	return l.err != nil
+}
+
+// from yields instances until the list has failed.
+func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		instances(func(i *registry.Instance) bool { return !l.failed() && yield(i) })
 	}
-	return l.err == nil
+}
+
+// add adds an element. The keys give the order. An answer repeats hosts and tags, so it can be
+// much larger than the state. It counts for the caller while it grows.
+func (l *list) add(v any, keys ...string) {
+	if !l.failed() && l.call.filter.matches(v) {
+		e := element{strings.Join(keys, "\x00"), encode(v)}
+		l.elements, l.err = append(l.elements, e), l.call.caller.Hold(nil, len(e.encoded))
+	}
 }
 
 // array returns the elements as a JSON array.
@@ -191,6 +203,9 @@ func (l *list) object() []byte {
 }
 
 func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
+	if l.err != nil {
+		return nil
+	}
 	slices.SortStableFunc(l.elements, func(a, b element) int { return strings.Compare(a.key, b.key) })
 	size := 2
 	for _, e := range l.elements {

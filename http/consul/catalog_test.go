@@ -1,13 +1,22 @@
 package consul_test
 
 import (
+	"context"
 	"fmt"
 	"net/url"
+	"runtime"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
 )
 
 func TestBothAPIsShowTheHealthOfAHost(t *testing.T) {
@@ -158,9 +167,12 @@ func TestReadsWithoutALeader(t *testing.T) {
 func TestQueriesDoNotShareTheirAnswers(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
-		a.register(`{"Name": "web", "ID": "a", "Tags": ["x"], "Meta": {"v": "1"}, "Checks": [{"TTL": "1m", "Status": "passing"}, {"TTL": "1m"}]}`)
+		a.register(`{"Name": "web", "ID": "a", "Tags": ["x"], "Meta": {"v": "1"},
+			"Checks": [{"TTL": "1m", "Status": "passing"}, {"TTL": "1m"}]}`)
 		a.register(`{"Name": "web", "ID": "b", "Port": 81, "Tags": ["x", "y"]}`)
-		for query, want := range map[string]string{"": "a b", "passing": "b", "passing=0": "a b", "tag=X": "a b", "tag=x&tag=y": "b", "node-meta=a:b": ""} {
+		for query, want := range map[string]string{
+			"": "a b", "passing": "b", "passing=0": "a b", "tag=X": "a b", "tag=x&tag=y": "b", "node-meta=a:b": "",
+		} {
 			a.wantValues("health/service/web?"+query, "Service.ID", want)
 		}
 		for filter, want := range map[string]string{
@@ -179,4 +191,71 @@ func TestQueriesDoNotShareTheirAnswers(t *testing.T) {
 			a.want(500, "expression", "GET", "health/service/web?filter="+url.QueryEscape(filter), "")
 		}
 	})
+}
+
+// slowLog lets a test change the state between the read and the write of an edit.
+type slowLog struct{ node.Log }
+
+func (l slowLog) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+	time.Sleep(time.Second)
+	return l.Log.Propose(ctx, op)
+}
+
+func TestConcurrentWritesKeepAHostWhole(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		together := func(first, second [2]string) {
+			var calls sync.WaitGroup
+			for n, call := range [][2]string{first, second} {
+				calls.Go(func() { a.at(n+1).put(call[0], call[1]) })
+				sleep(time.Millisecond)
+			}
+			calls.Wait()
+		}
+		register := [2]string{"catalog/register", `{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"}}`}
+		deregister := [2]string{"catalog/deregister", `{"Node": "x1"}`}
+		a.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1"}`)
+		together(register, deregister)
+		a.wantValues("catalog/service/db", "Address", "")
+		a.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1"}`)
+		together(deregister, register)
+		a.wantValues("catalog/service/db", "Address", "10.1.0.1")
+
+		together([2]string{"agent/service/register", `{"ID": "x", "Name": "old"}`},
+			[2]string{"agent/service/register", `{"ID": "x", "Name": "new"}`})
+		a.wantValues("catalog/services", "*", "consul db new")
+	}, func(c *node.Config) { c.Log = slowLog{c.Log} })
+}
+
+func TestLossOfANodeWakesQueriesForTheMembers(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		query := a.block("health/service/consul?stale")
+		machine := c.members[0].Machine // A log in memory records no events by itself.
+		event, err := machine.EncodeEvents(nil, store.ClusterEvent{Type: store.NodeUnreachable, RaftID: "n2", Node: "n2"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		machine.ApplyBatch([]*raft.Log{{Index: machine.Applied() + 1, Term: 1, Data: machine.EncodeEntry(1, "n1", [][]byte{event})}})
+		query.wantWoken("n3")
+		a.wantValues("health/service/consul", "Node.Node", "n1 n3")
+	})
+}
+
+func TestAnswerCountsWhileItGrows(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		for n := range 600 {
+			a.register(fmt.Sprintf(`{"Name": "web", "ID": "%d"}`, n))
+		}
+		for n := range registry.MaxChecks { // Each instance repeats them, which makes 150 MB.
+			a.put("agent/check/register", fmt.Sprintf(`{"Name": "c%d", "TTL": "1h", "Notes": "%s"}`, n, strings.Repeat("x", 16_000)))
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		a.want(429, "request_memory", "GET", "health/service/web", "")
+		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 100<<20 {
+			t.Errorf("the refused answer has allocated %d MiB, want it to stop early", (after.TotalAlloc-before.TotalAlloc)>>20)
+		}
+	}, func(c *node.Config) { c.Memory = 16 << 20 })
 }

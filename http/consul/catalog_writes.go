@@ -101,7 +101,7 @@ func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, erro
 	case r.Address == "":
 		return host, badRequest("Must provide address, unless the node exists and SkipNodeUpdate is set")
 	}
-	return e.Describe(host, r.Address, r.NodeMeta, encodeDetails(r.nodeDetails))
+	return e.SetRecord(host, r.Address, r.NodeMeta, encodeDetails(r.nodeDetails))
 }
 
 // addTo adds a check, which may be nil, to a host or one of its instances.

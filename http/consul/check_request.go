@@ -39,7 +39,8 @@ type checkRequest struct {
 
 // isEmpty reports whether the client has only sent a placeholder.
 func (r checkRequest) isEmpty() bool {
-	return r.TTL == 0 && r.Interval == 0 && r.HTTP == "" && r.TCP == "" && r.GRPC == "" && r.missingFeature() == ""
+	return cmp.Or(r.CheckID, r.Name, r.Status, r.HTTP, r.TCP, r.GRPC, r.missingFeature()) == "" &&
+		cmp.Or(r.TTL, r.Interval, r.DeregisterCriticalServiceAfter) == 0
 }
 
 // missingFeature names what the check needs and Muster does not have, or is "".

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/node"
@@ -62,7 +63,7 @@ type definition struct {
 // checkDetails are the details of a check without a timer.
 type checkDetails struct {
 	Type       string     `json:",omitzero"`
-	Definition definition `json:",omitempty"`
+	Definition definition `json:",omitzero"`
 }
 
 // parseStatus converts one of Consul's statuses.
@@ -192,18 +193,14 @@ func checksInState(c *call) (Answer, error) {
 	}
 	return answerAll[wireCheck](c, func(view node.View, l *list) []byte {
 		add := func(checks []wireCheck) {
-			for _, check := range checks {
-				if c.argument == "any" || c.argument == check.Status {
-					l.add(check, strings.ToLower(check.Node), check.CheckID)
-				}
-			}
+			addChecks(l, slices.DeleteFunc(checks, func(check wireCheck) bool { return c.argument != "any" && c.argument != check.Status }))
 		}
 		hosts := view.Hosts()
-		for _, host := range c.allHosts(hosts) {
+		for _, host := range c.allHosts(l, hosts) {
 			add(checksOfHost(host))
 		}
-		for i := range hosts.AllInstances() {
-			if host := hosts.Of(i); l.err == nil && c.hasNodeMeta(host) {
+		for i := range l.from(hosts.AllInstances()) {
+			if host := hosts.Of(i); c.hasNodeMeta(host) {
 				add(checksOfInstance(i, host))
 			}
 		}
@@ -220,8 +217,8 @@ func checksOfNode(c *call) (Answer, error) {
 		hosts := view.Hosts()
 		host := hosts.Named(c.argument)
 		exists := hosts.Exists(host)
-		for i := range hosts.AllInstances() {
-			if i.Host() == host.Key && l.err == nil {
+		for i := range l.from(hosts.AllInstances()) {
+			if i.Host() == host.Key {
 				exists = true
 				addChecks(l, checksOfInstance(i, host))
 			}

@@ -32,7 +32,7 @@ func (c *call) showMember(host node.Host) wireMember {
 	}}
 	if m := host.Member; m != nil {
 		shown.Port, shown.Tags["role"], shown.Tags["port"] = node.PortOf(m.Gossip), "consul", strconv.Itoa(node.PortOf(m.Peer))
-		if !m.Alive() {
+		if !m.Alive {
 			shown.Status = memberFailed
 		}
 	}

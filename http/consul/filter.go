@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"regexp"
 	"regexp/syntax"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -57,7 +56,7 @@ func compileFilter(expression string, element reflect.Type) (*filter, error) {
 	}
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; a filter may have about three levels of parentheses", err)
 	}
 	f := &filter{}
 	f.holds, err = f.compile(parsed, element)
@@ -92,16 +91,19 @@ func (f *filter) compile(e any, t reflect.Type) (predicate, error) {
 	}
 }
 
-// negations has the operators that are the opposite of another one.
-func negations() []grammar.MatchOperator {
-	return []grammar.MatchOperator{
-		grammar.MatchNotEqual, grammar.MatchNotIn, grammar.MatchNotContains, grammar.MatchIsNotEmpty, grammar.MatchNotMatches,
+// isNegation reports whether an operator is the opposite of another one.
+func isNegation(operator grammar.MatchOperator) bool {
+	switch operator {
+	case grammar.MatchNotEqual, grammar.MatchNotIn, grammar.MatchNotContains, grammar.MatchIsNotEmpty, grammar.MatchNotMatches:
+		return true
+	default:
+		return false
 	}
 }
 
 // follow compiles a comparison with the value at the end of a path.
 func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Type) (predicate, error) {
-	negated := slices.Contains(negations(), e.Operator)
+	negated := isNegation(e.Operator)
 	ifMissing := e.Operator == grammar.MatchIsEmpty || negated && e.Operator != grammar.MatchIsNotEmpty
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer:

@@ -18,8 +18,9 @@ func FuzzCall(f *testing.F) {
 	f.Add(true, "agent/check/register", "", `{"Name": "x", "GRPC": "[::1]:1/a", "Interval": "1s"}`)
 	f.Add(true, "agent/check/update/service:web", "", `{"Status": "warning", "Output": "a\nb"}`)
 	f.Add(true, "agent/maintenance", "enable=1&reason=%00%ff", "")
-	f.Add(true, "catalog/register", "", `{"Node": "x1", "Address": "a.example", "Checks": [null, {"Name": "c", "Definition": {"Interval": 5}}],
-		"Service": {"Service": "db", "Kind": "connect-proxy", "Proxy": {"A": [1]}, "Connect": {"Native": true}}}`)
+	f.Add(true, "catalog/register", "", `{"Node": "x1", "Address": "a.example",
+		"Checks": [null, {"Name": "c", "Definition": {"Interval": 5}}],
+		"Service": {"Service": "db", "Kind": "connect-proxy", "Proxy": {"Upstreams": [{"Config": {"a": 1}}]}, "Connect": {"Native": true}}}`)
 	f.Add(true, "catalog/deregister", "", `{"Node": "x1", "CheckID": "\u0000"}`)
 	f.Add(false, "health/service/web", "pretty&index=2&wait=1s&tag=a&filter=Checks.Definition.Header.A is empty or x in Node.Meta", "")
 	f.Add(false, "catalog/services", "node-meta=a&filter=ServicePorts.Port == 1 and not ServiceConnect.Native == true", "")

@@ -54,7 +54,7 @@ func decodeDetails[T any](details string) (v T) {
 
 // isExternal reports whether a host comes from the catalog's endpoints. In Consul, such a node has no agent.
 func isExternal(host node.Host) bool {
-	return host.Member == nil && host.Record != nil && host.Record.Consul != nil && !host.Record.Consul.Agent
+	return host.Member == nil && host.Record != nil && host.Record.Consul != nil && host.Record.Consul.Details != ""
 }
 
 // nameOf returns the name under which a host is shown.
@@ -121,12 +121,12 @@ func (c *call) hasNodeMeta(host node.Host) bool {
 }
 
 // allHosts returns the hosts that have the metadata which the call asks for. It reads all instances.
-func (c *call) allHosts(hosts node.Hosts) map[string]node.Host {
+func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	all := map[string]node.Host{}
-	for _, host := range hosts.Described() {
+	for _, host := range hosts.MembersAndRecords() {
 		all[host.Key] = host
 	}
-	for i := range hosts.AllInstances() {
+	for i := range l.from(hosts.AllInstances()) {
 		if _, ok := all[i.Host()]; !ok {
 			host := hosts.Named(strings.Clone(i.Host())) // The text is a part of the whole instance.
 			all[host.Key] = host
@@ -138,10 +138,8 @@ func (c *call) allHosts(hosts node.Hosts) map[string]node.Host {
 
 func catalogNodes(c *call) (Answer, error) {
 	return answerAll[wireNode](c, func(view node.View, l *list) []byte {
-		for key, host := range c.allHosts(view.Hosts()) {
-			if !l.add(c.showNode(host), strings.ToLower(host.Name), key) {
-				break
-			}
+		for key, host := range c.allHosts(l, view.Hosts()) {
+			l.add(c.showNode(host), strings.ToLower(host.Name), key)
 		}
 		return l.array()
 	})
@@ -172,7 +170,7 @@ func (c *call) answerNode(join func(*list) []byte, ifUnknown string) (Answer, er
 	return answerAll[wireService](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
 		host, taken := hosts.Named(c.argument), map[string]bool{}
-		for i := range hosts.AllInstances() {
+		for i := range l.from(hosts.AllInstances()) {
 			if i.Host() != host.Key {
 				continue
 			}
@@ -181,9 +179,8 @@ func (c *call) answerNode(join func(*list) []byte, ifUnknown string) (Answer, er
 			if taken[key] { // The IDs of the native API are unique only within a service.
 				key = s.Service + "/" + s.ID
 			}
-			if taken[key] = true; !l.add(s, key) {
-				break
-			}
+			taken[key] = true
+			l.add(s, key)
 		}
 		if len(taken) == 0 && !hosts.Exists(host) {
 			return []byte(ifUnknown)

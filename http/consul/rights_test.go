@@ -84,3 +84,26 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 		}
 	}, closed("open"))
 }
+
+// No other service is on the hosts yet, so a stranger could only harm those that come later.
+func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		c.from("10.0.0.1").withToken(writes("db")).put("agent/maintenance?enable=true", "")
+		stranger := c.from("10.6.6.6").withToken(writes("web"))
+		unchanged := c.wantNoWrite()
+		for _, call := range [][2]string{
+			{"catalog/register", `{"Node": "10.0.0.1", "SkipNodeUpdate": true, "Service": {"Service": "web"}}`},
+			{"catalog/register", `{"Node": "n1", "SkipNodeUpdate": true, "Service": {"Service": "web"}}`},
+			{"catalog/register", `{"Node": "10.0.0.2", "Address": "10.0.0.2", "NodeMeta": {"env": "prod"}}`},
+			{"catalog/deregister", `{"Node": "10.0.0.1"}`},
+			{"catalog/deregister", `{"Node": "10.0.0.1", "CheckID": "_node_maintenance"}`},
+		} {
+			stranger.want(403, "write on service _hosts", "PUT", call[0], call[1])
+		}
+		stranger.want(500, "reserved", "PUT", "catalog/register",
+			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", "Address": "10.6.6.6"}}`)
+		stranger.with("Authorization", "Bearer "+stranger.headers["X-Consul-Token"]).
+			want(400, "reserved", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
+		unchanged()
+	}, closed())
+}

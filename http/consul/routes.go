@@ -133,21 +133,21 @@ func (Route) Token(r *http.Request) auth.Secret {
 func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Answer, error) {
 	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
 	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)
-	var answer Answer
-	err := cmp.Or(c.allowOnly(rt.method), c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter"))),
-		checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer")))
-	if err == nil {
-		answer, err = rt.handle(c)
+	if rt.method != "" && r.Method != rt.method {
+		header.Set("Allow", "OPTIONS,"+rt.method)
+		if r.Method == http.MethodOptions {
+			return Answer{Status: http.StatusOK}, nil
+		}
+		return textAnswer(http.StatusMethodNotAllowed, "method "+r.Method+" not allowed"), nil
 	}
-	return c.finish(answer, err)
-}
-
-func (c *call) allowOnly(method string) error {
-	if method == "" || c.request.Method == method {
-		return nil
+	err := checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer"))
+	if !strings.HasPrefix(rt.path, "agent/") && rt.path != "catalog/datacenters" { // These are about no data center.
+		err = cmp.Or(err, c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter"))))
 	}
-	c.header.Set("Allow", method)
-	return refuse(http.StatusMethodNotAllowed, "method %s not allowed", c.request.Method)
+	if err != nil {
+		return c.finish(Answer{}, err)
+	}
+	return c.finish(rt.handle(c))
 }
 
 func (c *call) checkDatacenter(datacenter string) error {

@@ -1,14 +1,13 @@
 package consul
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
@@ -29,13 +28,13 @@ type wireService struct {
 	SocketPath        string      `json:",omitzero"`
 	Weights           weights
 	EnableTagOverride bool
-	Locality          *locality      `json:",omitzero"`
-	Proxy             jsontext.Value `json:",omitzero"`
-	Connect           *connect       `json:",omitzero"`
-	Datacenter        string         `json:",omitzero"` // only from the agent's endpoints
-	ContentHash       string         `json:",omitzero"` // only from agent/service
-	CreateIndex       uint64         `json:",omitzero"`
-	ModifyIndex       uint64         `json:",omitzero"`
+	Locality          *locality `json:",omitzero"`
+	Proxy             *proxy    `json:",omitzero"`
+	Connect           *connect  `json:",omitzero"`
+	Datacenter        string    `json:",omitzero"` // only from the agent's endpoints
+	ContentHash       string    `json:",omitzero"` // only from agent/service
+	CreateIndex       uint64    `json:",omitzero"`
+	ModifyIndex       uint64    `json:",omitzero"`
 }
 
 type taggedAddress struct {
@@ -51,11 +50,6 @@ type namedPort struct {
 
 type weights struct{ Passing, Warning int }
 
-type connect struct {
-	Native         bool      `json:",omitzero"`
-	SidecarService *struct{} `json:",omitzero"`
-}
-
 // serviceDetails are the details of an instance, in a request and in the state.
 type serviceDetails struct {
 	Kind              string                   `json:",omitzero"`
@@ -64,8 +58,8 @@ type serviceDetails struct {
 	SocketPath        string                   `json:",omitzero"`
 	EnableTagOverride bool                     `json:",omitzero"`
 	Locality          *locality                `json:",omitzero"`
-	Proxy             jsontext.Value           `json:",omitempty"`
-	Connect           connect                  `json:",omitempty"`
+	Proxy             proxy                    `json:",omitzero"`
+	Connect           connect                  `json:",omitzero"`
 }
 
 // idOf returns the ID under which an instance is shown.
@@ -79,7 +73,7 @@ func idOf(i *registry.Instance) string {
 func showService(i *registry.Instance) wireService {
 	s := wireService{
 		ID: idOf(i), Service: i.Service, Tags: i.Tags, Address: i.Address, Meta: i.Metadata, Port: i.Port,
-		Weights: weights{i.Weight, i.Weight}, Proxy: jsontext.Value("{}"), Connect: &connect{},
+		Weights: weights{i.Weight, i.Weight}, Proxy: &proxy{}, Connect: &connect{},
 		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
 	}
 	if i.Zone != "" {
@@ -91,10 +85,7 @@ func showService(i *registry.Instance) wireService {
 	d := decodeDetails[serviceDetails](i.Consul.Details)
 	s.Address, s.Weights.Warning = i.Consul.Address, i.Consul.WarningWeight
 	s.Kind, s.TaggedAddresses, s.Ports, s.SocketPath = d.Kind, d.TaggedAddresses, d.Ports, d.SocketPath
-	s.EnableTagOverride, s.Locality, s.Connect = d.EnableTagOverride, d.Locality, &d.Connect
-	if d.Proxy != nil {
-		s.Proxy = d.Proxy
-	}
+	s.EnableTagOverride, s.Locality, s.Proxy, s.Connect = d.EnableTagOverride, d.Locality, &d.Proxy, &d.Connect
 	if tags := addressTags(s.Address); i.Consul.Agent && tags != nil { // Consul's agent adds these to the ones that were sent.
 		s.TaggedAddresses = map[string]taggedAddress{tags[0]: {s.Address, s.Port}, tags[1]: {s.Address, s.Port}}
 		maps.Copy(s.TaggedAddresses, d.TaggedAddresses)
@@ -129,7 +120,7 @@ type catalogEntry struct {
 	ServicePorts             []namedPort `json:",omitempty"`
 	ServiceSocketPath        string
 	ServiceEnableTagOverride bool
-	ServiceProxy             jsontext.Value
+	ServiceProxy             *proxy
 	ServiceConnect           *connect
 	ServiceLocality          *locality
 	CreateIndex              uint64
@@ -162,6 +153,7 @@ func healthOfService(c *call) (Answer, error) {
 }
 
 func checksOfService(c *call) (Answer, error) {
+	c.params.Del("tag") // Consul ignores it here.
 	return answerService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
 		addChecks(l, checksOfInstance(i, host))
 	})
@@ -193,8 +185,8 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 	}
 	hosts := view.Hosts()
 	build := func(l *list) []byte {
-		for i := range hosts.InService(name, services) {
-			if host := hosts.Of(i); l.err == nil && node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
+		for i := range l.from(hosts.InService(name, services)) {
+			if host := hosts.Of(i); node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
 				add(l, i, host)
 			}
 		}
@@ -204,10 +196,12 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 		return c.answerList(build)
 	}
 	var shared *catalog.Encoding
+	counted := false
 	err = c.compute(func(ctx context.Context) error {
 		shared, err = services[0].EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
-			l := &list{call: c, ctx: ctx, shared: true}
+			l := &list{call: c, ctx: ctx}
 			body := build(l)
+			counted = true
 			return body, l.err
 		})
 		return err
@@ -215,19 +209,22 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 	if err != nil {
 		return Answer{}, err
 	}
-	return jsonAnswer(shared.Data), c.caller.Hold(shared, len(shared.Data))
+	if !counted {
+		err = c.caller.Hold(shared, len(shared.Data))
+	}
+	return jsonAnswer(shared.Data), err
 }
 
 // encodingKey identifies all that an answer about a service depends on, except the service.
 func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
-	var query []byte
+	query := strconv.AppendUint(nil, hosts.Version(), 10)
 	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
 		query = append(query, name...)
 		for _, value := range c.params[name] {
 			query = strconv.AppendQuote(query, value)
 		}
 	}
-	return catalog.EncodingKey{Kind: c.route, From: hosts.Version(), Query: sha256.Sum256(query)}
+	return catalog.EncodingKey{Kind: c.route, Query: sha256.Sum256(query)}
 }
 
 // catalogServices answers with the tags of each service.
@@ -242,10 +239,7 @@ func catalogServices(c *call) (Answer, error) {
 			}
 			instances = hosts.InService(node.MembersService, nil)
 		}
-		for i := range instances {
-			if l.err = context.Cause(l.ctx); l.err != nil {
-				return nil
-			}
+		for i := range l.from(instances) {
 			if host := hosts.Of(i); c.hasNodeMeta(host) && (c.filter == nil || c.filter.matches(c.showInCatalog(i, host))) {
 				tags[i.Service] = append(tags[i.Service], i.Tags...)
 			}
@@ -254,7 +248,7 @@ func catalogServices(c *call) (Answer, error) {
 			tags[name] = slices.Compact(slices.Sorted(slices.Values(list)))
 		}
 		body := encode(tags)
-		l.err = c.caller.Hold(nil, len(body))
+		l.err = cmp.Or(l.err, c.caller.Hold(nil, len(body)))
 		return body
 	})
 }

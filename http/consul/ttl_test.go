@@ -126,3 +126,16 @@ func TestNativeTTLCheck(t *testing.T) {
 		a.want(200, `"rule":"lease_expired","evidence":"ttl: no heartbeat for 10s"`, "GET", path+"/history", "")
 	})
 }
+
+func TestWriteOfAnotherCheckDoesNotRestartTheTimer(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(passingWeb)
+		for _, ttl := range []string{"1m", "1m", "2m"} {
+			sleep(3 * time.Second)
+			a.put("agent/check/register", `{"Name": "other", "ServiceID": "web", "Status": "passing", "TTL": "`+ttl+`"}`)
+		}
+		sleep(2 * time.Second)
+		a.wantHealthy("web", 0)
+	})
+}

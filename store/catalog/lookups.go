@@ -102,8 +102,7 @@ func (s *State) InAnyCase(name string) (services []*Service) {
 // OnHost yields the instances of Consul's API on a host, without the record of the host.
 func (s *State) OnHost(host string) iter.Seq[*registry.Instance] { return s.instancesAt(byHost, host) }
 
-// WithConsulID yields the instances that have one of Consul's IDs on a host, or on any host if that is "". A host has the same ID
-// twice only after concurrent registrations.
+// WithConsulID yields the instances that have one of Consul's IDs on a host, or on any host if that is "".
 func (s *State) WithConsulID(id, host string) iter.Seq[*registry.Instance] {
 	return s.withID(byConsulID, id, host)
 }

@@ -15,16 +15,17 @@ import (
 // State is an immutable version of everything that is registered, with its recent changes. Readers share it without
 // locks and can keep it as long as they like.
 type State struct {
-	index     uint64
-	instances int
-	size      int             // of the instances; see [State.Size]
-	largest   int             // see [State.LargestService]
-	services  *tree[*Service] // by name; none is empty
-	changed   uint64          // see [State.ChangeIndex]
-	lookups   lookups
-	log       stateLog
-	retained  []*RetainedMaintenance
-	hashes    tableHashes
+	index       uint64
+	instances   int
+	size        int             // of the instances; see [State.Size]
+	largest     int             // see [State.LargestService]
+	services    *tree[*Service] // by name; none is empty
+	changed     uint64          // see [State.ChangeIndex]
+	lookups     lookups
+	hostOutputs uint64 // see [State.HostOutputs]
+	log         stateLog
+	retained    []*RetainedMaintenance
+	hashes      tableHashes
 }
 
 // NewState returns an empty State at index 0.

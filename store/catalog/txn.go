@@ -56,6 +56,9 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		}
 		changes[n] = operation.Change{Old: old, New: next, Op: op}
 	}
+	if err := t.checkHosts(changes); err != nil {
+		return nil, err
+	}
 
 	t.SetIndex(index)
 	results := make([]operation.Result, len(ops))

@@ -1,0 +1,49 @@
+package consul
+
+import (
+	"errors"
+
+	"github.com/go-json-experiment/json"
+)
+
+// Muster does not have Connect. But tools that copy a catalog send these fields with ordinary instances, so the catalog stores them
+// as a description. They have types, because one wrong value would keep clients from decoding the whole answer.
+
+type connect struct {
+	Native         bool      `json:",omitzero"`
+	SidecarService *struct{} `json:",omitzero"`
+}
+
+type proxy struct {
+	DestinationServiceName string                              `json:",omitzero"`
+	DestinationServiceID   string                              `json:",omitzero"`
+	LocalServiceAddress    string                              `json:",omitzero"`
+	LocalServicePort       int                                 `json:",omitzero"`
+	Mode                   string                              `json:",omitzero"`
+	TransparentProxy       *struct{ OutboundListenerPort int } `json:",omitzero"`
+	Upstreams              []upstream                          `json:",omitempty"`
+}
+
+type upstream struct {
+	DestinationType  string   `json:",omitzero"`
+	DestinationName  string   `json:",omitzero"`
+	LocalBindAddress string   `json:",omitzero"`
+	LocalBindPort    int      `json:",omitzero"`
+	Config           settings `json:",omitempty"`
+}
+
+// settings has no lists or objects, because deep nesting would make an indented answer huge.
+type settings map[string]any
+
+func (s *settings) UnmarshalJSON(b []byte) error {
+	if err := json.Unmarshal(b, (*map[string]any)(s)); err != nil {
+		return err
+	}
+	for _, value := range *s {
+		switch value.(type) {
+		case []any, map[string]any:
+			return errors.New("the Config of an upstream must not contain lists or objects")
+		}
+	}
+	return nil
+}
