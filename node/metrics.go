@@ -1,11 +1,10 @@
 package node
 
 import (
-	"slices"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/metric"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -18,9 +17,9 @@ func (n *Node) Metrics() []prometheus.Collector {
 		metric.Gauge("muster_registry_capacity_bytes", "Size at which the registry is full while this node is the leader.", nil,
 			func() float64 { return float64(n.config.Memory.State()) }),
 		metric.Gauge("muster_registry_instances", "Registered instances with any status.", nil,
-			func() float64 { return float64(n.state().Len()) }),
+			n.sumOverServices((*catalog.Service).Len)),
 		metric.Gauge("muster_registry_services", "Services with at least one instance.", nil,
-			func() float64 { return float64(len(slices.Collect(n.state().Services()))) }),
+			n.sumOverServices(func(*catalog.Service) int { return 1 })),
 		metric.Gauge("muster_applied_index", "Index of the last log entry that this node has applied.", nil,
 			func() float64 { return float64(n.Applied()) }),
 		metric.Gauge("muster_read_age_seconds", "How old the state of this node may be.", nil, func() float64 {
@@ -46,10 +45,17 @@ func (n *Node) Metrics() []prometheus.Collector {
 
 // leaseGauge counts the running or the expired leases when the metrics are read.
 func (n *Node) leaseGauge(state string, of func(*catalog.Service) int) prometheus.Collector {
-	return metric.Gauge("muster_leases", "Leases in the state of this node.", prometheus.Labels{"state": state}, func() (count float64) {
+	return metric.Gauge("muster_leases", "Leases in the state of this node.", prometheus.Labels{"state": state}, n.sumOverServices(of))
+}
+
+// sumOverServices returns a function that adds up a number of all services, without the records of hosts.
+func (n *Node) sumOverServices(of func(*catalog.Service) int) func() float64 {
+	return func() (sum float64) {
 		for service := range n.state().Services() {
-			count += float64(of(service))
+			if service.Name() != registry.HostService {
+				sum += float64(of(service))
+			}
 		}
-		return count
-	})
+		return sum
+	}
 }

@@ -263,3 +263,19 @@ func TestNoPermission(t *testing.T) {
 	b.await("[role=alert]", "the token has expired")
 	b.await("h1", "all 2 instances available")
 }
+
+func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	send(t, "PUT", node+"/v1/agent/service/register", `{"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}`)
+	b.open(node)
+	b.await("h1", `^web is healthy\.$`)
+	send(t, "PUT", node+"/v1/agent/maintenance?enable=true", "")
+	b.await("h1", `^web is down\.`)
+	b.await("main", "is on a host that fails a check")
+	b.show("services/web")
+	b.await(".unhealthy .output", "^the check _node_maintenance of the host does not pass")
+	b.click(`[data-step="web:127.0.0.1"]`)
+	b.await("main", "unhealthy after 1h without a report")
+	b.inspect("state-consul")
+}
