@@ -94,7 +94,10 @@ func (c *call) describe(q query, view node.View, index uint64) {
 	c.header.Set("X-Consul-Query-Backend", "blocking-query")
 	if c.params.Has("cached") { // The state of this node takes the place of an agent's cache.
 		c.header.Set("X-Cache", "HIT")
-		c.header.Set("Age", strconv.Itoa(int(view.Age.Seconds())))
+		c.header.Set("Age", "0") // as long as the cache receives changes
+		if !c.node.HasLeader() {
+			c.header.Set("Age", strconv.Itoa(int(view.Age.Seconds())))
+		}
 	}
 }
 

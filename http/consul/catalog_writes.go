@@ -98,10 +98,11 @@ func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, erro
 		return host, badRequest("Bad node ID: %.100q is not a UUID", r.ID)
 	case r.SkipNodeUpdate && e.Hosts.Exists(host):
 		return host, nil
-	case r.Address == "":
-		return host, badRequest("Must provide address, unless the node exists and SkipNodeUpdate is set")
+	case r.Address == "" && !r.SkipNodeUpdate:
+		return host, badRequest("Must provide address if SkipNodeUpdate is not set")
 	}
-	return e.SetRecord(host, r.Address, r.NodeMeta, encodeDetails(r.nodeDetails))
+	// An instance may be registered before its host. Until then, Consul shows no address, and Muster shows the name.
+	return e.SetRecord(host, cmp.Or(r.Address, host.Key), r.NodeMeta, encodeDetails(r.nodeDetails))
 }
 
 // addTo adds a check, which may be nil, to a host or one of its instances.
