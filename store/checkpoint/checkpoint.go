@@ -246,25 +246,19 @@ const (
 	headerKey    = "header"
 )
 
-const (
-	// format is the version of the checkpoint's format.
-	format = 1
-
-	// minReader is the lowest format whose readers understand the checkpoint. If new commands store data that older versions
-	// of muster would lose, increase format, and write it as the new minReader once store.State.Commands includes such commands.
-	// Until then, a node can be downgraded.
-	minReader = 1
-)
+// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because each version of the commands has
+// stored data that older versions of muster would lose. Until the state includes such a command, a node can be downgraded.
+const format = 2
 
 // header is JSON, so that all later versions can read it.
 type header struct {
 	Format    int `json:"format"`
-	MinReader int `json:"min_reader"`
+	MinReader int `json:"min_reader"` // the lowest format whose readers understand the checkpoint
 	store.Header
 }
 
 func encodeHeader(s store.State) ([]byte, error) {
-	b, err := json.Marshal(header{Format: format, MinReader: minReader, Header: s.Header()})
+	b, err := json.Marshal(header{Format: format, MinReader: max(s.Commands, 1), Header: s.Header()})
 	return codec.AppendChecksummed(nil, b), err
 }
 

@@ -10,25 +10,22 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// In both versions of the program, health checks need commands of version 2. Only the newer one can read them, and
+// In both versions of the program, health checks need commands of version 3. Only the newer one can read them, and
 // checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{
 		File: "fsm/write.go",
-		Old:  "func (w Write) MinVersion() int { return 1 }",
+		Old:  "func (w Write) MinVersion() int {",
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
 		if _, ok := op.(operation.UpdateCheck); ok {
-			return 2
+			return 3
 		}
-	}
-	return 1
-}`,
+	}`,
 	}}
 	newerVersion = append([]patch.SourceChange{
-		{File: "fsm/operation.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
-		{File: "store/checkpoint/checkpoint.go", Old: "\tformat = 1\n", New: "\tformat = 2\n"},
-		{File: "store/checkpoint/checkpoint.go", Old: "MinReader: minReader,", New: "MinReader: max(minReader, s.Commands),"},
+		{File: "fsm/operation.go", Old: "const CommandVersion = 2\n", New: "const CommandVersion = 3\n"},
+		{File: "store/checkpoint/checkpoint.go", Old: "const format = 2\n", New: "const format = 3\n"},
 	}, olderVersion...)
 )
 
