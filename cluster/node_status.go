@@ -126,7 +126,8 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 		}
 		nodes[i] = n
 	}
-	return slices.SortedFunc(slices.Values(nodes), compareNodes)
+	slices.SortFunc(nodes, compareNodes)
+	return nodes
 }
 
 // Members is like [Member.Nodes], but asks no node. Only the leader has a known state.
@@ -139,7 +140,8 @@ func (m *Member) Members() (nodes []api.Node) {
 		}
 		nodes = append(nodes, n)
 	}
-	return slices.SortedFunc(slices.Values(nodes), compareNodes)
+	slices.SortFunc(nodes, compareNodes)
+	return nodes
 }
 
 func compareNodes(a, b api.Node) int {
