@@ -29,7 +29,7 @@ const (
 	kindHeader  = 'H' // a snapshotHeader in JSON
 	kindTrailer = 'T' // the SHA-256 of all records before, without their checksums
 
-	// maxRecordSize is more than ten times the size of the largest instance that the API accepts.
+	// maxRecordSize is about three times the size of the largest instance that the APIs accept.
 	maxRecordSize = 1 << 20
 
 	// StreamBuffer is the size in bytes of the buffer with which a snapshot is written or read.

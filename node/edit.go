@@ -98,8 +98,9 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 	return nil
 }
 
-// affectsOtherHost reports whether a change needs the right for all hosts, because it could harm programs that register on another
-// host later. They get its checks. If it is an address or a member, they also can't choose another one to avoid a stranger's instance.
+// affectsOtherHost reports whether a change could harm programs that register on another host than the caller's. It then needs the
+// right for all hosts. The checks of a host apply to its later instances. On a machine, a stranger's instance is harmful too: it
+// takes an ID, and the programs there lack the right to change their host.
 func (e *Edit) affectsOtherHost(d *draft, own string) bool {
 	i := cmp.Or(d.next, d.old)
 	isMachine := !registry.IsNamedHost(i.Host()) || e.Hosts.members.find(i.Host()) != nil
@@ -109,9 +110,8 @@ func (e *Edit) affectsOtherHost(d *draft, own string) bool {
 	case i.Service != registry.HostService:
 		return isMachine && d.old == nil
 	default:
-		var before, after registry.Instance
-		before, after = *cmp.Or(d.old, &before), *cmp.Or(d.next, &after)
-		return isMachine || !slices.EqualFunc(before.Checks, after.Checks, func(a, b registry.Check) bool {
+		none := new(registry.Instance)
+		return isMachine || !slices.EqualFunc(cmp.Or(d.old, none).Checks, cmp.Or(d.next, none).Checks, func(a, b registry.Check) bool {
 			return a.SameDefinition(b) && a.Status == b.Status
 		})
 	}
@@ -163,8 +163,8 @@ func (e *Edit) draftOf(service, id string) *draft {
 	return d
 }
 
-// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the
-// instance that has Consul's ID on the same host, even one of another service. With keepChecks, checks stay that it does not name.
+// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has Consul's ID
+// on the same host, even one of another service. With keepChecks, checks stay that it does not name.
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	if i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)

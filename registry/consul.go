@@ -23,7 +23,12 @@ const (
 	maxConsulTags      = 512
 	maxConsulTagBytes  = 4_096
 	maxConsulTextBytes = 16 << 10 // of notes and details
-	maxConsulTTL       = 100 * 365 * 24 * time.Hour
+
+	// maxConsulBytes limits the long texts of an instance together. Calls add checks one by one, so the size of a request does not
+	// limit it, and it must fit into a record of a snapshot.
+	maxConsulBytes = 128 << 10
+
+	maxConsulTTL = 100 * 365 * 24 * time.Hour
 )
 
 // Consul is what a Muster server keeps about an instance that was registered through Consul's API. Other programs do not need it.
@@ -119,6 +124,8 @@ func (i *Instance) validateConsul() error {
 		return nil
 	case i.ID != ConsulInstanceID(c.ID, c.Host):
 		return invalid("id", "must be %q, not %q", ConsulInstanceID(c.ID, c.Host), i.ID)
+	case i.longTextBytes() > maxConsulBytes:
+		return invalid("checks", "and tags have %d bytes of text together; at most %d are allowed", i.longTextBytes(), maxConsulBytes)
 	}
 	return cmp.Or(
 		validateText("id", c.ID, 1, maxConsulIDBytes),
@@ -127,6 +134,21 @@ func (i *Instance) validateConsul() error {
 		validateRange("weights.warning", c.WarningWeight, 0, maxWeight),
 		validateLength("details", c.Details, maxConsulTextBytes),
 	)
+}
+
+func (i *Instance) longTextBytes() (bytes int) {
+	for _, tag := range i.Tags {
+		bytes += len(tag)
+	}
+	for _, c := range i.Checks {
+		if c.Consul != nil {
+			bytes += len(c.Consul.Notes) + len(c.Consul.Details)
+		}
+		for name, value := range c.Headers {
+			bytes += len(name) + len(value)
+		}
+	}
+	return bytes
 }
 
 // validate checks the part of a check for Consul's API, and the first result.

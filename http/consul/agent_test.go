@@ -246,3 +246,15 @@ func TestHashOfAnInstanceBlocksUntilItChanges(t *testing.T) {
 		}
 	})
 }
+
+func TestInstanceCanNotOutgrowARecordOfASnapshot(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web"}`)
+		check := `{"Name": "c%d", "ServiceID": "web", "TTL": "1m", "Notes": "` + strings.Repeat("x", 16<<10) + `"}`
+		for n := range 8 {
+			a.put("agent/check/register", fmt.Sprintf(check, n))
+		}
+		a.want(400, "bytes of text together", "PUT", "agent/check/register", fmt.Sprintf(check, 8))
+	})
+}

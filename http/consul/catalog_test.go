@@ -248,13 +248,13 @@ func TestAnswerCountsWhileItGrows(t *testing.T) {
 		for n := range 600 {
 			a.register(fmt.Sprintf(`{"Name": "web", "ID": "%d"}`, n))
 		}
-		for n := range registry.MaxChecks { // Each instance repeats them, which makes 150 MB.
-			a.put("agent/check/register", fmt.Sprintf(`{"Name": "c%d", "TTL": "1h", "Notes": "%s"}`, n, strings.Repeat("x", 16_000)))
+		for n := range registry.MaxChecks { // Each instance repeats them, which makes 75 MB.
+			a.put("agent/check/register", fmt.Sprintf(`{"Name": "c%d", "TTL": "1h", "Notes": "%s"}`, n, strings.Repeat("x", 8_000)))
 		}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		a.want(429, "request_memory", "GET", "health/service/web", "")
-		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 100<<20 {
+		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 50<<20 {
 			t.Errorf("the refused answer has allocated %d MiB, want it to stop early", (after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 	}, func(c *node.Config) { c.Memory = 16 << 20 })
