@@ -21,13 +21,21 @@ func (c Command) checkVersion(supported func() int) error {
 // During a rolling upgrade, it rises some seconds after the last node was upgraded. It falls immediately if a node comes
 // back with an older version.
 func (c *contacts) supportedCommands() int {
-	version := c.directory.self.CommandVersion
+	version := c.directory.configuredCommands()
 	for _, s := range c.raft.servers() {
-		supported := serverOf(s).CommandVersion
 		if last, ok := c.lastStatus(s.ID); ok {
-			supported = min(supported, last.CommandVersion)
+			version = min(version, last.CommandVersion)
 		}
-		version = min(version, supported)
+	}
+	return version
+}
+
+// configuredCommands is like [contacts.supportedCommands], but uses only the Raft configuration, so it also works on a follower.
+// A follower must check its commands itself: an older leader would not notice new fields, and would commit them.
+func (d *directory) configuredCommands() int {
+	version := d.self.CommandVersion
+	for _, s := range d.raft.servers() {
+		version = min(version, serverOf(s).CommandVersion)
 	}
 	return version
 }

@@ -59,3 +59,15 @@ func TestLeaderRefusesItsOwnCommandThatIsTooNew(t *testing.T) {
 		}
 	})
 }
+
+// The leader of this test takes every command for version 1, as an older program does with new fields.
+func TestFollowerDoesNotForwardACommandThatIsTooNew(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3, supporting(2))
+		follower := c.others(c.leader())[0]
+		if _, err := follower.Propose(testContext(t), Command{Data: []byte("x"), Version: 3}); !errors.Is(err, fault.ErrNodeTooOld) {
+			t.Errorf("error %v, want ErrNodeTooOld", err)
+		}
+	})
+}

@@ -58,7 +58,7 @@ func (p *proposer) Propose(ctx context.Context, c Command) (result any, err erro
 	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
 		if to.leader == p.raft.id {
 			result, err = p.ProposeAsLeader(ctx, c)
-		} else {
+		} else if err = c.checkVersion(p.router.directory.configuredCommands); err == nil {
 			result, err = p.forwarder.batcher.propose(ctx, c)
 		}
 		return err
