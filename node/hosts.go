@@ -1,22 +1,13 @@
 package node
 
 import (
-	"cmp"
-	"encoding/json"
 	"iter"
-	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -31,99 +22,12 @@ type Host struct {
 	Record *registry.Instance // see [registry.HostService]; nil if there is none
 }
 
-// MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
-const MembersService = "consul"
-
-// Member is a node of the cluster, as far as this node knows it without asking.
-type Member struct {
-	api.Node
-	Address string // without a port
-	Alive   bool   // by the events of the cluster, so all nodes agree
-
-	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their names.
-	HostKey string
-}
-
-// membersMaxAge is how long the list of members is reused. Each read of Consul's API needs it.
-const membersMaxAge = 250 * time.Millisecond
-
-type memberList struct {
-	all     []Member // sorted by name
-	own     string   // the address of this node; "" if it is no member yet
-	version uint64   // a hash of all
-	index   uint64   // of the newest event of the cluster
-	readAt  time.Time
-}
-
-func (n *Node) members() *memberList {
-	list := n.memberCache.Load()
-	if list != nil && list.own != "" && list.index == lastIndex(n.machine.ClusterEvents()) && time.Since(list.readAt) < membersMaxAge {
-		return list
-	}
-	return n.readMembers()
-}
-
-func (n *Node) readMembers() *memberList {
-	events := n.machine.ClusterEvents()
-	list := &memberList{index: lastIndex(events), readAt: time.Now()}
-	for _, described := range n.config.Admin.Members() {
-		m := Member{Node: described, Alive: described.GossipState == "alive"}
-		if last, ok := events.Latest(m.RaftID, store.NodeStarted, store.NodeReachable, store.NodeStopped, store.NodeUnreachable); ok {
-			m.Alive = last.Type == store.NodeStarted || last.Type == store.NodeReachable
-		}
-		m.Address, _, _ = net.SplitHostPort(cmp.Or(m.Gossip, m.Peer)) // Gossip always has an IP address.
-		m.HostKey = canonicalHost(m.Address)
-		if list.find(m.HostKey) != nil {
-			m.HostKey = canonicalHost(m.ID)
-		}
-		if list.all = append(list.all, m); m.RaftID == n.peers.RaftID() {
-			list.own = m.Address
-		}
-	}
-	encoded, _ := json.Marshal(list.all) // Texts and numbers can't fail.
-	list.version = xxhash.Sum64(encoded)
-	n.memberCache.Store(list)
-	return list
-}
-
-func lastIndex(events store.ClusterEvents) uint64 {
-	if all := events.All(); len(all) > 0 {
-		return all[len(all)-1].Index
-	}
-	return 0
-}
-
-// membersIndex returns the index of the last event of the cluster, which may have changed the members.
-func (v View) membersIndex() uint64 { return min(lastIndex(v.node.machine.ClusterEvents()), v.Index()) }
-
-func (l *memberList) find(key string) *Member {
-	if n := slices.IndexFunc(l.all, func(m Member) bool { return m.HostKey == key }); n >= 0 {
-		return &l.all[n]
-	}
-	return nil
-}
-
 func canonicalHost(name string) string {
 	if ip, err := netip.ParseAddr(name); err == nil {
 		return ip.Unmap().WithZone("").String()
 	}
 	return strings.ToLower(name)
 }
-
-// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the state. Do not
-// change the result.
-func (n *Node) Members(caller Caller) ([]Member, error) {
-	if err := n.authorizeAny(caller); err != nil {
-		return nil, err
-	}
-	return n.readMembers().all, nil
-}
-
-// Datacenter returns the data center of this node.
-func (n *Node) Datacenter() string { return cmp.Or(n.config.Datacenter, "dc1") }
-
-// HasLeader reports whether this node receives new writes.
-func (n *Node) HasLeader() bool { return n.log.FollowError() == nil }
 
 // Hosts finds the hosts of a [View]. It must not be used concurrently.
 type Hosts struct {
@@ -291,13 +195,6 @@ func HasTags(i *registry.Instance, tags ...string) bool {
 		}
 	}
 	return true
-}
-
-// PortOf returns the port of an address of a [Member], or 0.
-func PortOf(address string) int {
-	_, text, _ := net.SplitHostPort(address)
-	port, _ := strconv.Atoi(text)
-	return port
 }
 
 // Instances yields the instances of Consul's API on a host.

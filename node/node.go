@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -130,6 +131,12 @@ func (n *Node) Run(ctx context.Context) {
 
 // Name returns the name of the node.
 func (n *Node) Name() string { return n.config.Name }
+
+// Datacenter returns the data center of this node.
+func (n *Node) Datacenter() string { return cmp.Or(n.config.Datacenter, "dc1") }
+
+// HasLeader reports whether this node receives new writes.
+func (n *Node) HasLeader() bool { return n.log.FollowError() == nil }
 
 // ClusterID returns the ID of the cluster, or "" if the node has not joined one.
 func (n *Node) ClusterID() string { return n.peers.ClusterID() }

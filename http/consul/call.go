@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -18,7 +16,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/registry"
 )
 
 // call is one request.
@@ -157,76 +154,4 @@ func (d *duration) UnmarshalJSON(b []byte) error {
 	parsed, err := time.ParseDuration(cmp.Or(text, "0"))
 	*d = duration(parsed)
 	return err
-}
-
-// list collects the elements of an answer that match the filter of a call.
-type list struct {
-	call     *call
-	ctx      context.Context
-	elements []element
-	err      error // the first one
-}
-
-type element struct {
-	key     string
-	encoded []byte
-}
-
-// failed reports whether the answer has become too large, or has taken too long.
-func (l *list) failed() bool {
-	l.err = cmp.Or(l.err, context.Cause(l.ctx))
-	return l.err != nil
-}
-
-// from yields instances until the list has failed.
-func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.Instance] {
-	return func(yield func(*registry.Instance) bool) {
-		instances(func(i *registry.Instance) bool { return !l.failed() && yield(i) })
-	}
-}
-
-// add adds an element. The keys give the order. An answer repeats hosts and tags, so it can be
-// much larger than the state. It counts for the caller while it grows.
-func (l *list) add(v any, keys ...string) {
-	if !l.failed() && l.call.filter.matches(v) {
-		e := element{strings.Join(keys, "\x00"), encode(v)}
-		l.elements, l.err = append(l.elements, e), l.call.caller.Hold(nil, len(e.encoded))
-	}
-}
-
-// array returns the elements as a JSON array.
-func (l *list) array() []byte { return l.join('[', ']', func(element) []byte { return nil }) }
-
-// object returns the elements as a JSON object. Each must have one key, which is its name.
-func (l *list) object() []byte {
-	return l.join('{', '}', func(e element) []byte { return append(encode(e.key), ':') })
-}
-
-func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
-	if l.err != nil {
-		return nil
-	}
-	slices.SortStableFunc(l.elements, func(a, b element) int { return strings.Compare(a.key, b.key) })
-	size := 2
-	for _, e := range l.elements {
-		size += len(e.encoded) + 1
-	}
-	b := append(make([]byte, 0, size), open)
-	for n, e := range l.elements {
-		if n > 0 {
-			b = append(b, ',')
-		}
-		b = append(append(b, prefix(e)...), e.encoded...)
-	}
-	return append(b, end)
-}
-
-// answerList answers with what build returns after it has filled a list.
-func (c *call) answerList(build func(*list) []byte) (answer Answer, err error) {
-	err = c.compute(func(ctx context.Context) error {
-		l := &list{call: c, ctx: ctx}
-		answer = jsonAnswer(build(l))
-		return l.err
-	})
-	return answer, err
 }

@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/go-json-experiment/json"
-
 	"github.com/musterhq/muster/node"
 )
 
@@ -34,22 +32,6 @@ type nodeDetails struct {
 	Node            string            // as it was sent
 	TaggedAddresses map[string]string `json:",omitempty"`
 	Locality        *locality         `json:",omitzero"`
-}
-
-// encodeDetails returns the fields that Muster only stores, or "" if none is set.
-func encodeDetails(v any) string {
-	if details := string(encode(v)); details != "{}" {
-		return details
-	}
-	return ""
-}
-
-// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any text, which then counts as empty.
-func decodeDetails[T any](details string) (v T) {
-	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
-		return *new(T)
-	}
-	return v
 }
 
 // isExternal reports whether a host comes from the catalog's endpoints. In Consul, such a node has no agent.
@@ -143,18 +125,6 @@ func catalogNodes(c *call) (Answer, error) {
 		}
 		return l.array()
 	})
-}
-
-// answerAll answers a blocking query about all services with a list of elements of type T.
-func answerAll[T any](c *call, build func(node.View, *list) []byte) (Answer, error) {
-	if err := takeFilter[T](c); err != nil {
-		return Answer{}, err
-	}
-	view, err := c.readAll()
-	if err != nil {
-		return Answer{}, err
-	}
-	return c.answerList(func(l *list) []byte { return build(view, l) })
 }
 
 func catalogNode(c *call) (Answer, error) { return c.answerNode((*list).object, "null") }
