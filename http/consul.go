@@ -2,11 +2,9 @@ package http
 
 import (
 	"cmp"
-	"errors"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/http/consul"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // serveConsul answers a request to Consul's API, with the authentication and the limits of all other requests.
@@ -14,8 +12,7 @@ func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) 
 	handle := func(w *response, r *nethttp.Request) (err error) {
 		var body []byte
 		if rt.HasBody {
-			if body, err = readBody(r); err != nil {
-				w.slowClient = errors.Is(err, fault.ErrTimeout)
+			if body, err = w.readBody(r); err != nil {
 				return err
 			}
 		}

@@ -37,10 +37,9 @@ func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
 	if err := checkContentType(r, api.TypeJSON, isJSON); err != nil {
 		return err
 	}
-	body, err := readBody(r)
+	body, err := w.readBody(r)
 	switch {
 	case err != nil:
-		w.slowClient = errors.Is(err, fault.ErrTimeout)
 		return err
 	case len(body) <= smallBody:
 		return decodeJSON(body, v)
@@ -82,13 +81,14 @@ func checkContentType(r *nethttp.Request, expected string, accept func(mediaType
 		fmt.Sprintf("Content-Type %q is not supported; send %s", contentType, expected))
 }
 
-func readBody(r *nethttp.Request) ([]byte, error) {
+func (w *response) readBody(r *nethttp.Request) ([]byte, error) {
 	body, err := io.ReadAll(r.Body)
 	if tooMuch, ok := errors.AsType[*nethttp.MaxBytesError](err); ok {
 		return nil, tooLarge(tooMuch.Limit)
 	}
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
+		w.slowClient = true
 		return nil, fmt.Errorf("%w: limit slow_client: the body did not arrive within %s", fault.ErrTimeout, requestTimeout)
 	case err != nil:
 		return nil, invalid("body", "ended after %d bytes: %v", len(body), err)
@@ -127,7 +127,7 @@ func limitElements[T any](limit int64) *json.Unmarshalers {
 }
 
 // allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
-// [readBody] refuses invalid bytes.
+// [response.readBody] refuses invalid bytes.
 var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
 
 // refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map of strings. A field

@@ -240,7 +240,7 @@ func (e *Edit) removeCheck(i *registry.Instance, name string) {
 
 // Record returns the record of a host, and creates it if there is none.
 func (e *Edit) Record(host Host) *registry.Instance {
-	id := registry.ConsulInstanceID(registry.HostRecordID, host.Key)
+	id := registry.HostInstanceID(host.Key)
 	d := e.draftOf(registry.HostService, id)
 	if d.next == nil {
 		d.next = &registry.Instance{

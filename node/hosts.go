@@ -173,7 +173,7 @@ func (h Hosts) instanceOf(m *Member) *registry.Instance {
 		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
 		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
 	}
-	return registry.Revision{Index: 1}.SetHost(i, h.view.state.HostRecord(m.HostKey))
+	return registry.Revision{Index: 1}.SetHost(i, h.withKey(m.HostKey).Record)
 }
 
 // WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.

@@ -174,7 +174,7 @@ func (i *Instance) checkIndex(name string) int {
 func (c *Check) validate(prefix string) error {
 	nameBytes := maxCheckNameBytes
 	if c.Consul != nil {
-		nameBytes = MaxCheckNameBytes
+		nameBytes = MaxConsulCheckIDBytes
 	}
 	return cmp.Or(
 		c.validateType(prefix),

@@ -69,6 +69,9 @@ func ConsulInstanceID(id, host string) string {
 	return name[:min(len(name), MaxNameBytes-len(suffix))] + suffix
 }
 
+// HostInstanceID returns the ID of the instance of [HostService] that is the record of a host.
+func HostInstanceID(host string) string { return ConsulInstanceID(HostRecordID, host) }
+
 // Host returns the host of an instance. Without [Instance.Consul], that is its address.
 func (i *Instance) Host() string {
 	if i.Consul != nil {
@@ -163,7 +166,7 @@ func (c *ConsulCheck) validate(prefix string, of *Check) error {
 	}
 	return cmp.Or(
 		Report{of.Status, of.Output}.Validate(of.Name),
-		validateLength(prefix+"name", c.Name, MaxCheckNameBytes),
+		validateLength(prefix+"name", c.Name, MaxConsulCheckIDBytes),
 		validateLength(prefix+"notes", c.Notes, maxConsulTextBytes),
 		validateLength(prefix+"details", c.Details, maxConsulTextBytes),
 	)

@@ -14,12 +14,12 @@ import (
 
 // Limits of names, texts and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
 const (
-	MaxNameBytes      = 128   // of a service, and of an instance ID
-	MaxOutputBytes    = 4_096 // of a report; [Report.Normalize] removes the rest
-	MaxReasonBytes    = 1_024 // of a maintenance
-	MaxChecks         = 16    // health checks of an instance
-	MaxCheckNameBytes = 512   // in Consul's API; other clients may send 128
-	MaxCheckTimeout   = 30 * time.Second
+	MaxNameBytes          = 128   // of a service, and of an instance ID
+	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
+	MaxReasonBytes        = 1_024 // of a maintenance
+	MaxChecks             = 16    // health checks of an instance
+	MaxConsulCheckIDBytes = 512   // in Consul's API; other clients may send 128
+	MaxCheckTimeout       = 30 * time.Second
 )
 
 // The limits for what clients may send. They apply to requests and not to the log: a stricter limit in a later version

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -103,15 +102,14 @@ func (e *Evaluator) evaluate(
 		if err != nil || i.Incarnation != r.Incarnation {
 			continue // The instance has changed since the check ran.
 		}
-		n := slices.IndexFunc(i.Checks, func(c registry.Check) bool { return c.Name == r.Check })
-		if n < 0 {
+		c := i.Check(r.Check)
+		if c == nil {
 			continue
 		}
 		if instances[instanceKey{r.Service, r.ID}] {
 			rest = append(rest, r)
 			continue
 		}
-		c := &i.Checks[n]
 		if stillPreserved := c.Preserved && r.TimedOut; r.Refresh && r.Status != c.Status && !stillPreserved {
 			continue // The status has changed since the check ran, and no other node may have confirmed this result.
 		}

@@ -51,7 +51,7 @@ func (c *call) showNode(host node.Host) wireNode {
 	n := wireNode{Node: host.Name, Address: host.Address, Datacenter: c.node.Datacenter(), CreateIndex: 1, ModifyIndex: 1}
 	if isExternal(host) {
 		details := decodeDetails[nodeDetails](host.Record.Consul.Details)
-		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, nameOf(host), details.TaggedAddresses, details.Locality
+		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, cmp.Or(details.Node, host.Name), details.TaggedAddresses, details.Locality
 		n.Meta, n.CreateIndex, n.ModifyIndex = host.Record.Metadata, host.Record.CreateIndex, host.Record.ModifyIndex
 	} else {
 		n.TaggedAddresses = map[string]string{"lan": host.Address, "wan": host.Address}

@@ -54,7 +54,7 @@ func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
 
 // Validate checks the names, the report and the cause.
 func (u UpdateCheck) Validate() error {
-	if u.Check == "" || !validText(u.Check, registry.MaxCheckNameBytes) {
+	if u.Check == "" || !validText(u.Check, registry.MaxConsulCheckIDBytes) {
 		return invalid("check", "must be the name of a check, not %.200q", u.Check)
 	}
 	return cmp.Or(validateWithCause(u, u.Cause), u.Report.Validate(u.Check))

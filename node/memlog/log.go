@@ -347,7 +347,7 @@ func (m *Member) NodeURLs() (urls []string) {
 // RaftState implements [node.Admin].
 func (m *Member) RaftState() string {
 	if m.ReadyTerm() > 0 {
-		return "leader"
+		return api.StateLeader
 	}
 	return "follower"
 }

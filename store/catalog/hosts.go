@@ -14,7 +14,7 @@ import (
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
 	if hosts := s.Service(registry.HostService); hosts != nil {
-		return hosts.Get(registry.ConsulInstanceID(registry.HostRecordID, host))
+		return hosts.Get(registry.HostInstanceID(host))
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 			conflict = c.New == nil && registry.IsNamedHost(i.Host()) && othersRemain(i, byHost, i.Host())
 		case registers:
 			conflict = othersRemain(i, byConsulID, i.Consul.ID, i.Host()) ||
-				registry.IsNamedHost(i.Host()) && !existsAfter(registry.HostService, registry.ConsulInstanceID(registry.HostRecordID, i.Host()))
+				registry.IsNamedHost(i.Host()) && !existsAfter(registry.HostService, registry.HostInstanceID(i.Host()))
 		}
 		if conflict {
 			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, i.Host())
@@ -64,7 +64,7 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 	if _, registers := c.Op.(operation.Register); !registers || c.New.Consul == nil || c.New.Service == registry.HostService {
 		return c.New
 	}
-	next := at.SetHost(c.New, t.Instance(registry.HostService, registry.ConsulInstanceID(registry.HostRecordID, c.New.Consul.Host)))
+	next := at.SetHost(c.New, t.Instance(registry.HostService, registry.HostInstanceID(c.New.Consul.Host)))
 	if old := c.Old; old != nil && old.Status == next.Status {
 		next.StatusSince = old.StatusSince // The registration alone may have had another status.
 	}

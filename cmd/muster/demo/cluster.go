@@ -72,7 +72,7 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	self, err := api.Do(ctx, n.client, api.GetSelf(""))
-	return err == nil && self.Body.State == "leader"
+	return err == nil && self.Body.State == api.StateLeader
 }
 
 // Cluster runs nodes as child processes of this program. The processes and their data are removed when this process ends,

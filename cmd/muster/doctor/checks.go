@@ -155,7 +155,7 @@ func (s *survey) checkReachability() (f findings) {
 // leader returns the node that reports to be the leader, or nil. The others may still name a leader that has just failed.
 func (s *survey) leader() *node {
 	for _, n := range s.nodes {
-		if cmp.Or(n.self.State, n.State) == "leader" {
+		if cmp.Or(n.self.State, n.State) == api.StateLeader {
 			return n
 		}
 	}
