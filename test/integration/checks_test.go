@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,4 +90,19 @@ func checkFailingInstances(t testing.TB) time.Duration {
 	}
 	waitForHealthy([]int{leader, other})
 	return time.Since(start)
+}
+
+// The node that runs the check must have a second one confirm the refused connection. That node validates the check again, although
+// the native API would refuse its name and the missing port of its instance.
+func TestCheckOfConsulsAPIIsConfirmed(t *testing.T) {
+	t.Parallel()
+	c := testcluster.StartProcesses(t, 3)
+	body := fmt.Sprintf(`{"Name": "web", "Check": {"CheckID": %q, "TCP": "localhost:%d", "Interval": "1s", "Status": "passing"}}`,
+		strings.Repeat("x", 200), testcluster.FreePorts(t, 0)) // Nothing listens there.
+	r, err := testcluster.Do(t.Context(), http.MethodPut, c.Nodes[0].HTTP+"/v1/agent/service/register", body)
+	if err != nil || r.Status != http.StatusOK {
+		t.Fatalf("got %+v, %v, want the status 200", r, err)
+	}
+	testcluster.AwaitWrites(t, c.Nodes[1].HTTP)
+	waitForStatus(t, c.Nodes[1:2], "web", "web:127.0.0.1", registry.Unhealthy)
 }
