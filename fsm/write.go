@@ -35,7 +35,7 @@ type Write struct {
 func (w Write) Command() []byte { return command(kindWrite, w.encode()) }
 
 // MinVersion returns the lowest command version that a node must support to apply the write.
-// Other operations on what version 2 has added need no version of their own: a registration comes first.
+// Only a registration can add what needs version 2. So all nodes support it before another operation refers to it.
 func (w Write) MinVersion() int {
 	isNew := func(c registry.Check) bool { return !c.IsProbe() || c.DeregisterAfter != 0 }
 	for _, op := range w.Operations {

@@ -5,6 +5,7 @@
 //   - [Node.Read] returns the state with the required consistency, and [Node.Wait] does so after a change.
 //   - [Node.Watch] follows services.
 //   - [Node.Write] changes instances, and [Node.Heartbeat] renews their leases.
+//   - [View.Hosts], [Node.Edit] and [Node.ReportCheck] are for Consul's API and DNS.
 //   - [Node.Cluster], [Node.Backup] and the methods beside them are for operators.
 //
 // A node uses neither the network nor files itself. Package server gives it a [Log] on Raft, and package node/memlog gives it

@@ -153,11 +153,11 @@ func (c *Check) normalize() {
 	}
 }
 
-// keepsTimer reports whether a registration only carries a check along. Consul's API changes one check by registering the whole
-// instance. The others still have their LeaseIndex then, and their TTLs must not restart.
+// keepsTimer reports whether a check in a registration is a copy of the stored one, so its TTL must not restart. Consul's API changes
+// one check by registering the whole instance. Only the copied checks have a LeaseIndex.
 func (c *Check) keepsTimer() bool { return c.Consul != nil && c.LeaseIndex != 0 }
 
-// Check returns the check with a name, or nil. Do not change it.
+// Check returns the check with a name, or nil. The result points into [Instance.Checks].
 func (i *Instance) Check(name string) *Check {
 	if n := i.checkIndex(name); n >= 0 {
 		return &i.Checks[n]

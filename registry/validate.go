@@ -18,7 +18,7 @@ const (
 	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
 	MaxReasonBytes        = 1_024 // of a maintenance
 	MaxChecks             = 16    // health checks of an instance
-	MaxConsulCheckIDBytes = 512   // in Consul's API; other clients may send 128
+	MaxConsulCheckIDBytes = 512   // of the name of a check from Consul's API
 	MaxCheckTimeout       = 30 * time.Second
 )
 

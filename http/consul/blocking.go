@@ -78,7 +78,7 @@ func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (
 		return view, err
 	}
 	if q.index <= view.Index() && !change.Nothing {
-		index = max(index, q.index) // Another node may know less of the past, and then names a later index for the same answer.
+		index = max(index, q.index) // It must not go back. A node that was restarted may have given the client a higher one.
 	}
 	c.describe(q, view, index)
 	return view, nil

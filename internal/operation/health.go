@@ -81,7 +81,7 @@ type FollowHost struct {
 // Target returns the instance on the host.
 func (f FollowHost) Target() (service, id string) { return f.Service, f.ID }
 
-// Validate always fails, because nobody may propose the operation.
+// Validate always fails, because the log must not contain this operation.
 func (f FollowHost) Validate() error { return invalid("operation", "follows from a change of a host") }
 
 // Next implements [Operation].
