@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/pause"
@@ -135,7 +136,7 @@ func (e *fastElector) isGone(ctx context.Context, leader string) bool {
 		return false
 	}
 	st, err := e.directory.fetchStatus(ctx, leader)
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fault.ErrNotLeader) || err == nil && st.State != stateLeader
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fault.ErrNotLeader) || err == nil && st.State != api.StateLeader
 }
 
 // becomeCandidate sends Raft on this node the message with which a leader transfers its leadership. Raft has no method for this.

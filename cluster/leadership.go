@@ -124,9 +124,6 @@ func (l *leadership) route() (r route, changed <-chan struct{}) {
 // Term returns the current Raft term.
 func (l *leadership) Term() uint64 { return l.raft.CurrentTerm() }
 
-// stateLeader is the [Member.RaftState] of a leader.
-const stateLeader = "leader"
-
 // RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
 func (l *leadership) RaftState() string { return strings.ToLower(l.raft.State().String()) }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 // route is the way of a request to the leader. A node that the leader can't reach sends its requests through another node.
@@ -90,7 +92,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	defer cancel()
 	if leader != "" && w.failing.IsZero() {
 		st, err := w.directory.fetchStatus(ctx, leader)
-		if err == nil && st.State == stateLeader {
+		if err == nil && st.State == api.StateLeader {
 			return leaderView{route: route{leader: leader}, noWrites: st.NoWrites.Decode()}, true
 		}
 		w.failing = time.Now() // The leader may have run for a while after the request was sent.
@@ -124,7 +126,7 @@ func chooseRoute(statuses map[raft.ServerID]status, self string, asked, failing 
 	var term uint64
 	for id, st := range statuses {
 		r := route{leader: st.Leader, via: string(id)}
-		if st.State == stateLeader {
+		if st.State == api.StateLeader {
 			r = route{leader: string(id)}
 		}
 		heard := r.via == "" || asked.Add(-st.LastContact).After(failing)

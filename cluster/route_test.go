@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -178,14 +179,14 @@ func TestChooseRoute(t *testing.T) {
 		{
 			name: "the leader answers",
 			statuses: map[raft.ServerID]status{
-				"a": {State: stateLeader, Leader: "a", Term: 1}, "b": {Leader: "a", Term: 1, LastContact: recent},
+				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "a", Term: 1, LastContact: recent},
 			},
 			want: route{leader: "a"},
 		},
 		{
 			name: "the previous leader does not know its successor",
 			statuses: map[raft.ServerID]status{
-				"a": {State: stateLeader, Leader: "a", Term: 1}, "b": {Leader: "c", Term: 2, LastContact: recent},
+				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "c", Term: 2, LastContact: recent},
 			},
 			want: route{leader: "c", via: "b"},
 		},
