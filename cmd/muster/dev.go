@@ -71,7 +71,7 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	flags.BoolVar(&d.secure, "secure", false, "run a closed cluster, with TLS and tokens")
 	d.log.addTo(flags, "error")
-	return cmd
+	return withPprof(cmd)
 }
 
 func (d *devCommand) validate() error {

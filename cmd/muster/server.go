@@ -138,7 +138,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 	}
 	addServerFlags(cmd.Flags(), &c)
 	log.addTo(cmd.Flags(), "info")
-	return cmd
+	return withPprof(cmd)
 }
 
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {

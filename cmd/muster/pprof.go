@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/pprof"
+	"net/netip"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// withPprof adds the flag --pprof-addr to a command, and returns the command. If the flag is set, the process serves Go's profiles
+// while the command runs.
+func withPprof(cmd *cobra.Command) *cobra.Command {
+	address := cmd.Flags().String("pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *address != "" {
+			stop, err := servePprof(cmd.Context(), *address)
+			if err != nil {
+				return err
+			}
+			defer stop()
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// servePprof serves profiles until stop is called, also after ctx has ended: a process may hang while it stops.
+//
+// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
+// --insecure.
+func servePprof(ctx context.Context, address string) (stop func(), err error) {
+	host, _, _ := net.SplitHostPort(address)
+	if ip, _ := netip.ParseAddr(host); !ip.IsLoopback() && host != "localhost" {
+		return nil, usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
+			"authentication; from another machine, use ssh -L or kubectl port-forward", address)
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, listenAddress{address: address, flag: "--pprof-addr"}.explain(err)
+	}
+	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command line is left
+	// out here, because arguments can be secret.
+	mux := http.NewServeMux()
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	wait := concurrent.Start(ctx, func(context.Context) { _ = server.Serve(listener) })
+	return func() {
+		_ = server.Close()
+		wait()
+	}, nil
+}
