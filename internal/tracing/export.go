@@ -1,14 +1,19 @@
-// Package tracing exports spans by OTLP, as the standard variables of OpenTelemetry say.
+// Package tracing exports the spans of a program by OTLP, as the standard variables of OpenTelemetry say, and adds trace IDs to its log.
+// It links the exporters, so only commands import it.
 package tracing
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/url"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
@@ -22,7 +27,9 @@ import (
 const flushTime = 2 * time.Second
 
 // Start returns a provider that exports spans in the background, or nil if the environment does not ask for traces.
-// OTEL_SERVICE_NAME replaces the name of the service. The caller must call stop, which exports the remaining spans.
+// OTEL_SERVICE_NAME replaces the name of the service. The caller must call stop, which exports the remaining spans for up to 2 s.
+//
+// The error names a variable with a bad value. Call [LogErrors] first: the exporter reports there which other values it ignores.
 func Start(ctx context.Context, service string, attrs ...attribute.KeyValue) (provider trace.TracerProvider, stop func(), err error) {
 	exporter, err := newExporter(ctx)
 	if exporter == nil || err != nil {
@@ -31,31 +38,73 @@ func Start(ctx context.Context, service string, attrs ...attribute.KeyValue) (pr
 	source, err := resource.New(ctx, resource.WithAttributes(semconv.ServiceName(service)), resource.WithAttributes(attrs...),
 		resource.WithTelemetrySDK(), resource.WithFromEnv())
 	if err != nil {
-		return nil, func() {}, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: %w", err)
+		_ = exporter.Shutdown(ctx)
+		return nil, func() {}, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: use key=value,key=value: %w", err)
 	}
 	sdk := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(source))
 	return sdk, func() {
 		flushing, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
 		defer cancel()
-		_ = sdk.Shutdown(flushing)
+		if err := sdk.Shutdown(flushing); err != nil {
+			otel.Handle(fmt.Errorf("the collector has not received the last spans within %s: %w", flushTime, err))
+		}
 	}, nil
 }
 
 // newExporter returns nil if traces are off.
 func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
-	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
-	switch name := os.Getenv("OTEL_TRACES_EXPORTER"); {
+	_, endpoint := otlpSetting("ENDPOINT")
+	switch name := strings.ToLower(os.Getenv("OTEL_TRACES_EXPORTER")); {
 	case strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true"), name == "none", name == "" && endpoint == "":
 		return nil, nil
 	case name != "" && name != "otlp":
 		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not supported: use otlp or none", name)
 	}
-	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")); protocol {
+	if err := cmp.Or(checkEndpoint(), checkSampler()); err != nil {
+		return nil, err
+	}
+	switch variable, protocol := otlpSetting("PROTOCOL"); protocol {
 	case "", "http/protobuf":
 		return otlptracehttp.New(ctx)
 	case "grpc":
 		return otlptracegrpc.New(ctx)
 	default:
-		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL: %q is not supported: use http/protobuf or grpc", protocol)
+		return nil, fmt.Errorf("%s: %q is not supported: use http/protobuf or grpc", variable, protocol)
 	}
+}
+
+// otlpSetting returns the variable for traces if it is set, and otherwise the one for all signals.
+func otlpSetting(name string) (variable, value string) {
+	variable = "OTEL_EXPORTER_OTLP_TRACES_" + name
+	if os.Getenv(variable) == "" {
+		variable = "OTEL_EXPORTER_OTLP_" + name
+	}
+	return variable, strings.TrimSpace(os.Getenv(variable))
+}
+
+// checkEndpoint refuses an endpoint without a scheme, for which the exporter would send to no host. The error does not repeat the
+// value, because a URL may have a password.
+func checkEndpoint() error {
+	variable, endpoint := otlpSetting("ENDPOINT")
+	u, err := url.Parse(endpoint)
+	if endpoint == "" || err == nil && (u.Scheme == "unix" || u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")) {
+		return nil
+	}
+	return fmt.Errorf("%s must be a URL with http:// or https://, such as http://localhost:4318", variable)
+}
+
+// checkSampler refuses values for which OpenTelemetry would record every trace.
+func checkSampler() error {
+	name := strings.ToLower(strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER")))
+	base := strings.TrimPrefix(name, "parentbased_")
+	if name != "" && !slices.Contains([]string{"always_on", "always_off", "traceidratio"}, base) {
+		return fmt.Errorf("OTEL_TRACES_SAMPLER: %q is not supported: use always_on, always_off or traceidratio, "+
+			"with or without the prefix parentbased_", name)
+	}
+	if arg := strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER_ARG")); base == "traceidratio" && arg != "" {
+		if ratio, err := strconv.ParseFloat(arg, 64); err != nil || ratio < 0 || ratio > 1 {
+			return fmt.Errorf("OTEL_TRACES_SAMPLER_ARG: %q is not a number from 0 to 1, such as 0.01", arg)
+		}
+	}
+	return nil
 }
