@@ -51,7 +51,7 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	if err != nil {
 		host = address
 	}
-	service, ok := serviceOfHost(host)
+	service, ok := ServiceOf(host)
 	if !ok || !strings.HasPrefix(network, "tcp") {
 		return d.dialer.DialContext(ctx, network, address)
 	}

@@ -10,9 +10,9 @@ import (
 // serviceDomain follows the name of a service in a host.
 const serviceDomain = ".service.muster"
 
-// serviceOfHost returns the service that a host without a port names. Only the host decides. If the registry were asked, calls
-// to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
-func serviceOfHost(host string) (service string, ok bool) {
+// ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides. If the
+// registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
+func ServiceOf(host string) (service string, ok bool) {
 	name := strings.TrimSuffix(host, ".")
 	if n := len(name) - len(serviceDomain); n > 0 && strings.EqualFold(name[n:], serviceDomain) {
 		return name[:n], true
@@ -25,7 +25,7 @@ func serviceOfURL(u *url.URL) (service string, ok bool) {
 	if !isHTTP(u) {
 		return "", false
 	}
-	return serviceOfHost(u.Hostname())
+	return ServiceOf(u.Hostname())
 }
 
 func isHTTP(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }

@@ -77,7 +77,7 @@ func outcomeOf(r *http.Response) lb.Outcome {
 		o.Load, _ = lb.ParseLoad(report[0]) // An invalid report counts as none.
 		delete(r.Header, loadHeader)
 	}
-	switch code := r.StatusCode; {
+	switch code := statusOf(r); {
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
 		o.Result = lb.Rejected
 	case isUnavailable(code):
@@ -88,6 +88,9 @@ func outcomeOf(r *http.Response) lb.Outcome {
 	}
 	if o.Result != lb.Success {
 		o.Err = statusError(r.Status)
+		if r.StatusCode == http.StatusOK {
+			o.Err = grpcError(r.Header)
+		}
 	}
 	return o
 }

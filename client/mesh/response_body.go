@@ -17,9 +17,12 @@ type responseBody struct {
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err == io.EOF {
+	switch r := b.try.response; {
+	case err == io.EOF && grpcStatus(r.Trailer) >= http.StatusInternalServerError:
+		b.try.end(grpcError(r.Trailer), b.try.resultOfBody())
+	case err == io.EOF:
 		b.try.end(nil, lb.Success)
-	} else if err != nil {
+	case err != nil:
 		b.try.end(err, b.try.resultOfBody())
 	}
 	return n, err

@@ -152,7 +152,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		if c.isStream() {
 			latency = traffic.NotMeasured
 		}
-		t.recorder.RecordCall(name, latency, err != nil || isFailure(response.StatusCode))
+		t.recorder.RecordCall(name, latency, err != nil || isFailure(statusOf(response)))
 	}
 	return response, err
 }
