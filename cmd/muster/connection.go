@@ -56,7 +56,7 @@ func (p *program) disableConnectionFlags(cmd *cobra.Command, except ...string) {
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) (err error) {
 		cmd.Flags().Visit(func(f *pflag.Flag) {
 			if slices.Contains(disabled, f.Name) {
-				err = usagef("--%s has no effect on '%s'; it is for commands that use a cluster", f.Name, cmd.CommandPath())
+				err = usagef("--%s has no effect on '%s'; it is for commands that send requests to a cluster", f.Name, cmd.CommandPath())
 			}
 		})
 		return err
@@ -73,11 +73,14 @@ func (c *connectionFlags) client() (*api.Client, error) {
 }
 
 // sdkClient returns a client that can keep an instance registered.
-func (c *connectionFlags) sdkClient() (*client.Client, error) {
-	sdk, err := client.New(client.Config{
-		Addrs: c.addr, InOrder: true,
-		Token: string(c.credentials.Token), TokenFile: c.credentials.TokenFile, CAFile: c.credentials.CAFile, TLSDir: c.credentials.TLSDir,
-	})
+func (c *connectionFlags) sdkClient() (*client.Client, error) { return c.sdkClientWith(client.Config{}) }
+
+// sdkClientWith returns a client with the nodes and credentials of the flags, and the other settings of config.
+func (c *connectionFlags) sdkClientWith(config client.Config) (*client.Client, error) {
+	config.Addrs, config.InOrder = c.addr, true
+	config.Token, config.TokenFile = string(c.credentials.Token), c.credentials.TokenFile
+	config.CAFile, config.TLSDir = c.credentials.CAFile, c.credentials.TLSDir
+	sdk, err := client.New(config)
 	if err != nil {
 		return nil, c.explain(err)
 	}

@@ -118,8 +118,8 @@ Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no node reachab
 		root.AddCommand(cmd)
 	}
 	for _, cmd := range []*cobra.Command{
-		p.register(), p.runCommand(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(), p.why(),
-		p.cluster(), p.doctor(), p.snapshot(), p.token(),
+		p.register(), p.runCommand(), p.proxy(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(),
+		p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
 	} {
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)

@@ -5,17 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
 	"os/signal"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/client"
@@ -37,6 +40,9 @@ const (
 
 	// slowStart is after how long the user is told that the port is still closed.
 	slowStart = 10 * time.Second
+
+	// runProxyStop is how long the proxy may take to pass on what the program has sent before it exited.
+	runProxyStop = 2 * time.Second
 )
 
 // runFlags are the flags of the command run.
@@ -44,6 +50,8 @@ type runFlags struct {
 	registrationFlags
 	watchPort bool
 	drain     time.Duration
+	withProxy bool
+	proxy     proxyFlags
 }
 
 func (p *program) runCommand() *cobra.Command {
@@ -59,9 +67,13 @@ instance over.
 
 Signals are forwarded to the program. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
 --drain to notice that. The exit status is that of the program, or 128 plus the number of the signal that has ended it.
-As the first process of a container, the command also reaps orphaned processes.`,
+As the first process of a container, the command also reaps orphaned processes.
+
+With --proxy, the program can call other services by name, such as http://payments/charge. The command then also runs a proxy
+until the program exits, and sets http_proxy and HTTP_PROXY for the program. See 'muster proxy --help'.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
-  muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080`,
+  muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
+  muster run shop --port 8000 --proxy --proxy-tcp 5432=postgres -- node shop.js`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
 			if dash < 0 || dash == len(args) {
@@ -72,6 +84,9 @@ As the first process of a container, the command also reaps orphaned processes.`
 		RunE: func(cmd *cobra.Command, args []string) error {
 			instance, err := r.build(args[0])
 			if err != nil {
+				return err
+			}
+			if err := r.checkProxyFlags(cmd.Flags()); err != nil {
 				return err
 			}
 			if !p.connection.curl {
@@ -91,7 +106,19 @@ As the first process of a container, the command also reaps orphaned processes.`
 		"(default the one from which this machine reaches the nodes)"
 	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
 	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
+	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the program calls other services")
+	r.proxy.addTo(cmd.Flags(), "proxy-", "127.0.0.1:0")
 	return cmd
+}
+
+// checkProxyFlags refuses flags of the proxy on a command line that starts none.
+func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		if !r.withProxy && strings.HasPrefix(f.Name, r.proxy.prefix) {
+			err = usagef("--%s needs --proxy", f.Name)
+		}
+	})
+	return err
 }
 
 // build returns the instance. It has no address if the flag is missing, because the default may need an answer of a node.
@@ -128,16 +155,27 @@ func (p *program) setAddress(ctx context.Context, instance *registry.Instance) e
 
 // runRegistered runs a program and keeps it registered until it exits or is told to stop.
 func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
-	sdk, err := p.connection.sdkClient()
+	sdk, err := p.connection.sdkClientWith(client.Config{Caller: instance.Service, CacheFile: flags.proxy.cacheFile})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
-	child, err := p.startChild(ctx, command)
+	program := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
+	program.Stdin, program.Stdout, program.Stderr = os.Stdin, p.stdout, p.stderr
+	p.detachOutput(reportLostLines) // The program itself writes directly to the terminal or pipe.
+	if flags.withProxy {
+		log := slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		address, stop, err := flags.proxy.start(ctx, sdk, instance.Service, log)
+		if err != nil {
+			return err
+		}
+		defer stop(runProxyStop)
+		program.Env = append(os.Environ(), proxyVariables(address)...)
+	}
+	child, err := startChild(program)
 	if err != nil {
 		return err
 	}
-	p.detachOutput(reportLostLines)  // The program itself writes directly to the terminal or pipe.
 	ctx = context.WithoutCancel(ctx) // The program decides what happens after a signal.
 
 	serving, cancel := context.WithCancel(ctx)
@@ -161,6 +199,15 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 		p.warn(r.Close(ctx))
 	}
 	return childErr
+}
+
+// proxyVariables returns the variables that send a program to its proxy. Some programs read only one of the two.
+func proxyVariables(listening *net.TCPAddr) []string {
+	address := *listening
+	if address.IP.IsUnspecified() {
+		address.IP = net.IPv4(127, 0, 0, 1)
+	}
+	return []string{"http_proxy=http://" + address.String(), "HTTP_PROXY=http://" + address.String()}
 }
 
 // warn prints an error that does not end the command, unless it is nil.
@@ -275,10 +322,8 @@ var forwardedSignals = []os.Signal{
 }
 
 // startChild starts a program with the terminal and the process group of this one.
-func (p *program) startChild(ctx context.Context, line []string) (*childProcess, error) {
-	c := &childProcess{signals: make(chan os.Signal, 16)}
-	c.command = exec.CommandContext(context.WithoutCancel(ctx), line[0], line[1:]...) //nolint:gosec // the user's command
-	c.command.Stdin, c.command.Stdout, c.command.Stderr = os.Stdin, p.stdout, p.stderr
+func startChild(command *exec.Cmd) (*childProcess, error) {
+	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the program inherits that only if nothing here
 	// listens for them.
 	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)...)

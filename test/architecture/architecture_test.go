@@ -22,7 +22,7 @@ const (
 // Tests may import everything. docs/architecture.md has the same table.
 var layers = [][]string{
 	{"cmd", "clienttest", "examples"},
-	{"server"},
+	{"server", "proxy"},
 	{"http", "dns"},
 	{"node"},
 	{"cluster", "fsm", "health", "client"},

@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/tracing"
+	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/registry"
+)
+
+// proxyFlags are the flags that the commands proxy and run share.
+type proxyFlags struct {
+	prefix string // of their names
+
+	listen, metricsAddr string
+	tcp                 []string
+	zone, cacheFile     string
+	tryTimeout          time.Duration
+}
+
+func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
+	f.prefix = prefix
+	flags.StringVar(&f.listen, prefix+"listen", listen, "listen address of the proxy; unless it is on loopback, only services can be called")
+	flags.StringSliceVar(&f.tcp, prefix+"tcp", nil, "`[HOST:]PORT=SERVICE`: connect each connection to an instance; can be repeated")
+	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "", "further listen address that serves only /metrics of the proxy")
+	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
+	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0, "longest wait for the response headers of an instance; 0 means no limit")
+	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances, so that the proxy can start while the registry is down")
+}
+
+func (p *program) proxy() *cobra.Command {
+	var flags proxyFlags
+	var log logFlags
+	var caller string
+	var stopTimeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "proxy",
+		Short: "Balance, retry and trace the calls of programs in any language",
+		Long: `Accept HTTP requests, WebSockets and gRPC calls, and send each to a healthy instance of the service that its host names.
+A service is a host without a dot, such as payments, or NAME.service.muster. On loopback, other hosts are called directly.
+
+The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its own errors
+have the status 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on.
+
+After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts a program with a proxy.`,
+		Example: `  muster proxy --tcp 5432=postgres
+  curl -H 'Host: payments' http://127.0.0.1:7380/charge
+  http_proxy=http://127.0.0.1:7380 curl http://payments/charge`,
+		Args: exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !registry.ValidName(caller) {
+				return invalidName("--caller", caller)
+			}
+			p.detachOutput(log.reportLost)
+			logger := log.newLogger(p.stderr)
+			sdk, err := p.connection.sdkClientWith(client.Config{Caller: caller, CacheFile: flags.cacheFile, Logger: logger})
+			if err != nil {
+				return err
+			}
+			defer func() { _ = sdk.Close() }()
+			address, stop, err := flags.start(cmd.Context(), sdk, caller, logger)
+			if err != nil {
+				return err
+			}
+			logger.Info("the proxy is ready", "address", address)
+			<-cmd.Context().Done()
+			logger.Info("the proxy finishes its requests and stops")
+			stop(stopTimeout)
+			return nil
+		},
+	}
+	cmd.Flags().SortFlags = false
+	flags.addTo(cmd.Flags(), "", "127.0.0.1:7380")
+	cmd.Flags().StringVar(&caller, "caller", "proxy", "name of the calling program in the dashboard and in traces")
+	cmd.Flags().DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
+		"longest time that a stop waits for requests and connections; 0 closes them at once")
+	log.addTo(cmd.Flags(), "info")
+	p.disableConnectionFlags(cmd, "addr", "token-file", "ca-file", "tls-dir")
+	return withPprof(cmd)
+}
+
+// start starts a proxy and returns its address. The caller must call stop, which waits up to a limit for open connections.
+func (f *proxyFlags) start(
+	ctx context.Context, sdk *client.Client, caller string, log *slog.Logger,
+) (address *net.TCPAddr, stop func(limit time.Duration), err error) {
+	if f.tryTimeout < 0 {
+		return nil, nil, usagef("--%stry-timeout must not be negative", f.prefix)
+	}
+	log = tracing.WithTraceID(log)
+	tracing.LogErrors(log)
+	tracers, stopTracing, err := tracing.Start(ctx, caller)
+	if err != nil {
+		return nil, nil, &usageError{err}
+	}
+	config := proxy.Config{Client: sdk, Zone: f.zone, TryTimeout: f.tryTimeout, Tracers: tracers, Logger: log}
+	var running *proxy.Proxy
+	if err = f.openPorts(ctx, &config); err == nil {
+		running, err = proxy.Start(config)
+	}
+	if err != nil {
+		stopTracing()
+		return nil, nil, err // The process exits, which closes the ports.
+	}
+	stopMemory := limitMemory(log).start()
+	return config.HTTP.Addr().(*net.TCPAddr), func(limit time.Duration) {
+		defer stopTracing()
+		defer stopMemory()
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+		defer cancel()
+		if err := running.Close(closing); err != nil {
+			log.Warn("the stop did not wait any longer", "error", err)
+		}
+	}, nil
+}
+
+// openPorts sets the listeners of a configuration.
+func (f *proxyFlags) openPorts(ctx context.Context, c *proxy.Config) (err error) {
+	if c.HTTP, err = listenTCP(ctx, f.listen, "--"+f.prefix+"listen"); err != nil {
+		return err
+	}
+	if f.metricsAddr != "" {
+		if c.Metrics, err = listenTCP(ctx, f.metricsAddr, "--"+f.prefix+"metrics-addr"); err != nil {
+			return err
+		}
+	}
+	c.TCP = map[*net.TCPListener]string{}
+	host, _, _ := net.SplitHostPort(f.listen)
+	for _, mapping := range f.tcp {
+		address, service, err := parseTCPMapping(mapping, host)
+		if err != nil {
+			return usagef("--%stcp %q: %w", f.prefix, mapping, err)
+		}
+		listener, err := listenTCP(ctx, address, "--"+f.prefix+"tcp")
+		if err != nil {
+			return err
+		}
+		c.TCP[listener] = service
+	}
+	return nil
+}
+
+// parseTCPMapping parses [HOST:]PORT=SERVICE.
+func parseTCPMapping(text, defaultHost string) (address, service string, err error) {
+	address, service, _ = strings.Cut(text, "=")
+	if !strings.Contains(address, ":") {
+		address = net.JoinHostPort(defaultHost, address)
+	}
+	_, port, _ := net.SplitHostPort(address)
+	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 || !registry.ValidName(service) {
+		return "", "", errors.New("use PORT=SERVICE or HOST:PORT=SERVICE, such as 5432=postgres")
+	}
+	return address, service, nil
+}
+
+func listenTCP(ctx context.Context, address, flag string) (*net.TCPListener, error) {
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return nil, usagef("%s must be a host with a port, such as 127.0.0.1:7380, not %q", flag, address)
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, listenAddress{address: address, flag: flag}.explain(err)
+	}
+	return listener.(*net.TCPListener), nil
+}

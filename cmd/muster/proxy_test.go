@@ -1,0 +1,108 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net"
+	nethttp "net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// serveInstanceOfPayments returns a registry with one instance of payments, which answers "paid".
+func serveInstanceOfPayments(t *testing.T) (addr string) {
+	s := clienttest.NewServer()
+	t.Cleanup(s.Close)
+	instance := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) { fmt.Fprint(w, "paid") })
+	port, _ := strconv.Atoi(instance[strings.LastIndex(instance, ":")+1:])
+	s.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: port})
+	return s.URL
+}
+
+// getThrough returns the body of a response. proxy is a URL, or empty for a direct request.
+func getThrough(t *testing.T, proxy, target string) (string, error) {
+	transport := &nethttp.Transport{DisableKeepAlives: true}
+	if proxy != "" {
+		transport.Proxy = func(*nethttp.Request) (*url.URL, error) { return url.Parse(proxy) }
+	}
+	r, _ := nethttp.NewRequestWithContext(t.Context(), nethttp.MethodGet, target, nil)
+	response, err := transport.RoundTrip(r)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	return string(body), err
+}
+
+func wantPaid(t *testing.T, proxy, target string) {
+	t.Helper()
+	if body, err := getThrough(t, proxy, target); body != "paid" {
+		t.Fatalf("%s: got %q and the error %v, want paid", target, body, err)
+	}
+}
+
+// waitForCalls waits until the registry has a report about calls to payments.
+func waitForCalls(t *testing.T, addr, caller string, want uint64) {
+	t.Helper()
+	eventually(t, func() error {
+		body, err := getThrough(t, "", addr+api.PathCalls)
+		if !strings.Contains(body, fmt.Sprintf(`"from":%q,"to":"payments","count":%d,`, caller, want)) {
+			return fmt.Errorf("the calls are %s with the error %v, want %d of %s", body, err, want, caller)
+		}
+		return nil
+	})
+}
+
+func TestProxy(t *testing.T) {
+	t.Parallel()
+	addr, tcp := serveInstanceOfPayments(t), unusedAddress(t)
+	c := start(t, addr, "proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=payments")
+	c.stderr.waitFor(t, "the proxy is ready")
+	proxy := "http://" + regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(c.stderr.String())[1]
+
+	wantPaid(t, proxy, "http://payments/charge")
+	wantPaid(t, "", tcp)
+	waitForCalls(t, addr, "shop", 2)
+	c.stop(exitOK)
+}
+
+func TestRunWithProxy(t *testing.T) {
+	t.Parallel()
+	addr := serveInstanceOfPayments(t)
+	wait, exit := exitOnRequest(t)
+	c := start(t, addr, "run shop --port 1 --proxy -- sh -c", `echo "$http_proxy $HTTP_PROXY"; `+wait)
+	c.stdout.waitFor(t, "\n")
+	variables := strings.Fields(c.stdout.String())
+	if len(variables) != 2 || variables[0] != variables[1] {
+		t.Fatalf("the program has the proxies %q, want the same one twice", variables)
+	}
+	wantPaid(t, variables[0], "http://payments/charge")
+	waitForCalls(t, addr, "shop", 1) // The program is not registered, because its port is closed.
+	exit()
+	c.wantStatus(exitOK)
+}
+
+func TestProxyRefusesWrongFlags(t *testing.T) {
+	const addr, proxy = "127.0.0.1:1", "proxy --listen 127.0.0.1:0 "
+	for _, mapping := range []string{"5432", "postgres", "postgres=5432", "0=postgres", "70000=postgres", "5432=", "5432=a+b", "::1:5432=postgres"} {
+		run(t, addr, proxy+"--tcp "+mapping).wantError(exitUsage, "--tcp", "5432=postgres")
+	}
+	run(t, addr, "proxy --listen 7380").wantError(exitUsage, "--listen", "127.0.0.1:7380")
+	run(t, addr, proxy+"--caller a+b").wantError(exitUsage, "--caller")
+	run(t, addr, proxy+"--try-timeout -1s").wantError(exitUsage, "--try-timeout")
+	run(t, addr, proxy+"--timeout 1s").wantError(exitUsage, "--timeout")
+	run(t, addr, "run web --port 1 --proxy-tcp 5432=postgres -- true").wantError(exitUsage, "--proxy-tcp needs --proxy")
+
+	used := listen(t).Addr().(*net.TCPAddr)
+	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listens", "--listen")
+	run(t, addr, fmt.Sprintf("run web --port 1 --proxy --proxy-tcp %d=postgres -- echo started", used.Port)).
+		wantError(exitFailed, "already listens", "--proxy-tcp")
+}

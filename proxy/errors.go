@@ -1,0 +1,133 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/registry"
+)
+
+// Why the proxy does not forward a request.
+var (
+	errNoService   = errors.New("the request names no service")
+	errLoop        = errors.New("the request has passed too many proxies")
+	errUnsupported = errors.New("the proxy can't forward this request")
+	errRequestBody = errors.New("the body of the request can't be read")
+)
+
+// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy answers. The status is always 502, 503 or 504,
+// also where the RFC suggests another: a caller must not take it for an answer of the service, such as 404.
+type proxyError struct {
+	name   string
+	status int
+}
+
+// classify returns the type of an error of a call.
+func classify(err error) proxyError {
+	is := func(target error) bool { return errors.Is(err, target) }
+	switch {
+	case is(errNoService):
+		return proxyError{"http_request_denied", http.StatusBadGateway}
+	case is(errUnsupported), is(errRequestBody):
+		return proxyError{"http_request_error", http.StatusBadGateway}
+	case is(errLoop):
+		return proxyError{"proxy_loop_detected", http.StatusBadGateway}
+	case is(client.ErrUnauthorized), is(client.ErrForbidden):
+		return proxyError{"proxy_configuration_error", http.StatusBadGateway}
+	case is(registry.ErrServiceNotFound):
+		return proxyError{"destination_not_found", http.StatusServiceUnavailable}
+	}
+	if try, ok := errors.AsType[*mesh.TryError](err); ok {
+		return classifyTry(try.Err)
+	}
+	if host, ok := errors.AsType[*hostError](err); ok {
+		return classifyTry(host.err)
+	}
+	// No instance was called: none is healthy, all circuit breakers are open, or the registry does not answer.
+	return proxyError{"destination_unavailable", http.StatusServiceUnavailable}
+}
+
+// classifyTry returns the type of an error of a connection to an instance or to another host.
+func classifyTry(err error) proxyError {
+	is := func(target error) bool { return errors.Is(err, target) }
+	lookup, isLookup := errors.AsType[*net.DNSError](err)
+	op, isNetwork := errors.AsType[*net.OpError](err)
+	isDial := isNetwork && op.Op == "dial"
+	switch {
+	case isLookup && lookup.Timeout():
+		return proxyError{"dns_timeout", http.StatusGatewayTimeout}
+	case isLookup:
+		return proxyError{"dns_error", http.StatusBadGateway}
+	case isDial && op.Timeout():
+		return proxyError{"connection_timeout", http.StatusGatewayTimeout}
+	case is(syscall.ECONNREFUSED):
+		return proxyError{"connection_refused", http.StatusBadGateway}
+	case is(syscall.EHOSTUNREACH), is(syscall.ENETUNREACH):
+		return proxyError{"destination_ip_unroutable", http.StatusBadGateway}
+	case isDial: // For example, the process has no file descriptors left.
+		return proxyError{"proxy_internal_error", http.StatusBadGateway}
+	case is(context.DeadlineExceeded):
+		return proxyError{"http_response_timeout", http.StatusGatewayTimeout}
+	case isNetwork, is(io.EOF), is(io.ErrUnexpectedEOF):
+		return proxyError{"connection_terminated", http.StatusBadGateway}
+	default:
+		return proxyError{"http_protocol_error", http.StatusBadGateway}
+	}
+}
+
+// hostError is the error of a call to a host that is no service.
+type hostError struct {
+	host string
+	err  error
+}
+
+func (e *hostError) Error() string { return fmt.Sprintf("host %s: %v", e.host, e.err) }
+
+func (e *hostError) Unwrap() error { return e.err }
+
+// recordError counts and logs an error of a call to a host. service is empty unless the host is an admitted service.
+func (p *Proxy) recordError(ctx context.Context, service, host string, err error) {
+	name := classify(err).name
+	p.metrics.errors.WithLabelValues(service, name).Inc()
+	p.log.WarnContext(ctx, "call failed", "host", host, "type", name, "error", err)
+}
+
+// maxDetails limits the cause in a header, in bytes. Some clients refuse long headers.
+const maxDetails = 500
+
+// writeError answers with an error of the proxy. The cause is in the body and in the header Proxy-Status.
+func writeError(w http.ResponseWriter, r *http.Request, err error) {
+	e, details := classify(err), printable(err.Error())
+	details = details[:min(len(details), maxDetails)]
+	w.Header().Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(details)))
+	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+		// A client of gRPC shows no body. It takes the cause from these headers.
+		const unavailable = "14"
+		w.Header().Set("Content-Type", "application/grpc")
+		w.Header().Set("Grpc-Status", unavailable)
+		w.Header().Set("Grpc-Message", url.PathEscape("muster proxy: "+details))
+		w.WriteHeader(e.status)
+		return
+	}
+	http.Error(w, "muster proxy: "+err.Error(), e.status)
+}
+
+// printable replaces the characters that a string of a structured header can't contain (RFC 9651, section 3.3.3).
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' {
+			return ' '
+		}
+		return r
+	}, text)
+}

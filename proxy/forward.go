@@ -1,0 +1,153 @@
+package proxy
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
+	"go.opentelemetry.io/otel/metric/noop"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/client/mesh"
+)
+
+// flushInterval is how long a part of a response with a Content-Length may wait for more. Other responses are flushed at once.
+const flushInterval = 20 * time.Millisecond
+
+// forwarder forwards the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
+// without the proxy.
+type forwarder struct {
+	proxy     *Proxy
+	transport *mesh.Transport
+	handler   http.Handler
+}
+
+func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []mesh.Option) (*forwarder, error) {
+	base := &http.Transport{ // It has no proxy, because http_proxy may name this one.
+		Protocols:             new(http.Protocols),
+		DialContext:           (&net.Dialer{Timeout: connectTimeout}).DialContext,
+		DisableCompression:    true,
+		MaxIdleConns:          1024,
+		MaxIdleConnsPerHost:   128,
+		IdleConnTimeout:       90 * time.Second,
+		ExpectContinueTimeout: time.Second,
+	}
+	base.Protocols.SetHTTP1(!http2)
+	base.Protocols.SetUnencryptedHTTP2(http2)
+	transport, err := mesh.New(p.client, append(slices.Clip(options), mesh.WithBase(base))...)
+	if err != nil {
+		return nil, err
+	}
+	f := &forwarder{proxy: p, transport: transport}
+	reverse := &httputil.ReverseProxy{
+		Rewrite: f.rewrite, Transport: f, BufferPool: new(bufferPool),
+		ModifyResponse: func(r *http.Response) error { closeIfUnread(r.Request, r.Header); return nil },
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
+			closeIfUnread(r, w.Header())
+			writeError(w, r, err)
+		},
+		ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
+	}
+	if !http2 { // gRPC sends an error as headers that end the stream. A flush would separate the two.
+		reverse.FlushInterval = flushInterval
+	}
+	f.handler = traced(tracers, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header()["Content-Type"] = nil // Otherwise net/http guesses one if the instance has sent none.
+		reverse.ServeHTTP(w, r)
+	}))
+	return f, nil
+}
+
+// traced gives each request a server span. Its children are the tries, which the mesh records.
+func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
+	if tracers == nil {
+		return h
+	}
+	h = otelhttp.NewHandler(h, "", otelhttp.WithTracerProvider(tracers), otelhttp.WithMeterProvider(noop.NewMeterProvider()),
+		otelhttp.WithPropagators(propagation.TraceContext{}),
+		otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.Host }))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(r.Context())) // otelhttp replaces the body, but net/http must find its own in the original.
+	})
+}
+
+// rewrite prepares the request for the instance. It restores what [httputil.ReverseProxy] removes for the edge of a network: the
+// caller may itself be a gateway that has set these headers.
+func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
+	in, out := r.In, r.Out
+	out.URL.Scheme, out.URL.Host, out.URL.RawQuery = cmp.Or(in.URL.Scheme, "http"), in.Host, in.URL.RawQuery
+	if _, isService := mesh.ServiceOf(out.URL.Hostname()); isService {
+		out.URL.Host = out.URL.Hostname() // Each port would have its own connections and metrics. The header Host keeps it.
+	}
+	out.Trailer = in.Trailer // Its values arrive with the end of the body.
+	for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+		if values := in.Header[name]; values != nil {
+			out.Header[name] = values
+		}
+	}
+	if !f.proxy.address.IP.IsLoopback() { // The instance can't see the caller's address otherwise.
+		caller, _, _ := net.SplitHostPort(in.RemoteAddr)
+		out.Header.Set("X-Forwarded-For", strings.Join(append(in.Header["X-Forwarded-For"], caller), ", "))
+	}
+	out.Header.Add("Via", strings.TrimSuffix(strings.TrimPrefix(in.Proto, "HTTP/"), ".0")+" "+proxyName)
+}
+
+// RoundTrip makes the call, and counts it. It returns when the response headers have arrived.
+func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
+	start := time.Now()
+	service, err := f.proxy.destination(r.Context(), r.URL.Hostname(), r.Header)
+	if err == nil {
+		response, err = f.send(service, r)
+	}
+	var code string
+	switch {
+	case err == nil:
+		code = strconv.Itoa(response.StatusCode)
+	case r.Context().Err() != nil:
+		code = "canceled"
+	default:
+		code = strconv.Itoa(classify(err).status)
+		f.proxy.recordError(r.Context(), service, r.URL.Host, err)
+	}
+	f.proxy.metrics.requests.WithLabelValues(service, code).Inc()
+	f.proxy.metrics.duration.WithLabelValues(service).Observe(time.Since(start).Seconds())
+	return response, err
+}
+
+func (f *forwarder) send(service string, r *http.Request) (*http.Response, error) {
+	if r.URL.Scheme != "http" {
+		return nil, fmt.Errorf("%w: its scheme is %q: use http, or CONNECT for TLS", errUnsupported, r.URL.Scheme)
+	}
+	if err := prepareBody(r); err != nil {
+		return nil, err
+	}
+	response, err := f.transport.RoundTrip(r)
+	if err != nil && service == "" {
+		return nil, &hostError{r.URL.Host, err}
+	}
+	return response, err
+}
+
+const bufferSize = 32 << 10
+
+// bufferPool holds the buffers for copying response bodies.
+type bufferPool struct{ pool sync.Pool }
+
+func (p *bufferPool) Get() []byte {
+	if buffer, ok := p.pool.Get().(*[bufferSize]byte); ok {
+		return buffer[:]
+	}
+	return make([]byte, bufferSize)
+}
+
+func (p *bufferPool) Put(buffer []byte) { p.pool.Put((*[bufferSize]byte)(buffer)) }

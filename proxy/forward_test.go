@@ -1,0 +1,300 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/registry"
+)
+
+const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+func TestRequestAndResponsePassUnchanged(t *testing.T) {
+	f := newFixture(t)
+	received := make(chan *http.Request, 1)
+	f.instance("p1", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		received <- r
+		w.Header()["Content-Type"], w.Header()["Set-Cookie"] = nil, []string{"a=1", "b=2"}
+		w.WriteHeader(http.StatusTeapot)
+		fmt.Fprint(w, "<html>")
+	})
+	const target = "/a%2Fb//../c?x=1;y=%zz"
+	got := f.read(dial(t, f.address).send("POST " + target + " HTTP/1.1\r\nHost: payments\r\nTraceparent: " + traceparent +
+		"\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nProxy-Authorization: secret\r\nProxy-Connection: keep-alive" +
+		"\r\nTransfer-Encoding: chunked\r\nTrailer: Checksum\r\n\r\n2\r\nab\r\n0\r\nChecksum: 7\r\n\r\n").response())
+
+	r := <-received
+	want := http.Header{"Traceparent": {traceparent}, "X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Proto": {"https"}, "Via": {"1.1 muster"}}
+	if diff := cmp.Diff(want, r.Header); diff != "" || r.RequestURI != target || r.Trailer.Get("Checksum") != "7" {
+		t.Errorf("the instance got %s with the trailers %v, want %s and a checksum; headers (-want +got):\n%s", r.RequestURI, r.Trailer, target, diff)
+	}
+	delete(got.Header, "Date")
+	want = http.Header{"Set-Cookie": {"a=1", "b=2"}, "Content-Length": {"6"}}
+	if diff := cmp.Diff(want, got.Header); diff != "" || got.StatusCode != http.StatusTeapot || got.body != "<html>" {
+		t.Errorf("the caller got %s and %q, want 418 and <html>; headers (-want +got):\n%s", got.Status, got.body, diff)
+	}
+}
+
+func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", answer("p1"))
+	f.instance("p2", answer("p2"))
+	f.register("payments", "dead", closedPort)
+	served, calls := map[string]bool{}, 0
+	eventually(t, "both instances have served calls", func() bool {
+		got := f.do(f.request(http.MethodPost, "http://payments/", strings.NewReader(strings.Repeat("x", 2*maxKeptBody))))
+		got.want(got.body)
+		served[got.body] = true
+		calls++
+		return len(served) == 2 && calls > 20
+	})
+}
+
+func TestResponsesAreStreamed(t *testing.T) {
+	for name, header := range map[string]http.Header{
+		"events":         {"Content-Type": {"text/event-stream"}},
+		"unknown length": {},
+		"known length":   {"Content-Length": {"11"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			seen := make(chan struct{})
+			f.instance("p1", func(w http.ResponseWriter, r *http.Request) {
+				for name := range header {
+					w.Header().Set(name, header.Get(name))
+				}
+				fmt.Fprint(w, "first")
+				_ = http.NewResponseController(w).Flush()
+				select {
+				case <-seen:
+					fmt.Fprint(w, "second")
+				case <-r.Context().Done():
+				}
+			})
+			response := f.open(f.request(http.MethodGet, "http://payments/", nil))
+			expect(t, response.Body, "first")
+			close(seen)
+			f.read(response).want("second")
+		})
+	}
+}
+
+func TestBrokenResponseDoesNotLookComplete(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, "half")
+		_ = http.NewResponseController(w).Flush()
+		panic(http.ErrAbortHandler)
+	})
+	if body, err := io.ReadAll(f.open(f.request(http.MethodGet, "http://payments/", nil)).Body); err == nil {
+		t.Errorf("read %q without an error", body)
+	}
+}
+
+// echoAfterUpgrade returns what it receives after an upgrade, and "bye" when the caller has closed its sending side.
+func echoAfterUpgrade(w http.ResponseWriter, r *http.Request) {
+	conn, buffer, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
+	_, _ = io.Copy(conn, buffer.Reader)
+	fmt.Fprint(conn, "bye")
+}
+
+const upgradeRequest = "GET /chat HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+
+func TestWebSocket(t *testing.T) {
+	for _, name := range []string{"plain", "traced", "in a tunnel"} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, func(c *Config) {
+				if name == "traced" {
+					c.Tracers = sdktrace.NewTracerProvider()
+				}
+			})
+			f.instance("p1", echoAfterUpgrade)
+			conn := dial(t, f.address)
+			if name == "in a tunnel" {
+				expect(t, conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").reader, "HTTP/1.1 200 OK\r\n\r\n")
+			}
+			if got := conn.send(upgradeRequest).response(); got.StatusCode != http.StatusSwitchingProtocols {
+				t.Fatalf("got %s, want 101", got.Status)
+			}
+			expect(t, conn.send("hello").reader, "hello")
+			must(t, conn.conn.CloseWrite())
+			if got := conn.rest(); got != "bye" {
+				t.Errorf("got %q after the sending side was closed, want bye", got)
+			}
+		})
+	}
+}
+
+// grpcInstance starts and registers an instance of payments with gRPC's health service.
+func (f *fixture) grpcInstance(id string, options ...grpc.ServerOption) *health.Server {
+	l, server, service := listen(f.T, "127.0.0.1:0"), grpc.NewServer(options...), health.NewServer()
+	healthpb.RegisterHealthServer(server, service)
+	go func() { _ = server.Serve(l) }()
+	f.Cleanup(server.Stop)
+	f.register("payments", id, portOf(l))
+	return service
+}
+
+func (f *fixture) grpcClient(service string) (context.Context, healthpb.HealthClient) {
+	conn, err := grpc.NewClient("passthrough:///"+f.address, grpc.WithAuthority(service), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	must(f.T, err)
+	ctx, cancel := context.WithTimeout(f.Context(), patience)
+	f.Cleanup(func() { cancel(); _ = conn.Close() })
+	return ctx, healthpb.NewHealthClient(conn)
+}
+
+func TestGRPC(t *testing.T) {
+	f := newFixture(t)
+	service := f.grpcInstance("p1")
+	ctx, c := f.grpcClient("payments")
+
+	_, err := c.Check(ctx, &healthpb.HealthCheckRequest{})
+	must(t, err)
+	if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{Service: "other"}); status.Code(err) != codes.NotFound {
+		t.Errorf("got %v, want the instance's NotFound", err)
+	}
+	stream, err := c.Watch(ctx, &healthpb.HealthCheckRequest{})
+	must(t, err)
+	for _, want := range []string{"SERVING", "NOT_SERVING"} {
+		if got, err := stream.Recv(); got.GetStatus().String() != want {
+			t.Fatalf("the stream has %v and the error %v, want %s", got, err, want)
+		}
+		service.Shutdown()
+	}
+
+	_, c = f.grpcClient("orders")
+	_, err = c.Check(ctx, &healthpb.HealthCheckRequest{})
+	if s := status.Convert(err); s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "muster proxy: ask the registry for the service orders") {
+		t.Errorf("got %v, want Unavailable with the cause", err)
+	}
+}
+
+func TestGRPCCallsOfOneConnectionAvoidAFailingInstance(t *testing.T) {
+	for _, place := range []string{"headers", "trailers"} {
+		t.Run(place, func(t *testing.T) {
+			f := newFixture(t)
+			f.grpcInstance("good")
+			f.grpcInstance("bad", grpc.UnaryInterceptor(func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
+				if place == "trailers" {
+					_ = grpc.SendHeader(ctx, nil)
+				}
+				return nil, status.Error(codes.Unavailable, "no database")
+			}))
+			ctx, c := f.grpcClient("payments")
+			failed := 0
+			for range 300 {
+				if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
+					failed++
+				}
+			}
+			if failed == 0 || failed > 30 {
+				t.Errorf("%d of 300 calls failed, want a few at the beginning", failed)
+			}
+		})
+	}
+}
+
+func TestDrainWaitsForTheProxy(t *testing.T) {
+	f := newFixture(t)
+	var stopped atomic.Bool
+	began, finish := make(chan struct{}), make(chan struct{})
+	port := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		close(began)
+		<-finish
+		fmt.Fprint(w, "stopped before the answer: ", stopped.Load())
+	})
+	sdk := f.registry.Client()
+	registration, err := sdk.Register(t.Context(), registry.Instance{Service: "payments", ID: "old", Address: "127.0.0.1", Port: port})
+	must(t, err)
+	slow := dial(t, f.address).send("POST / HTTP/1.1\r\nHost: payments\r\n\r\n")
+	<-began
+
+	f.instance("new", answer("new"))
+	drained := make(chan error, 1)
+	go func() {
+		defer stopped.Store(true)
+		drained <- registration.Drain(t.Context())
+	}()
+	eventually(t, "the proxy knows of the deregistration", func() bool {
+		instances, _ := f.proxy.client.Discover(t.Context(), "payments")
+		return len(instances) == 1 && instances[0].ID == "new"
+	})
+	_, err = sdk.DiscoverWith(t.Context(), "payments", client.Linearizable()) // A drain that does not wait ends meanwhile.
+	must(t, err)
+	close(finish)
+	f.read(slow.response()).want("stopped before the answer: false")
+	must(t, <-drained)
+	f.get("http://payments/").want("new")
+}
+
+func TestCallAndItsTriesContinueTheTraceOfTheCaller(t *testing.T) {
+	spans := tracetest.NewSpanRecorder()
+	f := newFixture(t, func(c *Config) { c.Tracers = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)) })
+	handler := failOnce(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Traceparent")) })
+	f.instance("p1", handler)
+	f.instance("p2", handler)
+	r := f.request(http.MethodGet, "http://payments/charge?card=secret", nil)
+	r.Header.Set("Traceparent", traceparent)
+	got := f.do(r)
+	eventually(t, "three spans have ended", func() bool { return len(spans.Ended()) == 3 })
+
+	started := spans.Started()
+	call, retry := started[0], started[2].SpanContext()
+	if call.Name() != "GET payments" || call.SpanKind() != trace.SpanKindServer || call.Parent().SpanID().String() != traceparent[36:52] {
+		t.Errorf("the first span is %s (%s) below %s, want a server span below that of the caller", call.Name(), call.SpanKind(), call.Parent().SpanID())
+	}
+	for n, span := range started {
+		if n > 0 && !span.Parent().Equal(call.SpanContext()) || strings.Contains(fmt.Sprint(span.Attributes()), "secret") {
+			t.Errorf("span %d has the parent %s and %v, want a try of the call without the query", n, span.Parent().SpanID(), span.Attributes())
+		}
+	}
+	got.want(fmt.Sprintf("00-%s-%s-01", traceparent[3:35], retry.SpanID()))
+}
+
+// failOnce answers the first request with 503, after it has read the body.
+func failOnce(next http.HandlerFunc) http.HandlerFunc {
+	var failed atomic.Bool
+	return func(w http.ResponseWriter, r *http.Request) {
+		if failed.Swap(true) {
+			next(w, r)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+}
+
+func TestInstanceGetsTheVersionOfHTTPThatTheCallerUses(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Proto) })
+	http2 := &http.Transport{Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return dial(t, f.address).conn, nil
+	}}
+	http2.Protocols.SetUnencryptedHTTP2(true)
+	f.read(f.openWith(http2, f.request(http.MethodGet, "http://payments/", nil))).want("HTTP/2.0")
+	f.get("http://payments/").want("HTTP/1.1")
+}

@@ -1,0 +1,156 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/ratelog"
+	"github.com/musterhq/muster/lb"
+)
+
+const (
+	// connectTimeout limits the time to connect to an instance or to another host.
+	connectTimeout = 10 * time.Second
+
+	// headerTimeout limits how long a caller may take to send the headers of a request. Idle connections have no limit: if the
+	// proxy closed one, a request that is on its way would fail.
+	headerTimeout = time.Minute
+)
+
+// Config configures a [Proxy]. Client and HTTP are required. The proxy closes the listeners, but not the client.
+type Config struct {
+	Client *client.Client
+
+	// HTTP accepts HTTP/1 and cleartext HTTP/2. Only if it has a loopback address, the proxy also serves hosts that are not
+	// services, and its own metrics.
+	HTTP *net.TCPListener
+
+	// TCP maps listeners to the services that their connections go to.
+	TCP map[*net.TCPListener]string
+
+	// Metrics serves /metrics, unless it is nil.
+	Metrics *net.TCPListener
+
+	// Zone is the zone whose instances are preferred, if it is not empty.
+	Zone string
+
+	// TryTimeout limits how long each try waits for the response headers. 0 means no limit.
+	TryTimeout time.Duration
+
+	// Tracers records spans. If it is nil, the trace headers of a request pass unchanged.
+	Tracers trace.TracerProvider
+
+	// Logger receives failed calls and the changes of circuit breakers. If it is nil, nothing is logged.
+	Logger *slog.Logger
+}
+
+// Proxy is a running proxy.
+type Proxy struct {
+	client   *client.Client
+	address  *net.TCPAddr // of the HTTP listener
+	log      *slog.Logger
+	metrics  *metrics
+	services serviceNames
+
+	http1, http2 *forwarder
+	dialer       *mesh.Dialer
+
+	server      *http.Server
+	listeners   []net.Listener // those that the server does not close
+	tunnels     *tunnelListener
+	connections *connections
+
+	abort   context.CancelFunc // ends all calls and connections
+	running sync.WaitGroup
+}
+
+// Start starts a proxy. It does not contact the registry, which may be down. The caller must call [Proxy.Close], unless there is
+// an error.
+func Start(c Config) (*Proxy, error) {
+	ctx, abort := context.WithCancel(context.Background())
+	p := &Proxy{
+		client: c.Client, address: c.HTTP.Addr().(*net.TCPAddr), services: serviceNames{client: c.Client},
+		log:     ratelog.New(cmp.Or(c.Logger, slog.New(slog.DiscardHandler))),
+		tunnels: newTunnelListener(c.HTTP.Addr()), connections: newConnections(), abort: abort,
+	}
+	if err := p.openMesh(c); err != nil {
+		abort()
+		return nil, err
+	}
+	p.server = &http.Server{
+		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols), ReadHeaderTimeout: headerTimeout,
+		BaseContext: func(net.Listener) context.Context { return ctx },
+		ErrorLog:    slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
+	}
+	p.server.Protocols.SetHTTP1(true)
+	p.server.Protocols.SetUnencryptedHTTP2(true)
+
+	// Serve returns only when its listener is closed. It waits by itself if the process has no file descriptors left.
+	p.running.Go(func() { _ = p.server.Serve(p.connections.track(c.HTTP)) })
+	p.running.Go(func() { _ = p.server.Serve(p.tunnels) })
+	for listener, service := range c.TCP {
+		p.listeners = append(p.listeners, listener)
+		p.running.Go(func() { p.services.keepCached(ctx, service) })
+		p.running.Go(func() { p.serveTCP(ctx, p.connections.track(listener), service) })
+	}
+	if c.Metrics != nil {
+		p.running.Go(func() { p.metrics.serve(ctx, c.Metrics) })
+	}
+	return p, nil
+}
+
+// openMesh creates the metrics, the transports and the dialer.
+func (p *Proxy) openMesh(c Config) (err error) {
+	if p.metrics, err = newMetrics(p.connections.count, p.services.cacheAge); err != nil {
+		return err
+	}
+	var balancing []lb.Option
+	if c.Zone != "" {
+		balancing = append(balancing, lb.WithZone(c.Zone))
+	}
+	options := []mesh.Option{
+		mesh.WithBalancer(balancing...), mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.logChange),
+		mesh.WithMeterProvider(p.metrics.meters), mesh.WithTracerProvider(c.Tracers), mesh.WithPropagator(propagation.TraceContext{}),
+	}
+	// These three start no goroutines before their first call, so an error leaves nothing to close.
+	var errs [3]error
+	p.http1, errs[0] = newForwarder(p, false, c.Tracers, options)
+	p.http2, errs[1] = newForwarder(p, true, c.Tracers, options)
+	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.logChange)})...)
+	return cmp.Or(errs[:]...)
+}
+
+func (p *Proxy) logChange(e lb.Event) {
+	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
+}
+
+// Close refuses new connections, and waits until all requests are answered and all tunnels are closed. When ctx ends, it closes
+// those that are left, and returns an error with their number. It must be called only once.
+func (p *Proxy) Close(ctx context.Context) error {
+	for _, l := range p.listeners {
+		_ = l.Close()
+	}
+	_ = p.server.Shutdown(ctx) // The next line has the result. Shutdown does not wait for tunnels and WebSockets.
+	left := p.connections.wait(ctx)
+	p.abort()
+	p.connections.closeAll()
+	p.running.Wait()
+	err := errors.Join(p.http1.transport.Close(), p.http2.transport.Close(), p.dialer.Close())
+	if left > 0 {
+		return fmt.Errorf("the proxy has closed connections that were still in use: %d", left)
+	}
+	return err
+}

@@ -1,0 +1,130 @@
+package proxy
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxKeptBody is the length in bytes up to which a request body is kept in memory, so that the request can be retried.
+	maxKeptBody = 64 << 10
+
+	// bodyWait is how long the proxy waits for the end of a body of unknown length. Many clients send small bodies in that form,
+	// and gRPC always does. A stream begins that much later.
+	bodyWait = 10 * time.Millisecond
+)
+
+// prepareBody keeps the body of a request if it is small. Otherwise the body is streamed, and the mesh can try another instance
+// only as long as it has sent nothing.
+func prepareBody(r *http.Request) (err error) {
+	var head []byte
+	var rest io.Reader // nil if head is the whole body
+	switch {
+	case r.Body == nil:
+		return nil
+	case r.ContentLength > 0 && r.ContentLength <= maxKeptBody:
+		head = make([]byte, r.ContentLength)
+		_, err = io.ReadFull(r.Body, head)
+	case r.ContentLength < 0 && r.Header.Get("Expect") == "": // A read would answer Expect in place of the instance.
+		head, rest, err = readAvailable(r.Body)
+	default:
+		rest = r.Body
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %w", errRequestBody, err)
+	case rest != nil:
+		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest)}
+	default:
+		r.Header.Del("Expect")
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(head)), nil }
+		r.Body, _ = r.GetBody()
+	}
+	return nil
+}
+
+// readAvailable reads a body until it ends, exceeds maxKeptBody, or has taken bodyWait. rest is nil if the body has ended.
+func readAvailable(body io.Reader) (head []byte, rest io.Reader, err error) {
+	timeout := time.NewTimer(bodyWait)
+	defer timeout.Stop()
+	for len(head) <= maxKeptBody {
+		next := startRead(body, max(512, len(head)))
+		select {
+		case <-timeout.C:
+			return head, io.MultiReader(next, body), nil
+		case <-next.done:
+		}
+		head = append(head, next.data...)
+		if next.err == io.EOF {
+			return head, nil, nil
+		} else if next.err != nil {
+			return nil, nil, next.err
+		}
+	}
+	return head, body, nil
+}
+
+// pendingRead is one Read that runs in the background, because a Read of a body can't be interrupted. It ends at the latest with
+// the caller's connection or stream.
+type pendingRead struct {
+	done chan struct{} // closed when data and err are set
+	data []byte
+	err  error
+}
+
+func startRead(r io.Reader, size int) *pendingRead {
+	p := &pendingRead{done: make(chan struct{}), data: make([]byte, size)}
+	go func() {
+		defer close(p.done)
+		n, err := r.Read(p.data)
+		p.data, p.err = p.data[:n], err
+	}()
+	return p
+}
+
+// Read waits for the data, and returns them before the error or [io.EOF].
+func (p *pendingRead) Read(buffer []byte) (int, error) {
+	<-p.done
+	n := copy(buffer, p.data)
+	p.data = p.data[n:]
+	switch {
+	case n > 0:
+		return n, nil
+	case p.err != nil:
+		return 0, p.err
+	default:
+		return 0, io.EOF
+	}
+}
+
+// streamedBody is a request body that goes to the instance as it arrives.
+type streamedBody struct {
+	reader io.Reader
+	ended  atomic.Bool
+}
+
+func (b *streamedBody) Read(p []byte) (int, error) {
+	n, err := b.reader.Read(p)
+	if err == io.EOF {
+		b.ended.Store(true)
+	} else if err != nil {
+		err = fmt.Errorf("%w: %w", errRequestBody, err)
+	}
+	return n, err
+}
+
+// Close does nothing: net/http closes the body when the handler returns.
+func (b *streamedBody) Close() error { return nil }
+
+// closeIfUnread makes a response the last one of its HTTP/1 connection, if the body of the request has not ended. Otherwise
+// net/http would read and discard the rest before it sends the response, and the instance would not get it.
+func closeIfUnread(r *http.Request, response http.Header) {
+	streamed, ok := r.Body.(*streamedBody)
+	if r.ProtoMajor == 1 && r.Body != nil && r.GetBody == nil && (!ok || !streamed.ended.Load()) {
+		response.Set("Connection", "close")
+	}
+}

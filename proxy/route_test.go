@@ -1,0 +1,120 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestHostNamesTheService(t *testing.T) {
+	f := newFixture(t)
+	echo := func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host, " ", r.RequestURI) }
+	f.instance("p1", echo)
+	f.register("payments.eu", "p1", serve(t, echo))
+
+	f.getDirectly("payments", "/charge").want("payments /charge")
+	f.getDirectly("payments", "/metrics").want("payments /metrics")
+	f.get("http://payments/charge").want("payments /charge")
+	f.get("http://payments:8080/charge").want("payments:8080 /charge")
+	f.get("http://payments.eu.service.muster/").want("payments.eu.service.muster /")
+	f.getDirectly("", "/charge").wantError(http.StatusBadGateway, "http_request_denied", "Host: payments")
+}
+
+func TestOtherHostsAreCalledDirectlyOnLoopback(t *testing.T) {
+	f := newFixture(t)
+	f.registry.Stop()
+	other := fmt.Sprint("127.0.0.1:", serve(t, answer("other")))
+	f.get("http://" + other).want("other")
+	f.getDirectly(other, "/").want("other")
+
+	tunnel := dial(t, f.address).send("CONNECT " + other + " HTTP/1.1\r\nHost: " + other + "\r\n\r\n")
+	expect(t, tunnel.reader, "HTTP/1.1 200 OK\r\n\r\n")
+	f.read(tunnel.send("GET / HTTP/1.1\r\nHost: other\r\n\r\n").response()).want("other")
+}
+
+func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
+	f := newFixture(t, func(c *Config) { c.HTTP = listen(t, ":0") })
+	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-For")) })
+	port := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("the proxy has called another host") })
+
+	for _, host := range []string{"127.0.0.1", "localhost", "LOCALHOST", "localhost.", "[::1]", "[::ffff:127.0.0.1]", "127.1", ""} {
+		other := fmt.Sprint(host, ":", port)
+		for _, request := range []string{
+			"GET http://" + other + "/ HTTP/1.1\r\nHost: payments",
+			"GET http://payments@" + other + "/ HTTP/1.1\r\nHost: payments",
+			"GET / HTTP/1.1\r\nHost: " + other,
+			"CONNECT " + other + " HTTP/1.1\r\nHost: payments",
+			"CONNECT payments:80 HTTP/1.1\r\nHost: payments\r\n\r\nGET / HTTP/1.1\r\nHost: " + other,
+		} {
+			conn := dial(t, f.address).send(request + "\r\n\r\n")
+			if strings.HasPrefix(request, "CONNECT payments") {
+				expect(t, conn.reader, "HTTP/1.1 200 OK\r\n\r\n")
+			}
+			f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_denied", "only if it listens on loopback")
+		}
+	}
+	// This is 127.0.0.1 for some resolvers, but it has no dot.
+	f.get(fmt.Sprint("http://2130706433:", port)).wantError(http.StatusServiceUnavailable, "destination_not_found", "2130706433")
+	f.getDirectly("", "/metrics").wantError(http.StatusBadGateway, "http_request_denied", "names no service")
+
+	r := f.request(http.MethodGet, "http://payments/", nil)
+	r.Header.Set("X-Forwarded-For", "192.0.2.1")
+	f.do(r).want("192.0.2.1, 127.0.0.1")
+}
+
+func TestLoopEnds(t *testing.T) {
+	f := newFixture(t)
+	f.register("payments", "p1", f.proxy.address.Port)
+	f.do(f.request(http.MethodPost, "http://payments/", nil)).wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
+}
+
+func TestUnknownNamesLeaveNothingBehind(t *testing.T) {
+	f := newFixture(t)
+	for n := range 20 {
+		name := fmt.Sprint("made-up-", n)
+		f.get("http://"+name).wantError(http.StatusServiceUnavailable, "destination_not_found", name)
+		if _, cached := f.proxy.client.Age(name); cached {
+			t.Fatalf("the client has cached %s", name)
+		}
+	}
+	if metrics := f.getDirectly("", "/metrics").body; strings.Contains(metrics, "made-up") {
+		t.Errorf("the metrics have labels with unknown names:\n%s", metrics)
+	}
+	f.register("made-up-0", "m1", serve(t, answer("found")))
+	f.get("http://made-up-0").want("found")
+}
+
+func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.instance("p1", answer("paid"))
+	f.register("orders", "o1", serve(t, answer("ordered")))
+	f.get("http://payments/").want("paid")
+
+	f.registry.Stop()
+	f.get("http://payments/").want("paid")
+	f.get("http://orders/").wantError(http.StatusServiceUnavailable, "destination_unavailable", "ask the registry")
+	f.get("http://payments/").want("paid")
+}
+
+func TestProxyStartsFromTheCacheFileWhileTheRegistryIsDown(t *testing.T) {
+	server := clienttest.NewServer()
+	defer server.Close()
+	server.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, answer("paid"))})
+	config := client.Config{Addrs: []string{server.URL}, CacheFile: filepath.Join(t.TempDir(), "cache")}
+	for range 2 {
+		sdk, err := client.New(config)
+		must(t, err)
+		f := newFixture(t, func(c *Config) { c.Client = sdk })
+		f.get("http://payments/").want("paid")
+		_ = f.close(expired(t))
+		must(t, sdk.Close())
+		server.Stop()
+	}
+}

@@ -1,0 +1,180 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/traffic"
+)
+
+// acceptPause is the pause after a listener has failed to accept, for example for lack of file descriptors.
+const acceptPause = 100 * time.Millisecond
+
+// duplexConn is a connection whose sending side can be closed alone.
+type duplexConn interface {
+	net.Conn
+	CloseWrite() error
+}
+
+// serveTCP connects each connection of a listener to an instance of a service, until the listener is closed.
+func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
+	for {
+		caller, err := l.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil {
+			p.log.WarnContext(ctx, "can't accept a connection", "service", service, "error", err)
+			pause.For(ctx, acceptPause)
+			continue
+		}
+		p.running.Go(func() {
+			defer func() { _ = caller.Close() }()
+			ctx := mesh.WithFilter(ctx, notAt(caller.LocalAddr().(*net.TCPAddr)))
+			if instance, err := p.dial(ctx, service, service+".service.muster"); err == nil {
+				join(ctx, caller.(duplexConn), instance)
+			}
+		})
+	}
+}
+
+// notAt returns a filter that leaves out instances at an address of the proxy. The proxy often has the usual port of a service,
+// and would connect to itself without end if an instance were registered with that port and a loopback address.
+func notAt(own *net.TCPAddr) string {
+	return fmt.Sprintf(`port != %d or (address != %q and address != "localhost")`, own.Port, own.IP)
+}
+
+// dial opens and counts the connection of a tunnel. service is empty if the address is that of another host.
+func (p *Proxy) dial(ctx context.Context, service, address string) (duplexConn, error) {
+	dialing, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := p.dialer.DialContext(dialing, "tcp", address)
+	p.metrics.tunnels.WithLabelValues(service).Inc()
+	if service != "" && ctx.Err() == nil {
+		p.client.RecordCall(service, traffic.NotMeasured, err != nil)
+	}
+	if err != nil {
+		if service == "" {
+			err = &hostError{address, err}
+		}
+		p.recordError(ctx, service, address, err)
+		return nil, err
+	}
+	return conn.(duplexConn), nil
+}
+
+// join copies in both directions until both have ended, one has failed, or ctx ends. It closes the connections.
+func join(ctx context.Context, a, b duplexConn) {
+	closeBoth := func() { _, _ = a.Close(), b.Close() }
+	defer closeBoth()
+	defer context.AfterFunc(ctx, closeBoth)()
+	forward := func(to, from duplexConn) {
+		if _, err := io.Copy(to, from); err != nil || to.CloseWrite() != nil {
+			closeBoth()
+		}
+	}
+	var back sync.WaitGroup
+	back.Go(func() { forward(a, b) })
+	forward(b, a)
+	back.Wait()
+}
+
+// connect answers a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
+// WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
+// Other tunnels lead to one instance or host.
+func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
+	ctx, target := r.Context(), url.URL{Host: r.Host}
+	service, err := p.destination(ctx, target.Hostname(), r.Header)
+	if err == nil && r.ProtoMajor != 1 {
+		err = fmt.Errorf("%w: use HTTP/1.1 for CONNECT", errUnsupported)
+	}
+	if err != nil {
+		p.recordError(ctx, service, r.Host, err)
+		writeError(w, r, err)
+		return
+	}
+	if service != "" && target.Port() == "80" {
+		if caller, err := acceptTunnel(w); err == nil {
+			p.tunnels.add(caller)
+		}
+		return
+	}
+	peer, err := p.dial(ctx, service, r.Host)
+	if err != nil {
+		writeError(w, r, err)
+		return
+	}
+	defer func() { _ = peer.Close() }()
+	if caller, err := acceptTunnel(w); err == nil {
+		join(ctx, caller, peer)
+	}
+}
+
+// acceptTunnel confirms a CONNECT request, and takes its connection over.
+func acceptTunnel(w http.ResponseWriter) (duplexConn, error) {
+	conn, buffer, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n"); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	early, _ := buffer.Peek(buffer.Reader.Buffered())
+	return tunnelConn{conn.(duplexConn), io.MultiReader(bytes.NewReader(early), conn)}, nil
+}
+
+// tunnelConn is the caller's side of a tunnel. It begins with what the caller has sent before the confirmation.
+type tunnelConn struct {
+	duplexConn
+	reader io.Reader
+}
+
+func (c tunnelConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+// tunnelListener passes the tunnels that carry HTTP back to the server.
+type tunnelListener struct {
+	address net.Addr
+	conns   chan net.Conn
+	closed  chan struct{}
+	close   func()
+}
+
+func newTunnelListener(address net.Addr) *tunnelListener {
+	l := &tunnelListener{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+	l.close = sync.OnceFunc(func() { close(l.closed) })
+	return l
+}
+
+func (l *tunnelListener) add(conn net.Conn) {
+	select {
+	case l.conns <- conn:
+	case <-l.closed:
+		_ = conn.Close()
+	}
+}
+
+func (l *tunnelListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *tunnelListener) Close() error {
+	l.close()
+	return nil
+}
+
+func (l *tunnelListener) Addr() net.Addr { return l.address }
