@@ -16,13 +16,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// serveInstanceOfPayments returns a registry with one instance of payments, which answers "paid".
-func serveInstanceOfPayments(t *testing.T) (addr string) {
+// serveInstances returns a registry with one instance, which answers "paid", as payments and as postgres.
+func serveInstances(t *testing.T) (addr string) {
 	s := clienttest.NewServer()
 	t.Cleanup(s.Close)
 	instance := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) { fmt.Fprint(w, "paid") })
 	port, _ := strconv.Atoi(instance[strings.LastIndex(instance, ":")+1:])
-	s.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: port})
+	for _, service := range []string{"payments", "postgres"} {
+		s.Register(registry.Instance{Service: service, ID: "p1", Address: "127.0.0.1", Port: port})
+	}
 	return s.URL
 }
 
@@ -49,34 +51,35 @@ func wantPaid(t *testing.T, proxy, target string) {
 	}
 }
 
-// waitForCalls waits until the registry has a report about calls to payments.
-func waitForCalls(t *testing.T, addr, caller string, want uint64) {
+// waitForCalls waits until the registry has a report about calls of shop to a service.
+func waitForCalls(t *testing.T, addr, service string) {
 	t.Helper()
 	eventually(t, func() error {
 		body, err := getThrough(t, "", addr+api.PathCalls)
-		if !strings.Contains(body, fmt.Sprintf(`"from":%q,"to":"payments","count":%d,`, caller, want)) {
-			return fmt.Errorf("the calls are %s with the error %v, want %d of %s", body, err, want, caller)
+		if err == nil && !strings.Contains(body, fmt.Sprintf(`"from":"shop","to":%q`, service)) {
+			return fmt.Errorf("the calls are %s, want some of shop to %s", body, service)
 		}
-		return nil
+		return err
 	})
 }
 
 func TestProxy(t *testing.T) {
 	t.Parallel()
-	addr, tcp := serveInstanceOfPayments(t), unusedAddress(t)
-	c := start(t, addr, "proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=payments")
+	addr, tcp := serveInstances(t), unusedAddress(t)
+	c := start(t, addr, "proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=postgres")
 	c.stderr.waitFor(t, "the proxy is ready")
 	proxy := "http://" + regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(c.stderr.String())[1]
 
 	wantPaid(t, proxy, "http://payments/charge")
 	wantPaid(t, "", tcp)
-	waitForCalls(t, addr, "shop", 2)
+	waitForCalls(t, addr, "payments")
+	waitForCalls(t, addr, "postgres")
 	c.stop(exitOK)
 }
 
 func TestRunWithProxy(t *testing.T) {
 	t.Parallel()
-	addr := serveInstanceOfPayments(t)
+	addr := serveInstances(t)
 	wait, exit := exitOnRequest(t)
 	c := start(t, addr, "run shop --port 1 --proxy -- sh -c", `echo "$http_proxy $HTTP_PROXY"; `+wait)
 	c.stdout.waitFor(t, "\n")
@@ -85,7 +88,7 @@ func TestRunWithProxy(t *testing.T) {
 		t.Fatalf("the program has the proxies %q, want the same one twice", variables)
 	}
 	wantPaid(t, variables[0], "http://payments/charge")
-	waitForCalls(t, addr, "shop", 1) // The program is not registered, because its port is closed.
+	waitForCalls(t, addr, "payments") // The program is not registered, because its port is closed.
 	exit()
 	c.wantStatus(exitOK)
 }
