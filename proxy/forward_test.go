@@ -69,6 +69,20 @@ func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
 	})
 }
 
+func TestStrategyAndZone(t *testing.T) {
+	f := newFixture(t, func(c *Config) { c.Strategy, c.Zone = "round-robin", "near" })
+	for id, zone := range map[string]string{"a": "near", "b": "near", "c": "far"} {
+		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: serve(t, answer(id))})
+	}
+	var order string
+	for range 12 {
+		order += f.get("http://payments/").body
+	}
+	if !strings.Contains(order, strings.Repeat("ab", 5)) {
+		t.Errorf("the calls went to %s, want a and b in turn", order)
+	}
+}
+
 func TestResponsesAreStreamed(t *testing.T) {
 	for name, header := range map[string]http.Header{
 		"events":         {"Content-Type": {"text/event-stream"}},
@@ -188,7 +202,7 @@ func TestGRPC(t *testing.T) {
 
 	_, c = f.grpcClient("orders")
 	_, err = c.Check(ctx, &healthpb.HealthCheckRequest{})
-	if s := status.Convert(err); s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "muster proxy: ask the registry for the service orders") {
+	if s := status.Convert(err); s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "muster proxy: service not found: no instance of orders") {
 		t.Errorf("got %v, want Unavailable with the cause", err)
 	}
 }

@@ -44,6 +44,9 @@ type Config struct {
 	// Metrics serves /metrics, unless it is nil.
 	Metrics *net.TCPListener
 
+	// Strategy is one of [lb.Strategies], for HTTP requests. If it is empty, the default of the mesh applies.
+	Strategy string
+
 	// Zone is the zone whose instances are preferred, if it is not empty.
 	Zone string
 
@@ -122,7 +125,8 @@ func (p *Proxy) openMesh(c Config) (err error) {
 		balancing = append(balancing, lb.WithZone(c.Zone))
 	}
 	options := []mesh.Option{
-		mesh.WithBalancer(balancing...), mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.logChange),
+		mesh.WithStrategy(cmp.Or(c.Strategy, lb.Strategies()[0])), mesh.WithBalancer(balancing...),
+		mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.logChange),
 		mesh.WithMeterProvider(p.metrics.meters), mesh.WithTracerProvider(c.Tracers), mesh.WithPropagator(propagation.TraceContext{}),
 	}
 	// These three start no goroutines before their first call, so an error leaves nothing to close.

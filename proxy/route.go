@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -98,7 +99,10 @@ func (s *serviceNames) admit(ctx context.Context, service string) error {
 	if _, cached := s.client.Age(service); !cached { // It may be in the cache file.
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
-		if _, err := s.client.DiscoverWith(ctx, service, client.Any()); err != nil {
+		switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
+		case errors.Is(err, registry.ErrServiceNotFound):
+			return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names", registry.ErrServiceNotFound, service)
+		case err != nil:
 			return fmt.Errorf("ask the registry for the service %s: %w", service, err)
 		}
 	}

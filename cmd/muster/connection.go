@@ -73,7 +73,9 @@ func (c *connectionFlags) client() (*api.Client, error) {
 }
 
 // sdkClient returns a client that can keep an instance registered.
-func (c *connectionFlags) sdkClient() (*client.Client, error) { return c.sdkClientWith(client.Config{}) }
+func (c *connectionFlags) sdkClient() (*client.Client, error) {
+	return c.sdkClientWith(client.Config{})
+}
 
 // sdkClientWith returns a client with the nodes and credentials of the flags, and the other settings of config.
 func (c *connectionFlags) sdkClientWith(config client.Config) (*client.Client, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/tracing"
+	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
 )
@@ -24,6 +25,7 @@ type proxyFlags struct {
 
 	listen, metricsAddr string
 	tcp                 []string
+	strategy            choice
 	zone, cacheFile     string
 	tryTimeout          time.Duration
 }
@@ -31,8 +33,10 @@ type proxyFlags struct {
 func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	f.prefix = prefix
 	flags.StringVar(&f.listen, prefix+"listen", listen, "listen address of the proxy; unless it is on loopback, only services can be called")
-	flags.StringSliceVar(&f.tcp, prefix+"tcp", nil, "`[HOST:]PORT=SERVICE`: connect each connection to an instance; can be repeated")
+	flags.StringSliceVar(&f.tcp, prefix+"tcp", nil, "connect each connection to an instance, as in `PORT=SERVICE`; can be repeated")
 	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "", "further listen address that serves only /metrics of the proxy")
+	f.strategy = choice{value: lb.Strategies()[0], allowed: lb.Strategies()}
+	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+joinOr(lb.Strategies()))
 	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0, "longest wait for the response headers of an instance; 0 means no limit")
 	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances, so that the proxy can start while the registry is down")
@@ -102,7 +106,7 @@ func (f *proxyFlags) start(
 	if err != nil {
 		return nil, nil, &usageError{err}
 	}
-	config := proxy.Config{Client: sdk, Zone: f.zone, TryTimeout: f.tryTimeout, Tracers: tracers, Logger: log}
+	config := proxy.Config{Client: sdk, Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout, Tracers: tracers, Logger: log}
 	var running *proxy.Proxy
 	if err = f.openPorts(ctx, &config); err == nil {
 		running, err = proxy.Start(config)
