@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -59,9 +60,10 @@ func readAvailable(body io.Reader) (head []byte, rest io.Reader, err error) {
 		case <-next.done:
 		}
 		head = append(head, next.data...)
-		if next.err == io.EOF {
+		switch {
+		case errors.Is(next.err, io.EOF):
 			return head, nil, nil
-		} else if next.err != nil {
+		case next.err != nil:
 			return nil, nil, next.err
 		}
 	}
@@ -109,7 +111,7 @@ type streamedBody struct {
 
 func (b *streamedBody) Read(p []byte) (int, error) {
 	n, err := b.reader.Read(p)
-	if err == io.EOF {
+	if errors.Is(err, io.EOF) {
 		b.ended.Store(true)
 	} else if err != nil {
 		err = fmt.Errorf("%w: %w", errRequestBody, err)

@@ -113,7 +113,7 @@ func (s *serviceNames) admit(ctx context.Context, service string) error {
 // keepCached watches a service until ctx ends, so that even its first connection does not need the registry.
 func (s *serviceNames) keepCached(ctx context.Context, service string) {
 	s.admitted.Store(service, nil)
-	for range s.client.Watch(ctx, service) { //nolint:revive // The watch fills the cache.
+	for range s.client.Watch(ctx, service) { //nolint:errcheck // The watch only fills the cache, and continues after errors.
 	}
 }
 
