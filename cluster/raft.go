@@ -4,18 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"sync"
 	"time"
 
-	armon "github.com/armon/go-metrics"
-	armonsink "github.com/armon/go-metrics/prometheus"
-	metrics "github.com/hashicorp/go-metrics"
-	sink "github.com/hashicorp/go-metrics/prometheus"
 	"github.com/hashicorp/raft"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/store/raftlog"
@@ -222,30 +216,4 @@ func (r *raftNode) electOnlyVoter() error {
 	}
 	config.HeartbeatTimeout = timeout
 	return r.ReloadConfig(config)
-}
-
-// metricExpiration is how long a metric of Raft is exported after its last update.
-const metricExpiration = time.Minute
-
-// ExportRaftMetrics exports the metrics of Raft, its log store and memberlist, whose names begin with muster_raft and
-// muster_memberlist. The libraries have one destination per process, so several nodes in one process share the metrics.
-func ExportRaftMetrics(to prometheus.Registerer) error {
-	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor armon/go-metrics.
-	raftSink, raftErr := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Name: "raft", Registerer: to, Expiration: metricExpiration})
-	logSink, logErr := armonsink.NewPrometheusSinkFrom(armonsink.PrometheusOpts{Name: "log", Registerer: to, Expiration: metricExpiration})
-	if err := errors.Join(raftErr, logErr); err != nil {
-		return fmt.Errorf("export the metrics of Raft: %w", err)
-	}
-	// Raft times many steps of each entry, and a summary is expensive. The times of a commit, of a write to the disk and of
-	// the replication to each follower remain.
-	_, raftErr = metrics.NewGlobal(&metrics.Config{
-		ServiceName: "muster", TimerGranularity: time.Millisecond, FilterDefault: true, BlockedPrefixes: []string{
-			"muster.raft.net", "muster.raft.rpc.appendEntries", "muster.raft.rpc.processHeartbeat", "muster.raft.leader.dispatch",
-			"muster.raft.commitNumLogs", "muster.raft.fsm.enqueue", "muster.raft.fsm.apply",
-		},
-	}, raftSink)
-	_, logErr = armon.NewGlobal(&armon.Config{
-		ServiceName: "muster", TimerGranularity: time.Millisecond, AllowedPrefixes: []string{"muster.raft.boltdb.storeLogs"},
-	}, logSink)
-	return errors.Join(raftErr, logErr)
 }

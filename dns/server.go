@@ -87,6 +87,9 @@ func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
 		Name: "muster_dns_questions_total",
 		Help: "DNS questions by response code.",
 	}, []string{"code"})
+	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
+		questions.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first question only if it has seen the 0.
+	}
 	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), questions: questions}
 }
 

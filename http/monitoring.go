@@ -5,6 +5,7 @@ import (
 	"fmt"
 	nethttp "net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -50,7 +51,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		}, []string{"route", "method", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "muster_http_request_duration_seconds",
-			Help:    "Duration of requests including waits, by route and method.",
+			Help:    "Duration of requests by route and method, without watches and long polls.",
 			Buckets: []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60},
 		}, []string{"route", "method"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -66,6 +67,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Help: "Events sent to watches, by type.",
 		}, []string{"event"}),
 	}
+	m.events.WithLabelValues(string(api.EventReset)) // Prometheus sees the first of these rare events only if it has seen the 0.
 	for _, c := range []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events} {
 		if err := registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("http: register metrics: %w", err)
@@ -77,7 +79,16 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duration) {
 	method := methodLabel(r.Method)
 	m.requests.WithLabelValues(w.route, method, strconv.Itoa(w.status)).Inc()
-	m.duration.WithLabelValues(w.route, method).Observe(duration.Seconds())
+	if !waitsForChanges(w, r) {
+		m.duration.WithLabelValues(w.route, method).Observe(duration.Seconds())
+	}
+}
+
+// waitsForChanges reports whether a request is a watch, a long poll or a blocking query of Consul's API. These take minutes on a fast
+// node, and would hide the latency of other requests.
+func waitsForChanges(w *response, r *nethttp.Request) bool {
+	const index = api.ParamIndex + "="
+	return w.route == "watch" || strings.HasPrefix(r.URL.RawQuery, index) || strings.Contains(r.URL.RawQuery, "&"+index)
 }
 
 // methodLabel replaces unknown methods, because each would create a new time series.

@@ -42,6 +42,17 @@ func TestStateMetrics(t *testing.T) {
 	f.wantMetrics(map[string]string{"muster_ready": "0"})
 }
 
+func TestLongPollsAreCountedButHaveNoDuration(t *testing.T) {
+	f := newPaymentsFixture(t)
+	for _, query := range []string{"", "?min_index=1", "?index=1", "?wait=1ms&index=1"} {
+		f.get("/v1/services/payments" + query).wantStatus(200)
+	}
+	f.wantMetrics(map[string]string{
+		`muster_http_requests_total{code="200",method="GET",route="discover"}`:      "4",
+		`muster_http_request_duration_seconds_count{method="GET",route="discover"}`: "2",
+	})
+}
+
 func TestClientsCannotCreateTimeSeries(t *testing.T) {
 	f := newFixture(t)
 	for n := range 50 {

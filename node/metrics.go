@@ -1,6 +1,8 @@
 package node
 
 import (
+	"math"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/metric"
@@ -22,8 +24,11 @@ func (n *Node) Metrics() []prometheus.Collector {
 			n.sumOverServices(func(*catalog.Service) int { return 1 })),
 		metric.Gauge("muster_applied_index", "Index of the last log entry that this node has applied.", nil,
 			func() float64 { return float64(n.Applied()) }),
-		metric.Gauge("muster_read_age_seconds", "How old the state of this node may be.", nil, func() float64 {
-			age, _ := n.freshness()
+		metric.Gauge("muster_read_age_seconds", "How old the state of this node may be; +Inf until it has caught up.", nil, func() float64 {
+			age, known := n.log.Age()
+			if !known {
+				return math.Inf(1)
+			}
 			return age.Seconds()
 		}),
 		metric.Gauge("muster_ready", "1 if this node knows a leader and has caught up with it.", nil,

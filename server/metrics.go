@@ -8,7 +8,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/metric"
@@ -53,6 +52,12 @@ func (s *Server) registerMetrics() error {
 
 		writesCollector{s},
 
+		metric.Gauge("muster_checks_assigned", "Checks that are assigned to this node.", nil,
+			func() float64 { return float64(s.checker.Stats().Assigned) }),
+		metric.Gauge("muster_checks_running", "Checks that this node runs now.", nil,
+			func() float64 { return float64(s.checker.Stats().Running) }),
+		metric.Gauge("muster_checks_waiting", "Checks that wait on this node until fewer others run.", nil,
+			func() float64 { return float64(s.checker.Stats().Waiting) }),
 		metric.Counter("muster_check_results_total", "Results for which this node reported a new status to the leader.", nil,
 			s.checker.Reports),
 		metric.Counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
@@ -77,15 +82,6 @@ func (s *Server) registerMetrics() error {
 			metrics = append(metrics, metric.Counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
 				func() uint64 { return s.machine.TransitionCount(to, rule) }))
 		}
-	}
-	for state, count := range map[string]func(check.Stats) int{
-		"assigned": func(c check.Stats) int { return c.Assigned },
-		"running":  func(c check.Stats) int { return c.Running },
-		"waiting":  func(c check.Stats) int { return c.Waiting },
-	} {
-		help := "Checks that are assigned to this node, running, or waiting until fewer others run."
-		metrics = append(metrics, metric.Gauge("muster_checks", help, prometheus.Labels{"state": state},
-			func() float64 { return float64(count(s.checker.Stats())) }))
 	}
 	for limit, count := range s.member.Refusals() {
 		metrics = append(metrics, metric.Refusals(limit, count))

@@ -129,6 +129,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 				cluster.ExportRaftMetrics(c.Metrics),
 				memory.register(c.Metrics),
 				c.Metrics.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})),
+				c.Metrics.Register(collectors.NewGoCollector()),
 			); err != nil {
 				return err
 			}

@@ -47,7 +47,7 @@ func TestRunCommand(t *testing.T) {
 	}
 
 	// hashicorp/raft has a global metrics sink, which the program must connect.
-	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics), "muster_raft_apply") {
+	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics), "muster_raft_commit_duration_seconds") {
 		t.Errorf("there are no metrics of Raft:\n%s", metrics)
 	}
 }
