@@ -1,0 +1,82 @@
+# Alert rules for Muster. They expect that the nodes of one cluster are scraped with job="muster". See ../README.md.
+groups:
+  - name: muster
+    rules:
+      - alert: MusterWritesFail
+        # With the label reason, the 30 s would start again whenever the reason changes.
+        expr: min without (reason) (muster_writes_available{job="muster"}) == 0 or absent(muster_leader{job="muster"} == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: Writes fail. Run 'muster cluster' on any node.}
+      - alert: MusterNoFailureTolerance
+        expr: max(muster_failure_tolerance{job="muster"}) < 1 and max(muster_voters{job="muster"}) > 2
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: Writes will fail if another node fails. Run 'muster cluster' on any node.}
+      - alert: MusterNodeNotReady
+        expr: up{job="muster"} == 0 or muster_ready{job="muster"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} is down or has no leader."}
+      - alert: MusterManyElections
+        # A node that catches up counts old elections, so increase() of each node would be wrong.
+        expr: max(muster_elections_total{job="muster"}) - min_over_time(max(muster_elections_total{job="muster"})[1h:1m]) > 3
+        labels: {severity: warning}
+        annotations: {summary: The leader changes often. Run 'muster cluster events --since 1h'.}
+      - alert: MusterNodeRestarts
+        expr: changes(muster_start_time_seconds{job="muster"}[1h]) > 2
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} restarts again and again."}
+      - alert: MusterStaleReads
+        expr: muster_read_age_seconds{job="muster"} > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} answers reads from an old state."}
+      - alert: MusterSlowCommits
+        expr: histogram_quantile(0.99, sum by (le) (rate(muster_raft_commit_duration_seconds_bucket{job="muster"}[5m]))) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: Writes are slow. Check the disks of the nodes and the network between them.}
+      - alert: MusterDiskLow
+        expr: muster_disk_low{job="muster"} == 1
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} refuses writes, because its disk is nearly full."}
+      - alert: MusterMemoryLow
+        expr: muster_memory_low{job="muster"} == 1
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} is close to its memory limit."}
+      - alert: MusterRegistryNearlyFull
+        expr: muster_registry_bytes{job="muster"} / muster_registry_capacity_bytes{job="muster"} > 0.8
+        labels: {severity: warning}
+        annotations: {summary: New instances will soon be refused. Give all nodes more memory.}
+      - alert: MusterRefusals
+        expr: rate(muster_refusals_total{job="muster"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has reached the limit {{ $labels.limit }}."}
+      - alert: MusterCertificateExpires
+        expr: muster_certificate_expiry_time_seconds{job="muster"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon."}
+      - alert: MusterStateDiffers
+        expr: muster_state_disagreeing_voters{job="muster"} > 0 or muster_state_corrupted{job="muster"} == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has another state than other nodes."}
+
+  # Proxies may have any job.
+  - name: muster-proxy
+    rules:
+      - alert: MusterProxyCallsFail
+        # The empty service stands for other hosts and for names that the registry does not know.
+        expr: >
+          sum by (service) (rate(muster_proxy_errors_total{service!=""}[5m]))
+          / sum by (service) (rate(muster_proxy_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "Proxies get no answer from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
+      - alert: MusterProxyCacheOld
+        expr: muster_proxy_cache_age_seconds > 120
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}
