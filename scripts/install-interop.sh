@@ -4,6 +4,7 @@
 #   install-interop.sh FOLDER PROGRAM...
 #
 # micromamba installs Traefik, Prometheus and Nomad from conda-forge below FOLDER, and FOLDER/bin must be on PATH. apt installs the rest.
+# promtool is unpacked from Debian's package into FOLDER/bin: conda-forge does not have it, and the package would start a Prometheus.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 folder=$1
@@ -19,9 +20,12 @@ present() {
 }
 
 packages=()
+unpack_promtool=false
 for program in ip "${@:2}"; do
 	if present "$program"; then
 		continue
+	elif [[ $program == promtool ]]; then
+		unpack_promtool=true
 	elif [[ -z ${conda[$program]:-} ]]; then
 		packages+=("${debian[$program]:-$program}")
 	elif command -v micromamba >/dev/null; then
@@ -34,11 +38,19 @@ for program in ip "${@:2}"; do
 	fi
 done
 
-if ((${#packages[@]})); then
+if ((${#packages[@]})) || $unpack_promtool; then
 	apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120)
 	((EUID == 0)) || apt=(sudo "${apt[@]}")
 	"${apt[@]}" update || echo "not all package lists were updated"
 	"${apt[@]}" install -y --no-install-recommends "${packages[@]}" >/dev/null
+fi
+
+if $unpack_promtool; then
+	package=promtool # Older releases of Debian have it in the package prometheus.
+	apt-cache show "$package" 2>/dev/null | grep '^Filename:' >/dev/null || package=prometheus
+	mkdir -p "$folder/promtool" "$folder/bin"
+	(cd "$folder/promtool" && apt-get -qq download "$package" && dpkg -x ./*.deb . && rm ./*.deb)
+	ln -sf ../promtool/usr/bin/promtool "$folder/bin/"
 fi
 
 # The tests build muster and the tests of Consul's client without a network.

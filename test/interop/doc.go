@@ -1,5 +1,5 @@
-// Package interop tests Muster with programs that others wrote: Consul's Go client, Traefik, HAProxy, nginx, Prometheus, unbound,
-// dig and Nomad. `make interop` installs them and runs the tests.
+// Package interop tests Muster with programs that others wrote: Consul's Go client, Traefik, HAProxy, nginx, Prometheus, promtool,
+// unbound, dig and Nomad. `make interop` installs them and runs the tests.
 //
 // The package is a module of its own, because Consul's client needs newer versions of Go and of some libraries than Muster uses.
 package interop

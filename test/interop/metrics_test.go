@@ -1,0 +1,317 @@
+package interop
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
+)
+
+const (
+	alertsFile    = "../../deploy/prometheus/alerts.yml"
+	dashboardFile = "../../deploy/grafana/muster.json"
+
+	dnsAddr        = "127.0.0.1:8600"
+	proxyAddr      = "127.0.0.1:7380"
+	prometheusAddr = "127.0.0.1:9090"
+)
+
+func TestPromtoolAcceptsTheAlerts(t *testing.T) {
+	promtool(t, nil, "check", "rules", alertsFile)
+	promtool(t, nil, "test", "rules", "../../deploy/prometheus/alerts_test.yml")
+}
+
+func TestPromtoolAcceptsTheMetrics(t *testing.T) {
+	for name, flags := range map[string][]string{"open": nil, "closed": {testcluster.Closed}} {
+		t.Run(name, func(t *testing.T) {
+			cluster := startWithTraffic(t, flags...)
+			for _, base := range append(cluster.URLs(), "http://"+proxyAddr) {
+				response, err := testcluster.Get(t.Context(), base+"/metrics")
+				if err != nil || !bytes.Contains(response.Body, []byte("_requests_total{")) {
+					t.Fatalf("%s: got %s, %v, want metrics of requests", base, response.Body, err)
+				}
+				if remarks := promtool(t, response.Body, "check", "metrics"); remarks != "" {
+					t.Errorf("%s: got %s, want no remarks", base, remarks)
+				}
+			}
+		})
+	}
+}
+
+func promtool(t *testing.T, input []byte, args ...string) string {
+	t.Helper()
+	c := command(t, "promtool", args...)
+	c.Stdin = bytes.NewReader(input)
+	output, err := c.CombinedOutput()
+	if err != nil {
+		t.Fatalf("promtool %s: %v\n%s", strings.Join(args, " "), err, output)
+	}
+	return string(output)
+}
+
+// A misspelled metric or label is no error in Prometheus. So each query must also have a result, with the labels of its legend.
+func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
+	startPrometheus(t, startWithTraffic(t, testcluster.Closed))
+	dashboard := readDashboard(t)
+	// The queries have the variables as they are after the import: the only cluster, and "All" for the others.
+	values := []string{"$__rate_interval", "5s", "$job", "muster"}
+	for _, v := range dashboard.Templating.List {
+		if v.AllValue != "" {
+			values = append(values, "$"+v.Name, v.AllValue)
+		}
+	}
+	variables := strings.NewReplacer(values...)
+	for _, v := range dashboard.Templating.List {
+		if v.Type == "query" {
+			parts := regexp.MustCompile(`^label_values\((.+), (\w+)\)$`).FindStringSubmatch(v.Query)
+			if parts == nil {
+				t.Fatalf("the variable %s has the query %s, want label_values(series, label)", v.Name, v.Query)
+			}
+			awaitResult(t, variables.Replace(parts[1]), parts[2])
+		}
+	}
+	for _, p := range dashboard.Panels {
+		for _, target := range p.Targets {
+			labels := submatches(`{{(\w+)}}`, target.LegendFormat)
+			labels = slices.DeleteFunc(labels, func(l string) bool { return l == "reason" }) // It is empty while writes succeed.
+			awaitResult(t, variables.Replace(target.Expr), labels...)
+		}
+	}
+
+	// The result of an alert is empty while all is well, but the series that it selects must exist.
+	for _, expression := range alertExpressions(t) {
+		if _, err := query(t, expression); err != nil {
+			t.Error(err)
+		}
+		for _, selector := range submatches(`\b((?:muster_\w+|up)(?:{[^}]*})?)`, expression) {
+			awaitResult(t, selector)
+		}
+	}
+}
+
+func TestDashboardPanelsAreCompleteAndDoNotOverlap(t *testing.T) {
+	const columns = 24
+	owners, ids := map[[2]int]string{}, map[int]bool{}
+	for _, p := range readDashboard(t).Panels {
+		if p.Type != "row" && (p.Description == "" || p.FieldConfig.Defaults.Unit == "" || len(p.Targets) == 0) {
+			t.Errorf("%s: want a description, a unit and a query", p.Title)
+		}
+		g := p.GridPos
+		if ids[p.ID] || g.X+g.W > columns {
+			t.Errorf("%s: want an id of its own and a place within %d columns", p.Title, columns)
+		}
+		ids[p.ID] = true
+		for i := range g.W * g.H {
+			cell := [2]int{g.X + i%g.W, g.Y + i/g.W}
+			if other, taken := owners[cell]; taken {
+				t.Fatalf("%s overlaps %s", p.Title, other)
+			}
+			owners[cell] = p.Title
+		}
+	}
+}
+
+type grafanaDashboard struct {
+	Templating struct {
+		List []struct{ Name, Type, Query, AllValue string }
+	}
+	Panels []struct {
+		ID                       int
+		Type, Title, Description string
+		GridPos                  struct{ X, Y, W, H int }
+		FieldConfig              struct{ Defaults struct{ Unit string } }
+		Targets                  []struct{ Expr, LegendFormat string }
+	}
+}
+
+func readDashboard(t *testing.T) (d grafanaDashboard) {
+	t.Helper()
+	content, err := os.ReadFile(dashboardFile)
+	must(t, err)
+	must(t, json.Unmarshal(content, &d))
+	if len(d.Panels) == 0 {
+		t.Fatal("the dashboard has no panels")
+	}
+	return d
+}
+
+func alertExpressions(t *testing.T) (expressions []string) {
+	t.Helper()
+	var file struct {
+		Groups []struct{ Rules []struct{ Expr string } }
+	}
+	content, err := os.ReadFile(alertsFile)
+	must(t, err)
+	must(t, yaml.Unmarshal(content, &file))
+	for _, group := range file.Groups {
+		for _, rule := range group.Rules {
+			expressions = append(expressions, rule.Expr)
+		}
+	}
+	if len(expressions) == 0 {
+		t.Fatal("there are no alerts")
+	}
+	return expressions
+}
+
+// submatches returns the first group of each match.
+func submatches(pattern, text string) (found []string) {
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		found = append(found, match[1])
+	}
+	return found
+}
+
+// startPrometheus starts a Prometheus that has the alerts, and scrapes a closed cluster and the proxy.
+func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
+	t.Helper()
+	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Rights{Metrics: true})
+	alerts, err := filepath.Abs(alertsFile)
+	must(t, err)
+	config := filepath.Join(t.TempDir(), "prometheus.yml")
+	testutil.WriteFile(t, config, fmt.Sprintf(`
+global: {scrape_interval: 1s}
+rule_files: [%q]
+scrape_configs:
+  - job_name: muster
+    scheme: https
+    tls_config: {ca_file: %q}
+    authorization: {credentials: %q}
+    static_configs: [{targets: [%s]}]
+  - job_name: proxy
+    static_configs: [{targets: [%s]}]
+`, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.AuthorityFile), token.Secret,
+		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr))
+	start(t, "prometheus", "--config.file", config, "--web.listen-address", prometheusAddr)
+}
+
+type sample struct {
+	Metric map[string]string
+	Value  [2]any // the time, and the value as a string
+}
+
+func query(t *testing.T, expression string) ([]sample, error) {
+	var answer struct {
+		Status, Error string
+		Data          struct{ Result []sample }
+	}
+	response, err := testcluster.Get(t.Context(), "http://"+prometheusAddr+"/api/v1/query?query="+url.QueryEscape(expression))
+	if err == nil {
+		err = response.Decode(&answer)
+	}
+	if err == nil && answer.Status != "success" {
+		err = fmt.Errorf("%s: %s", expression, answer.Error)
+	}
+	return answer.Data.Result, err
+}
+
+// awaitResult waits until the result of an expression has a number with all labels.
+func awaitResult(t *testing.T, expression string, labels ...string) {
+	t.Helper()
+	const found = "a number with the labels"
+	await(t, fmt.Sprint(expression, " ", labels), found, func() string {
+		samples, err := query(t, expression)
+		for _, s := range samples {
+			if s.Value[1] != "NaN" && !slices.ContainsFunc(labels, func(l string) bool { return s.Metric[l] == "" }) {
+				t.Log(expression, "=", s.Value[1])
+				return found
+			}
+		}
+		return fmt.Sprint(samples, err)
+	})
+}
+
+// startWithTraffic starts three nodes and a proxy, and calls them until the test ends. It returns after an election and a first call of
+// each kind, because some series exist only from then on.
+func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
+	t.Helper()
+	cluster := testcluster.StartProcesses(t, 3, append(flags, testcluster.StableLeader)...)
+	former := cluster.Leader()
+	former.Kill()
+	cluster.Leader()
+	former.AddFlags("--dns-addr=" + dnsAddr)
+	former.Start()
+	cluster.AwaitReady()
+
+	listener, err := net.Listen("tcp", first+":8080")
+	must(t, err)
+	instance := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	go func() { _ = instance.Serve(listener) }()
+	t.Cleanup(func() { _ = instance.Close() })
+	testcluster.Batch(t, former.HTTP, []string{
+		`{"register": {"service": "payments", "id": "a", "address": "` + first + `", "port": 8080,
+			"checks": [{"type": "http", "interval": "1s", "timeout": "1s"}]}}`,
+		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`,
+	})
+
+	proxy := []string{"proxy", "--addr", former.HTTP, "--listen", proxyAddr}
+	if former.PKI != "" {
+		proxy = append(proxy, "--tls-dir", former.OperatorDir())
+	}
+	start(t, testcluster.Binary(t), proxy...)
+	await(t, "a call through the proxy", "200", func() string { return callProxy(t.Context(), "payments") })
+
+	sendTraffic(t.Context(), cluster.URLs())
+	t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) {
+		for ctx.Err() == nil {
+			sendTraffic(ctx, cluster.URLs())
+		}
+	}))
+	return cluster
+}
+
+// sendTraffic makes one call of each kind. It ignores errors: the tests notice if a metric is missing.
+func sendTraffic(ctx context.Context, nodes []string) {
+	for _, node := range nodes {
+		for _, call := range [][3]string{
+			{http.MethodPut, "/v1/services/orders/instances/a", `{"address": "127.0.0.4", "port": 8080, "ttl": "30s"}`},
+			{http.MethodPost, "/v1/services/orders/instances/a/heartbeat"},
+			{http.MethodDelete, "/v1/services/orders/instances/a"},
+			{http.MethodGet, "/v1/services/payments"},
+			{http.MethodGet, "/v1/services/unknown"},
+			{http.MethodGet, "/v1/health/service/payments"},
+			{http.MethodGet, "/v1/snapshot"},
+		} {
+			_, _ = testcluster.Do(ctx, call[0], node+call[1], call[2])
+		}
+		watching, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // This also limits the rate of the calls.
+		_, _ = testcluster.Get(watching, node+"/v1/watch?service=payments")
+		<-watching.Done()
+		cancel()
+	}
+	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, dnsAddr)
+	}}
+	_, _ = resolver.LookupHost(ctx, "payments.service.muster.")
+	for _, service := range []string{"payments", "broken", "unknown"} {
+		callProxy(ctx, service)
+	}
+}
+
+// callProxy calls a service through the proxy, and returns the status or the error.
+func callProxy(ctx context.Context, service string) string {
+	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+proxyAddr, nil)
+	request.Host = service
+	response, err := testcluster.Send(request)
+	if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(response.Status)
+}
