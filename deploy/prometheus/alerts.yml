@@ -71,12 +71,15 @@ groups:
         # The empty service stands for other hosts and for names that the registry does not know.
         expr: >
           sum by (service) (rate(muster_proxy_errors_total{service!=""}[5m]))
-          / sum by (service) (rate(muster_proxy_requests_total[5m])) > 0.05
+          / sum by (service) (rate(muster_proxy_requests_total[5m]) or rate(muster_proxy_tunnels_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "Proxies get no answer from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterProxyCacheOld
-        expr: muster_proxy_cache_age_seconds > 120
+        # The age also grows in a proxy that gets no calls, because it ends its watch.
+        expr: >
+          muster_proxy_cache_age_seconds > 120
+          and on (job, instance) rate(muster_proxy_requests_total{service!=""}[3m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}

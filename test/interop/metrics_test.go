@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -30,6 +31,7 @@ const (
 
 	dnsAddr        = "127.0.0.1:8600"
 	proxyAddr      = "127.0.0.1:7380"
+	proxyTCPAddr   = "127.0.0.1:7381"
 	prometheusAddr = "127.0.0.1:9090"
 )
 
@@ -230,7 +232,6 @@ func awaitResult(t *testing.T, expression string, labels ...string) {
 		samples, err := query(t, expression)
 		for _, s := range samples {
 			if s.Value[1] != "NaN" && !slices.ContainsFunc(labels, func(l string) bool { return s.Metric[l] == "" }) {
-				t.Log(expression, "=", s.Value[1])
 				return found
 			}
 		}
@@ -258,38 +259,40 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 	testcluster.Batch(t, former.HTTP, []string{
 		`{"register": {"service": "payments", "id": "a", "address": "` + first + `", "port": 8080,
 			"checks": [{"type": "http", "interval": "1s", "timeout": "1s"}]}}`,
-		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`,
+		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`, // refuses connections
 	})
 
-	proxy := []string{"proxy", "--addr", former.HTTP, "--listen", proxyAddr}
+	proxy := []string{"proxy", "--addr", former.HTTP, "--listen", proxyAddr, "--tcp", proxyTCPAddr + "=payments"}
 	if former.PKI != "" {
 		proxy = append(proxy, "--tls-dir", former.OperatorDir())
 	}
 	start(t, testcluster.Binary(t), proxy...)
 	await(t, "a call through the proxy", "200", func() string { return callProxy(t.Context(), "payments") })
 
-	sendTraffic(t.Context(), cluster.URLs())
+	testutil.Eventually(t, timeout, func() error { return sendTraffic(t.Context(), cluster.URLs()) })
 	t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) {
 		for ctx.Err() == nil {
-			sendTraffic(ctx, cluster.URLs())
+			_ = sendTraffic(ctx, cluster.URLs()) // A single failed call does not matter for the metrics.
 		}
 	}))
 	return cluster
 }
 
-// sendTraffic makes one call of each kind. It ignores errors: the tests notice if a metric is missing.
-func sendTraffic(ctx context.Context, nodes []string) {
+// sendTraffic makes one call of each kind. It returns an error if a node has not answered a call of its API with success.
+func sendTraffic(ctx context.Context, nodes []string) error {
+	var errs []error
 	for _, node := range nodes {
 		for _, call := range [][3]string{
-			{http.MethodPut, "/v1/services/orders/instances/a", `{"address": "127.0.0.4", "port": 8080, "ttl": "30s"}`},
+			{http.MethodPut, "/v1/services/orders/instances/a", `{"address": "127.0.0.4", "port": 8080, "lease": {"ttl": "30s"}}`},
 			{http.MethodPost, "/v1/services/orders/instances/a/heartbeat"},
 			{http.MethodDelete, "/v1/services/orders/instances/a"},
 			{http.MethodGet, "/v1/services/payments"},
-			{http.MethodGet, "/v1/services/unknown"},
 			{http.MethodGet, "/v1/health/service/payments"},
-			{http.MethodGet, "/v1/snapshot"},
+			{http.MethodGet, "/v1/cluster/snapshot"},
 		} {
-			_, _ = testcluster.Do(ctx, call[0], node+call[1], call[2])
+			if response, err := testcluster.Do(ctx, call[0], node+call[1], call[2]); err != nil || response.Status >= 300 {
+				errs = append(errs, err, fmt.Errorf("%s %s: status %d, want success: %s", call[0], call[1], response.Status, response.Body))
+			}
 		}
 		watching, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // This also limits the rate of the calls.
 		_, _ = testcluster.Get(watching, node+"/v1/watch?service=payments")
@@ -303,6 +306,8 @@ func sendTraffic(ctx context.Context, nodes []string) {
 	for _, service := range []string{"payments", "broken", "unknown"} {
 		callProxy(ctx, service)
 	}
+	_, _ = testcluster.Get(ctx, "http://"+proxyTCPAddr)
+	return errors.Join(errs...)
 }
 
 // callProxy calls a service through the proxy, and returns the status or the error.
