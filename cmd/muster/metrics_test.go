@@ -52,7 +52,8 @@ func TestMetricsOfANode(t *testing.T) {
 		names, suffix := regexp.MustCompile(`\b(muster|process|go)_\w+`), regexp.MustCompile(`_(bucket|count|sum)$`)
 		for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json"} {
 			for _, name := range names.FindAllString(readRepositoryFile(t, file), -1) {
-				if !exists[suffix.ReplaceAllString(name, "")] && !strings.HasPrefix(name, "muster_proxy_") {
+				ofProxy := strings.HasPrefix(name, "muster_proxy_") || name == "muster_service" // a label
+				if !exists[suffix.ReplaceAllString(name, "")] && !ofProxy {
 					t.Errorf("%s uses %s, which does not exist", file, name)
 				}
 			}
