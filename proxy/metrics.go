@@ -39,7 +39,7 @@ func newMetrics(connections func() int, cacheAge func() time.Duration) (*metrics
 	registry.MustRegister(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		metric.Gauge("muster_proxy_connections", "Open connections of callers.", nil, func() float64 { return float64(connections()) }),
-		metric.Gauge("muster_proxy_cache_age_seconds", "Time since a node last confirmed the instances of a service in use.", nil,
+		metric.Gauge("muster_proxy_cache_age_seconds", "Time since a node last confirmed the instances of the services in use.", nil,
 			func() float64 { return cacheAge().Seconds() }),
 	)
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {

@@ -66,7 +66,7 @@ type Proxy struct {
 	address  *net.TCPAddr // of the HTTP listener
 	log      *slog.Logger
 	metrics  *metrics
-	services serviceNames
+	services services
 
 	http1, http2 *forwarder
 	dialer       *mesh.Dialer
@@ -85,7 +85,7 @@ type Proxy struct {
 func Start(c Config) (*Proxy, error) {
 	ctx, abort := context.WithCancel(context.Background())
 	p := &Proxy{
-		client: c.Client, address: c.HTTP.Addr().(*net.TCPAddr), services: serviceNames{client: c.Client},
+		client: c.Client, address: c.HTTP.Addr().(*net.TCPAddr), services: services{client: c.Client},
 		log:     ratelog.New(cmp.Or(c.Logger, slog.New(slog.DiscardHandler))),
 		tunnels: newTunnelListener(c.HTTP.Addr()), connections: newConnections(), abort: abort,
 	}

@@ -3,18 +3,13 @@ package proxy
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
-	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/registry"
 )
 
 // proxyName is the name of the proxy in the headers Via and Proxy-Status.
@@ -76,54 +71,4 @@ func (p *Proxy) destination(ctx context.Context, host string, header http.Header
 		return "", err
 	}
 	return service, nil
-}
-
-// lookupTimeout limits how long the first call to a service waits for the registry.
-const lookupTimeout = 3 * time.Second
-
-// serviceNames are the services that the proxy has called. The mesh keeps a watch, a balancer and metrics for each name, so only
-// names that the registry has confirmed may reach it. Otherwise callers could use up memory and watches with made-up names.
-type serviceNames struct {
-	client   *client.Client
-	admitted sync.Map // of names
-}
-
-// admit returns an error unless a service exists, or has existed at an earlier call. It is safe for concurrent use.
-func (s *serviceNames) admit(ctx context.Context, service string) error {
-	if _, ok := s.admitted.Load(service); ok {
-		return nil
-	}
-	if !registry.ValidName(service) {
-		return fmt.Errorf("%w: %q is not a valid name", registry.ErrServiceNotFound, service)
-	}
-	if _, cached := s.client.Age(service); !cached { // It may be in the cache file.
-		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-		defer cancel()
-		switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
-		case errors.Is(err, registry.ErrServiceNotFound):
-			return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names", registry.ErrServiceNotFound, service)
-		case err != nil:
-			return fmt.Errorf("ask the registry for the service %s: %w", service, err)
-		}
-	}
-	s.admitted.Store(strings.Clone(service), nil)
-	return nil
-}
-
-// keepCached watches a service until ctx ends, so that even its first connection does not need the registry.
-func (s *serviceNames) keepCached(ctx context.Context, service string) {
-	s.admitted.Store(service, nil)
-	for range s.client.Watch(ctx, service) { //nolint:errcheck // The watch only fills the cache, and continues after errors.
-	}
-}
-
-// cacheAge returns the time since a node last confirmed any cached service. One stream carries all that are in use.
-func (s *serviceNames) cacheAge() (newest time.Duration) {
-	found := false
-	for service := range s.admitted.Range {
-		if age, cached := s.client.Age(service.(string)); cached && (!found || age < newest) {
-			newest, found = age, true
-		}
-	}
-	return newest
 }

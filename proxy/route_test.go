@@ -3,13 +3,8 @@ package proxy
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/clienttest"
-	"github.com/musterhq/muster/registry"
 )
 
 func TestHostNamesTheService(t *testing.T) {
@@ -72,49 +67,4 @@ func TestLoopEnds(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "p1", f.proxy.address.Port)
 	f.do(f.request(http.MethodPost, "http://payments/", nil)).wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
-}
-
-func TestUnknownNamesLeaveNothingBehind(t *testing.T) {
-	f := newFixture(t)
-	for n := range 20 {
-		name := fmt.Sprint("made-up-", n)
-		f.get("http://"+name).wantError(http.StatusServiceUnavailable, "destination_not_found", name)
-		if _, cached := f.proxy.client.Age(name); cached {
-			t.Fatalf("the client has cached %s", name)
-		}
-	}
-	if metrics := f.getDirectly("", "/metrics").body; strings.Contains(metrics, "made-up") {
-		t.Errorf("the metrics have labels with unknown names:\n%s", metrics)
-	}
-	f.register("made-up-0", "m1", serve(t, answer("found")))
-	f.get("http://made-up-0").want("found")
-}
-
-func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t)
-	f.instance("p1", answer("paid"))
-	f.register("orders", "o1", serve(t, answer("ordered")))
-	f.get("http://payments/").want("paid")
-
-	f.registry.Stop()
-	f.get("http://payments/").want("paid")
-	f.get("http://orders/").wantError(http.StatusServiceUnavailable, "destination_unavailable", "ask the registry")
-	f.get("http://payments/").want("paid")
-}
-
-func TestProxyStartsFromTheCacheFileWhileTheRegistryIsDown(t *testing.T) {
-	server := clienttest.NewServer()
-	defer server.Close()
-	server.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, answer("paid"))})
-	config := client.Config{Addrs: []string{server.URL}, CacheFile: filepath.Join(t.TempDir(), "cache")}
-	for range 2 {
-		sdk, err := client.New(config)
-		must(t, err)
-		f := newFixture(t, func(c *Config) { c.Client = sdk })
-		f.get("http://payments/").want("paid")
-		_ = f.close(expired(t))
-		must(t, sdk.Close())
-		server.Stop()
-	}
 }

@@ -76,10 +76,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "Proxies get no answer from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterProxyCacheOld
-        # The age also grows in a proxy that gets no calls, because it ends its watch.
-        expr: >
-          muster_proxy_cache_age_seconds > 120
-          and on (job, instance) rate(muster_proxy_requests_total{service!=""}[3m]) > 0
+        expr: muster_proxy_cache_age_seconds > 120
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}

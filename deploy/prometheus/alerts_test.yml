@@ -71,16 +71,14 @@ tests:
           - exp_labels: {severity: critical, service: payments}
             exp_annotations: {summary: Proxies get no answer from payments. Run 'muster why payments'.}
 
-  - name: the caches of a busy and of an idle proxy are old
+  - name: one of two proxies has lost the registry
     interval: 1m
     input_series:
-      - {series: 'muster_proxy_cache_age_seconds{instance="busy"}', values: 0+60x10}
-      - {series: 'muster_proxy_cache_age_seconds{instance="idle"}', values: 0+60x10}
-      - {series: 'muster_proxy_requests_total{instance="busy", service="payments"}', values: 0+1x10}
-      - {series: 'muster_proxy_requests_total{instance="idle", service="payments"}', values: 7x10}
+      - {series: 'muster_proxy_cache_age_seconds{instance="alone"}', values: 0+60x10}
+      - {series: 'muster_proxy_cache_age_seconds{instance="connected"}', values: 3x10}
     alert_rule_test:
       - alertname: MusterProxyCacheOld
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: busy}
-            exp_annotations: {summary: The proxy busy can't reach the registry. It still calls the instances that it knows.}
+          - exp_labels: {severity: warning, instance: alone}
+            exp_annotations: {summary: The proxy alone can't reach the registry. It still calls the instances that it knows.}

@@ -1,0 +1,85 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// lookupTimeout limits how long the first call to a service waits for the registry.
+	lookupTimeout = 3 * time.Second
+
+	// inUse is how long after its last call a service counts for the age of the cache. The mesh watches it for at least that long.
+	inUse = 5 * time.Minute
+)
+
+// services are the services that the proxy has called. The mesh keeps a watch, a balancer and metrics for each name, so only
+// names that the registry has confirmed may reach it. Otherwise callers could use up memory and watches with made-up names.
+// Its methods are safe for concurrent use.
+type services struct {
+	client   *client.Client
+	admitted sync.Map // name to *usage
+}
+
+type usage struct {
+	lastCall atomic.Int64 // in Unix time
+	always   bool         // whether the service is watched even without calls
+}
+
+// admit returns an error unless a service exists, or has existed at an earlier call.
+func (s *services) admit(ctx context.Context, service string) error {
+	u, ok := s.admitted.Load(service)
+	if !ok {
+		if err := s.lookUp(ctx, service); err != nil {
+			return err
+		}
+		u, _ = s.admitted.LoadOrStore(strings.Clone(service), new(usage))
+	}
+	u.(*usage).lastCall.Store(time.Now().Unix())
+	return nil
+}
+
+func (s *services) lookUp(ctx context.Context, service string) error {
+	if !registry.ValidName(service) {
+		return fmt.Errorf("%w: %q is not a valid name", registry.ErrServiceNotFound, service)
+	}
+	if _, cached := s.client.Age(service); cached { // It is from the cache file.
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
+	case errors.Is(err, registry.ErrServiceNotFound):
+		return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names", registry.ErrServiceNotFound, service)
+	case err != nil:
+		return fmt.Errorf("ask the registry for the service %s: %w", service, err)
+	default:
+		return nil
+	}
+}
+
+// keepCached watches a service until ctx ends, so that even its first connection does not need the registry.
+func (s *services) keepCached(ctx context.Context, service string) {
+	s.admitted.Store(service, &usage{always: true})
+	for range s.client.Watch(ctx, service) { //nolint:errcheck // The watch only fills the cache, and continues after errors.
+	}
+}
+
+// cacheAge returns the highest time since a node has confirmed the instances of a service that is in use, or 0 if none is.
+func (s *services) cacheAge() (oldest time.Duration) {
+	for service, value := range s.admitted.Range {
+		if u := value.(*usage); u.always || time.Since(time.Unix(u.lastCall.Load(), 0)) < inUse {
+			age, _ := s.client.Age(service.(string))
+			oldest = max(oldest, age)
+		}
+	}
+	return oldest
+}
