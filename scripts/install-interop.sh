@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 folder=$1
 
 declare -A conda=([traefik]=3.7 [prometheus]=2.34 [nomad]=1.11)
-declare -A debian=([dig]=bind9-dnsutils [ip]=iproute2)
+declare -A debian=([dig]=bind9-dnsutils [ip]=iproute2 [node]=nodejs)
 
 present() {
 	local path

@@ -1,5 +1,6 @@
 // Package interop tests Muster with programs that others wrote: Consul's Go client, Traefik, HAProxy, nginx, Prometheus, promtool,
-// unbound, dig and Nomad. `make interop` installs them and runs the tests.
+// unbound, dig, Nomad, Python and Node.js. `make interop` installs them and runs the tests. `make bench-proxy` compares muster proxy with
+// Traefik and HAProxy.
 //
 // The package is a module of its own, because Consul's client needs newer versions of Go and of some libraries than Muster uses.
 package interop

@@ -2,6 +2,7 @@ package interop
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"syscall"
 	"testing"
@@ -24,13 +25,18 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-// command returns a command that is killed with all its children when the test ends. The program does not see itself as root,
-// so it does not try to change its user.
-func command(t *testing.T, program string, args ...string) *exec.Cmd {
+func requireProgram(t testing.TB, program string) {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
 		t.Fatalf("%v; make interop installs it", err)
 	}
+}
+
+// command returns a command that is killed with all its children when the test ends. The program does not see itself as root,
+// so it does not try to change its user.
+func command(t *testing.T, program string, args ...string) *exec.Cmd {
+	t.Helper()
+	requireProgram(t, program)
 	unshare := []string{"--map-user=65534", "--map-group=65534", "--pid", "--mount-proc", "--kill-child", program}
 	c := exec.CommandContext(t.Context(), "unshare", append(unshare, args...)...)
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -54,6 +60,55 @@ func start(t *testing.T, program string, args ...string) {
 	})
 }
 
+// process is a program that a test can signal and measure. That is not possible with [start], whose child process is unshare.
+type process struct {
+	t       testing.TB
+	command *exec.Cmd
+	exited  chan struct{}
+}
+
+// startProcess is like [start], with more environment variables. The program is the first process of a PID namespace, so its
+// children end with it.
+func startProcess(t testing.TB, env []string, program string, args ...string) *process {
+	t.Helper()
+	requireProgram(t, program)
+	var output testutil.LogBuffer
+	c := exec.CommandContext(t.Context(), program, args...)
+	c.Dir, c.Env, c.Stdout, c.Stderr = t.TempDir(), append(os.Environ(), env...), &output, &output
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID}
+	must(t, c.Start())
+	p := &process{t: t, command: c, exited: make(chan struct{})}
+	go func() {
+		_ = c.Wait()
+		close(p.exited)
+	}()
+	t.Cleanup(func() {
+		<-p.exited
+		if t.Failed() {
+			t.Logf("output of %s:\n%s", c, &output)
+		}
+	})
+	return p
+}
+
+func (p *process) terminate() {
+	p.t.Helper()
+	must(p.t, p.command.Process.Signal(syscall.SIGTERM))
+}
+
+// awaitExit fails the test unless the program exits with status 0.
+func (p *process) awaitExit() {
+	p.t.Helper()
+	select {
+	case <-p.exited:
+	case <-time.After(timeout):
+		p.t.Fatalf("%s is still running after %v", p.command, timeout)
+	}
+	if state := p.command.ProcessState; !state.Success() {
+		p.t.Fatalf("%s: %s, want exit status 0", p.command, state)
+	}
+}
+
 // startDev starts muster dev at its default ports, so tests that call it can't run in parallel.
 func startDev(t *testing.T) {
 	t.Helper()
@@ -73,7 +128,7 @@ func await(t *testing.T, when, want string, observe func() string) {
 	})
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
