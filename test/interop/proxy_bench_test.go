@@ -1,0 +1,251 @@
+package interop
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"text/tabwriter"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/testcluster"
+)
+
+const (
+	benchConnections = 32
+	benchRounds      = 5
+	benchTurn        = time.Second // of one proxy with one workload
+	maxProxyMemory   = 40          // MiB
+)
+
+// workload is a call of the service backend, and the answer that it must get.
+type workload struct {
+	name, method, path string
+	body, answer       []byte
+}
+
+// contender is a proxy in front of the backends.
+type contender struct {
+	*process
+	caller
+	name string
+	cpu  map[string][]float64 // µs for a call in each round, by the name of the workload
+}
+
+// BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies take turns,
+// so that a change of the machine's speed affects all of them. Run it with -benchtime 1x.
+func BenchmarkProxy(b *testing.B) {
+	kib := bytes.Repeat([]byte("0123456789abcdef"), 64)
+	workloads := []workload{
+		{"small GET", http.MethodGet, "/small", nil, []byte("hello\n")},
+		{"POST of 1 KiB", http.MethodPost, "/upload", kib, []byte("stored\n")},
+		{"response of 1 MiB", http.MethodGet, "/large", nil, bytes.Repeat(kib, 1024)},
+	}
+	backends := []string{startBackend(b, workloads), startBackend(b, workloads)}
+	nodes := startRegistryWith(b, backends)
+
+	// This collector discards the spans, because there are millions.
+	var exports atomic.Int64
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		exports.Add(1)
+	}))
+	b.Cleanup(collector.Close)
+
+	var all []*contender
+	add := func(name string) func(*process, string) *contender {
+		return func(p *process, address string) *contender {
+			c := &contender{p, newCaller(b, address, benchConnections), name, map[string][]float64{}}
+			testutil.Eventually(b, timeout, func() error { return c.check(b, workloads[0], new(bytes.Buffer)) })
+			all = append(all, c)
+			return c
+		}
+	}
+	muster := add("Muster")(startProxy(b, nodes))
+	add("Muster, all calls traced")(startProxy(b, nodes, "OTEL_EXPORTER_OTLP_ENDPOINT="+collector.URL))
+	traefik := add("Traefik")(startTraefikWith(b, backends))
+	add("HAProxy")(startHAProxyWith(b, backends))
+
+	for round := range 1 + benchRounds {
+		for _, w := range workloads {
+			for turn := range all {
+				c := all[(round+turn)%len(all)]
+				if cpu := c.measure(b, w); round > 0 { // The first round opens the connections and grows the heaps.
+					c.cpu[w.name] = append(c.cpu[w.name], cpu)
+				}
+			}
+		}
+	}
+	printComparison(b, workloads, all, traefik)
+
+	if exports.Load() == 0 {
+		b.Error("the proxy with tracing has exported no spans")
+	}
+	for _, w := range workloads {
+		if ratio := muster.ratio(traefik, w); ratio > 1 {
+			b.Errorf("%s: Muster needs %.2f times the CPU time of Traefik, want at most 1", w.name, ratio)
+		}
+	}
+	if memory := muster.peakMemory(b); memory >= maxProxyMemory {
+		b.Errorf("Muster needs %.1f MiB, want less than %d", memory, maxProxyMemory)
+	}
+}
+
+func printComparison(b *testing.B, workloads []workload, all []*contender, traefik *contender) {
+	fmt.Printf("\nCPU time for a call with %d connections, and its ratio to Traefik's: medians of %d rounds\n\n", benchConnections, benchRounds)
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
+	for _, w := range workloads {
+		fmt.Fprintf(table, "\t%s", w.name)
+	}
+	fmt.Fprintln(table, "\tpeak memory")
+	for _, c := range all {
+		fmt.Fprint(table, c.name)
+		for _, w := range workloads {
+			fmt.Fprintf(table, "\t%.0f µs (%.2f)", median(c.cpu[w.name]), c.ratio(traefik, w))
+		}
+		fmt.Fprintf(table, "\t%.1f MiB\n", c.peakMemory(b))
+	}
+	must(b, table.Flush())
+	fmt.Println()
+}
+
+// measure calls the proxy on all connections for one turn, and returns its CPU time for a call in µs.
+func (c *contender) measure(b *testing.B, w workload) float64 {
+	var calls atomic.Int64
+	var running sync.WaitGroup
+	before, end := c.cpuTime(b), time.Now().Add(benchTurn)
+	for range benchConnections {
+		running.Go(func() {
+			var answer bytes.Buffer
+			for time.Now().Before(end) {
+				if err := c.check(b, w, &answer); err != nil {
+					b.Errorf("%s, %s: %v", c.name, w.name, err)
+					return
+				}
+				calls.Add(1)
+			}
+		})
+	}
+	running.Wait()
+	if b.Failed() {
+		b.FailNow()
+	}
+	return float64((c.cpuTime(b) - before).Microseconds()) / float64(calls.Load())
+}
+
+// check makes one call, and returns an error if the answer is wrong.
+func (c *contender) check(b *testing.B, w workload, answer *bytes.Buffer) error {
+	err := c.call(b.Context(), w.method, "backend", w.path, w.body, answer)
+	if err == nil && !bytes.Equal(answer.Bytes(), w.answer) {
+		err = fmt.Errorf("got %d bytes %.40q, want %d bytes %.40q", answer.Len(), answer, len(w.answer), w.answer)
+	}
+	return err
+}
+
+// ratio returns the median of the ratios of the CPU times in each round.
+func (c *contender) ratio(other *contender, w workload) float64 {
+	var ratios []float64
+	for round, cpu := range c.cpu[w.name] {
+		ratios = append(ratios, cpu/other.cpu[w.name][round])
+	}
+	return median(ratios)
+}
+
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
+// cpuTime returns the user and system time of all threads. It reads the clock of clock_getcpuclockid(3); /proc has steps of 10 ms.
+func (c *contender) cpuTime(b *testing.B) time.Duration {
+	var t unix.Timespec
+	must(b, unix.ClockGettime(int32(^c.command.Process.Pid<<3|2), &t))
+	return time.Duration(t.Nano())
+}
+
+// peakMemory returns the largest resident memory since the start, in MiB. It includes the used pages of the program's file.
+func (c *contender) peakMemory(b *testing.B) float64 {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.command.Process.Pid))
+	must(b, err)
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	var kib float64
+	_, err = fmt.Sscan(rest, &kib)
+	must(b, err)
+	return kib / 1024
+}
+
+// startBackend returns the address of a server that answers the workloads, and rejects a request with a wrong body.
+func startBackend(b *testing.B, workloads []workload) string {
+	mux := http.NewServeMux()
+	for _, w := range workloads {
+		mux.HandleFunc(w.method+" "+w.path, func(response http.ResponseWriter, request *http.Request) {
+			if body, err := io.ReadAll(request.Body); err != nil || !bytes.Equal(body, w.body) {
+				http.Error(response, "wrong body", http.StatusBadRequest)
+				return
+			}
+			response.Header().Set("Content-Type", "application/octet-stream")
+			response.Header().Set("Content-Length", strconv.Itoa(len(w.answer)))
+			_, _ = response.Write(w.answer)
+		})
+	}
+	server := httptest.NewServer(mux)
+	b.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+func startRegistryWith(b *testing.B, backends []string) (nodes []string) {
+	nodes = testcluster.StartProcesses(b, 1).URLs()
+	for _, backend := range backends {
+		host, port, _ := strings.Cut(backend, ":")
+		testcluster.Batch(b, nodes[0], []string{fmt.Sprintf(`{"register": {"service": "backend", "address": %q, "port": %s}}`, host, port)})
+	}
+	return nodes
+}
+
+// startTraefikWith starts Traefik without access logs, metrics and traces. It keeps 200 idle connections to each backend by default.
+func startTraefikWith(b *testing.B, backends []string) (p *process, address string) {
+	address, config := testcluster.FreeAddress(b), filepath.Join(b.TempDir(), "routes.yml")
+	testutil.WriteFile(b, config, fmt.Sprintf(`
+http:
+  routers:
+    backend: {rule: 'Host("backend")', service: backend}
+  services:
+    backend:
+      loadBalancer:
+        servers: [{url: "http://%s"}, {url: "http://%s"}]
+`, backends[0], backends[1]))
+	return startProcess(b, nil, "traefik", "--entryPoints.web.address="+address, "--providers.file.filename="+config,
+		"--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"), address
+}
+
+// startHAProxyWith starts HAProxy as one process without logs. Without maxconn, it sizes its tables by the limit of open files.
+func startHAProxyWith(b *testing.B, backends []string) (p *process, address string) {
+	address, config := testcluster.FreeAddress(b), filepath.Join(b.TempDir(), "haproxy.cfg")
+	testutil.WriteFile(b, config, fmt.Sprintf(`
+global
+  maxconn 400
+defaults
+  mode http
+  timeout connect 5s
+  timeout client 90s
+  timeout server 90s
+frontend web
+  bind %s
+  use_backend instances if { hdr(host) backend }
+backend instances
+  balance roundrobin
+  http-reuse always
+  server first %s
+  server second %s
+`, address, backends[0], backends[1]))
+	return startProcess(b, nil, "haproxy", "-db", "-f", config), address
+}
