@@ -15,9 +15,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -109,6 +113,10 @@ type Config struct {
 	// Logger receives warnings and state changes. If nil, nothing is logged.
 	Logger *slog.Logger
 
+	// TracerProvider records a span for each call that asks a node, but none for heartbeats and watches. If nil, the client uses
+	// the global provider of OpenTelemetry, which records nothing until the program sets one.
+	TracerProvider trace.TracerProvider
+
 	// TLSConfig is used for addresses with https, for example for certificates of your own. It can't be combined with
 	// Transport.
 	TLSConfig *tls.Config
@@ -165,6 +173,9 @@ func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.Linger = cmp.Or(c.Linger, DefaultLinger)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.TracerProvider == nil {
+		c.TracerProvider = otel.GetTracerProvider()
+	}
 	return c
 }
 
@@ -181,6 +192,7 @@ func defaultName() string {
 type Client struct {
 	config        Config
 	calls         *api.Client
+	tracer        callTracer
 	cache         *cache
 	cacheIsOld    atomic.Bool // according to the log
 	registrations *registrations
@@ -208,10 +220,11 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	tracer := callTracer{config.TracerProvider.Tracer(span.Scope)}
 	c := &Client{
-		config: config, calls: calls,
+		config: config, calls: calls, tracer: tracer,
 		cache:         newCache(config.Linger),
-		registrations: newRegistrations(calls, rand.Text(), config.Logger),
+		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
 		newCallee:     make(chan struct{}, 1),
 	}
 	ctx, stop := context.WithCancelCause(context.Background())

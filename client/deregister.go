@@ -54,10 +54,12 @@ func (r *Registration) stopHeartbeats() {
 }
 
 // deregister deregisters the instance. The caller must have locked r, here and below.
-func (r *Registration) deregister(ctx context.Context) error {
+func (r *Registration) deregister(ctx context.Context) (err error) {
 	if !r.needsDeregistration() {
 		return nil
 	}
+	ctx, end := r.group.tracer.start(ctx, "muster.Deregister", r.name.Service, r.name.ID)
+	defer end(&err)
 	return r.retryDeregistration(ctx, func() error {
 		answer, err := r.sendDeregistration(ctx, 0)
 		if err != nil && !isNotFound(err) && !isSuperseded(err) {

@@ -56,7 +56,7 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 // fetch asks a node for all instances of a service. If the service does not exist, the result has no instances.
 func (c *Client) fetch(ctx context.Context, service string) (*serviceData, version, error) {
 	start := time.Now()
-	answer, err := api.Retry(ctx, c.calls, api.Discover(service, api.Query{Status: api.StatusAny}))
+	answer, err := c.askNode(ctx, service, api.Query{Status: api.StatusAny})
 	v := version{cluster: answer.Cluster, index: answer.Index, verifiedAt: start.Add(-answer.Age)}
 	switch {
 	case err == nil:
@@ -66,6 +66,12 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	default:
 		return nil, v, err
 	}
+}
+
+func (c *Client) askNode(ctx context.Context, service string, q api.Query) (_ api.Response[api.DiscoverResponse], err error) {
+	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
+	defer end(&err)
+	return api.Retry(ctx, c.calls, api.Discover(service, q))
 }
 
 // Age returns the time since the cached data of a service was last verified. While nodes answer, it is a few seconds.
@@ -116,7 +122,7 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	for _, option := range options {
 		option(&q)
 	}
-	answer, err := api.Retry(ctx, c.calls, api.Discover(service, api.Query(q)))
+	answer, err := c.askNode(ctx, service, api.Query(q))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
 		c.cache.directRead(service, answer.Cluster, answer.Index, answer.Body.Index)
 	}

@@ -43,7 +43,7 @@ func (e *DrainError) Unwrap() error { return e.Err }
 // Drain waits until ctx ends, for at most a minute. If a node fails, it continues with another one. A [*DrainError]
 // means that the instance is deregistered, but not all watches have acknowledged it. After any other error, the
 // instance may still be registered, and Drain or Close may be called again.
-func (r *Registration) Drain(ctx context.Context) error {
+func (r *Registration) Drain(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()
 	r.stopHeartbeats()
@@ -54,10 +54,12 @@ func (r *Registration) Drain(ctx context.Context) error {
 	if !r.needsDeregistration() {
 		return nil
 	}
+	ctx, end := r.group.tracer.start(ctx, "muster.Drain", r.name.Service, r.name.ID)
+	defer end(&err)
 	var result *DrainError // nil until the instance is deregistered
 	wait := minDrainWait
 	deadline, _ := ctx.Deadline()
-	err := r.retryDeregistration(ctx, func() error {
+	err = r.retryDeregistration(ctx, func() error {
 		for {
 			// The last node may be asked after half of the time, and has to answer before the deadline, too.
 			answer, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))

@@ -61,7 +61,7 @@ func InBackground() RegisterOption {
 // If another client registers the same service and id later, it takes the instance over, and the state becomes
 // [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client has deregistered it or let
 // its lease expire for a whole TTL, this one registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
-func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (*Registration, error) {
+func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (_ *Registration, err error) {
 	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
 	if instance.Lease != nil {
 		options.lease = *instance.Lease
@@ -78,6 +78,8 @@ func (c *Client) Register(ctx context.Context, instance registry.Instance, opts 
 	if options.background {
 		return c.registrations.registerInBackground(ctx, document)
 	}
+	ctx, end := c.tracer.start(ctx, "muster.Register", document.Service, document.ID)
+	defer end(&err)
 	r, err := c.registrations.reserve(ctx, api.InstanceName{Service: document.Service, ID: document.ID})
 	if err != nil {
 		return nil, err
@@ -93,6 +95,7 @@ type registrations struct {
 	calls  *api.Client
 	id     string // the registration ID of all instances
 	logger *slog.Logger
+	tracer callTracer
 
 	ctx     context.Context // of the background work; ends with close
 	cancel  context.CancelFunc
@@ -106,9 +109,9 @@ type registrations struct {
 	closed       bool
 }
 
-func newRegistrations(calls *api.Client, id string, logger *slog.Logger) *registrations {
+func newRegistrations(calls *api.Client, id string, logger *slog.Logger, tracer callTracer) *registrations {
 	g := &registrations{
-		calls: calls, id: id, logger: logger,
+		calls: calls, id: id, logger: logger, tracer: tracer,
 		byName: map[api.InstanceName]*Registration{}, loops: map[time.Duration]*heartbeatLoop{},
 	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())

@@ -121,7 +121,9 @@ func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 // Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer discovered, but
 // stays registered. If the instance has to be registered again, the client repeats the last report. It also does so
 // if Report returns an error, unless the registry refused the report.
-func (r *Registration) Report(ctx context.Context, status registry.Status, output string) error {
+func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
+	ctx, end := r.group.tracer.start(ctx, "muster.Report", r.name.Service, r.name.ID)
+	defer end(&err)
 	if err := r.lock(ctx); err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func newBatcher(send func(context.Context, []*proposal), maxKeys, maxBytes int, 
 
 // propose waits until a command is applied, and returns its result.
 func (b *batcher) propose(ctx context.Context, c Command) (any, error) {
-	return b.await(ctx, b.enqueue(c)[0])
+	return b.await(ctx, b.enqueue(c.traced(ctx))[0])
 }
 
 // enqueue adds commands to the queue at the same time, so that they can share a batch. It returns a proposal for each.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
@@ -87,6 +88,7 @@ type Config struct {
 	Network peer.Network
 	Machine StateMachine
 	Log     *slog.Logger
+	Tracer  trace.Tracer // nil means no spans
 
 	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 200 ms.
 	ReadIndexInterval time.Duration

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"sync"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/span"
 )
 
 const (
@@ -48,7 +51,7 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	done := make(chan struct{})
 	f.calls.Go(func() {
 		defer close(done)
-		if len(batch) == 1 {
+		if len(batch) == 1 && batch[0].span == nil { // Only a batch has room for the trace context.
 			f.sendOne(ctx, to, batch[0])
 		} else if !f.sendTogether(ctx, to, batch) {
 			var each sync.WaitGroup
@@ -68,7 +71,10 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposal) bool {
 	commands := make(commandBatch, len(batch))
 	for i, p := range batch {
-		commands[i] = p.Data
+		commands[i].data = p.Data
+		if p.span != nil {
+			commands[i].traceparent = span.Traceparent(p.span)
+		}
 	}
 	var outcomes outcomeBatch
 	answer, err := f.router.send(ctx, to, callProposeBatch, codec.Append(nil, commands.fields))
@@ -107,7 +113,8 @@ type forwardReceiver struct {
 	raft     *raftNode
 	batcher  *batcher
 	codec    CommandCodec
-	versions func() int // [contacts.supportedCommands]
+	versions func() int   // [contacts.supportedCommands]
+	tracer   trace.Tracer // may be nil
 }
 
 func (r *forwardReceiver) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
@@ -128,18 +135,26 @@ func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte
 		return nil, err
 	}
 	outcomes := make(outcomeBatch, len(commands))
+	finish := func(position int, s trace.Span, result any, err error) {
+		outcomes[position] = encodeOutcome(r.codec, result, err)
+		if s != nil {
+			span.End(s, api.Failure(err))
+		}
+	}
 	var valid []Command
 	var positions []int // of the valid commands in the request
-	for i, data := range commands {
-		if c, err := r.check(data); err != nil {
-			outcomes[i] = encodeOutcome(r.codec, nil, err)
+	for i, sent := range commands {
+		s := r.startSpan(ctx, sent.traceparent)
+		if c, err := r.check(sent.data); err != nil {
+			finish(i, s, nil, err)
 		} else {
+			c.span = s
 			valid, positions = append(valid, c), append(positions, i)
 		}
 	}
 	for i, p := range r.batcher.enqueue(valid...) {
 		result, err := r.batcher.await(ctx, p)
-		outcomes[positions[i]] = encodeOutcome(r.codec, result, err)
+		finish(positions[i], p.span, result, err)
 	}
 	return codec.Append(nil, outcomes.fields), nil
 }
@@ -156,11 +171,19 @@ func (r *forwardReceiver) check(data []byte) (c Command, err error) {
 	return c, c.checkVersion(r.versions)
 }
 
-// commandBatch has the [Command.Data] of several commands.
-type commandBatch [][]byte
+// sentCommand is a command on its way to the leader.
+type sentCommand struct {
+	data        []byte // [Command.Data]
+	traceparent string // "" if the command is not traced; older versions skip the field
+}
+
+type commandBatch []sentCommand
 
 func (b *commandBatch) fields(c *codec.Coder) {
-	codec.List(c, 1, "commands", (*[][]byte)(b), func(data *[]byte) { codec.Bytes(c, 1, "data", data) })
+	codec.List(c, 1, "commands", (*[]sentCommand)(b), func(sent *sentCommand) {
+		codec.Bytes(c, 1, "data", &sent.data)
+		codec.Text(c, 2, "traceparent", &sent.traceparent)
+	})
 }
 
 // outcome is what became of a command on the leader.

@@ -18,7 +18,7 @@ func FuzzPeerInput(f *testing.F) {
 	const vote = `{"cluster_id": "c", "servers": [` + server + `], "forced": true}`
 	meta, _ := nodeMeta{Name: "n1", HTTPAddr: "127.0.0.1:1", Extra: map[string]string{"a": "b"}}.encode()
 	identity, _ := encodeIdentity(identityRecord{RaftID: "r1", ClusterID: "c"})
-	commands := commandBatch{[]byte("a"), []byte(refusedPrefix), nil}
+	commands := commandBatch{{[]byte("a"), traceparent}, {data: []byte(refusedPrefix)}, {}}
 	outcomes := outcomeBatch{encodeOutcome(newTestMachine(), "a", nil), encodeOutcome(nil, nil, fault.Unknown(fault.ErrTimeout))}
 	inputs := []struct {
 		seed   string

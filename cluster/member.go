@@ -164,7 +164,9 @@ func (m *Member) assemble() {
 	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
 	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
 	m.forwarder = newForwarder(m.router, c.Machine, queueBytes)
-	m.receiver = &forwardReceiver{raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contacts.supportedCommands}
+	m.receiver = &forwardReceiver{
+		raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contacts.supportedCommands, tracer: c.Tracer,
+	}
 	m.proposer = &proposer{
 		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contacts.supportedCommands,
 	}
@@ -228,6 +230,9 @@ func (m *Member) Start() error {
 		return err
 	}
 	machine := notifyingMachine{StateMachine: m.config.Machine, committed: m.notifier.committed}
+	if m.config.Tracer != nil {
+		machine.StateMachine = timedMachine{machine.StateMachine}
+	}
 	if err := m.raft.start(m.config, m.port, m.admission.locate, machine, m.leadership.changes); err != nil {
 		return err
 	}

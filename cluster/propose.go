@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/span"
 )
 
 // Command is a command for the state machine.
@@ -25,6 +28,8 @@ type Command struct {
 
 	// Idempotent means that the command has the same effect if it is applied twice.
 	Idempotent bool
+
+	span trace.Span // nil if the command is not traced
 }
 
 // CommandCodec is what a member must know about the commands of the state machine. It is used concurrently.
@@ -59,7 +64,9 @@ func (p *proposer) Propose(ctx context.Context, c Command) (result any, err erro
 		if to.leader == p.raft.id {
 			result, err = p.ProposeAsLeader(ctx, c)
 		} else if err = c.checkVersion(p.router.directory.configuredCommands); err == nil {
+			ctx, s := span.Child(ctx, "forward")
 			result, err = p.forwarder.batcher.propose(ctx, c)
+			span.End(s, api.Failure(err))
 		}
 		return err
 	})
@@ -88,7 +95,12 @@ func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntr
 			commands[i] = p.Data
 			version = max(version, p.Version)
 		}
-		response, err := appendEntry(ctx, codec.EncodeEntry(version, leader, commands))
+		entry, start := codec.EncodeEntry(version, leader, commands), time.Now()
+		response, err := appendEntry(ctx, entry)
+		applied, timed := response.(timedResponse)
+		if timed {
+			response = applied.response
+		}
 		results, ok := response.([]any)
 		if err == nil && (!ok || len(results) != len(batch)) {
 			err = fault.Unknown(errors.New("the state machine of the leader has failed"))
@@ -101,6 +113,7 @@ func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntr
 			refusal, _ := results[i].(error)
 			p.finish(results[i], refusal)
 		}
+		recordEntry(batch, start, applied, err)
 	}
 	return newBatcher(commit, math.MaxInt, maxBytes, "on the leader")
 }

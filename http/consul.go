@@ -23,7 +23,7 @@ func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) 
 		return err
 	}
 	token := cmp.Or(rt.Token(r), bearerToken(r))
-	if err := h.serve(w, r, route{name: rt.Name, maxBody: maxBody, handle: handle}, token); err != nil {
+	if err := h.serve(w, r, route{name: rt.Name, method: rt.Method(), path: rt.Path(), maxBody: maxBody, handle: handle}, token); err != nil {
 		w.writeConsul(consul.AnswerFor(h.problemOf(w, r, err)))
 	}
 }

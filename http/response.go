@@ -19,6 +19,7 @@ import (
 // response is a response writer that records what was written, for metrics, logs and panics.
 type response struct {
 	nethttp.ResponseWriter
+	start  time.Time
 	route  string
 	caller node.Caller
 	status int   // 0 until the response begins
@@ -183,7 +184,7 @@ func (h *handler) problemOf(w *response, r *nethttp.Request, err error) *api.Pro
 		problem = api.WriteProblemFromError(err)
 	}
 	if problem.Code == api.CodeInternal {
-		h.log.LogAttrs(r.Context(), slog.LevelError, "request failed",
+		h.log.LogAttrs(w.caller.LogContext(), slog.LevelError, "request failed",
 			slog.String("route", w.route), slog.String("path", loggedPath(r)), slog.Any("error", err))
 	}
 	return problem

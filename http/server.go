@@ -137,9 +137,9 @@ type handler struct {
 // ServeHTTP answers a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	conn, _ := r.Context().Value(connectionKey{}).(connection)
-	w := &response{ResponseWriter: rw, route: routeUnmatched, conn: conn, closeConnection: h.node.ShuttingDown}
+	w := &response{ResponseWriter: rw, start: time.Now(), route: routeUnmatched, conn: conn, closeConnection: h.node.ShuttingDown}
 	h.metrics.inFlight.Inc()
-	defer h.observe(w, r, time.Now())
+	defer h.observe(w, r)
 	defer h.handlePanic(w, r)
 	h.setCommonHeaders(w)
 	if h.refuseHealthCheck(w, r) {
@@ -172,9 +172,10 @@ func (h *handler) setCommonHeaders(w *response) {
 	w.setIndex(h.node.Applied())
 }
 
-// observe updates the metrics after a response, and logs the request at level debug.
-func (h *handler) observe(w *response, r *nethttp.Request, start time.Time) {
-	duration := time.Since(start)
+// observe ends the span and updates the metrics after a response, and logs the request at level debug.
+func (h *handler) observe(w *response, r *nethttp.Request) {
+	duration := time.Since(w.start)
+	endSpan(w)
 	h.metrics.inFlight.Dec()
 	h.metrics.observe(w, r, duration)
 	if w.slowClient {
@@ -183,7 +184,7 @@ func (h *handler) observe(w *response, r *nethttp.Request, start time.Time) {
 	if !h.log.Enabled(r.Context(), slog.LevelDebug) {
 		return
 	}
-	h.log.LogAttrs(r.Context(), slog.LevelDebug, "request",
+	h.log.LogAttrs(w.caller.LogContext(), slog.LevelDebug, "request",
 		slog.String("route", w.route),
 		slog.String("method", r.Method),
 		slog.String("path", loggedPath(r)),
@@ -204,7 +205,7 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	if err, ok := cause.(error); ok && errors.Is(err, nethttp.ErrAbortHandler) {
 		panic(cause)
 	}
-	h.log.LogAttrs(r.Context(), slog.LevelError, "panic in a request",
+	h.log.LogAttrs(w.caller.LogContext(), slog.LevelError, "panic in a request",
 		slog.String("route", w.route), slog.String("path", loggedPath(r)),
 		slog.Any("panic", cause), slog.String("stack", string(debug.Stack())))
 	if w.status != 0 {
@@ -230,6 +231,7 @@ func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Se
 		w.caller, err = h.authenticate(r, rt.name, token)
 	}
 	if err == nil {
+		r = h.startSpan(w, r, rt)
 		err = h.checkRequest(w, r, rt.maxBody)
 	}
 	if err == nil && !isOpen(rt.name) {

@@ -540,3 +540,16 @@ func TestCallReports(t *testing.T) {
 	}
 	f.get(api.PathCalls + "?service=orders").wantBody(`{"window":"5m0s","calls":[],"missing_nodes":[]}`)
 }
+
+func BenchmarkRegister(b *testing.B) {
+	f := newFixture(b)
+	b.ReportAllocs()
+	for b.Loop() {
+		r := httptest.NewRequest("PUT", "/v1/services/payments/instances/p1", strings.NewReader(`{"address":"10.0.0.7","port":80}`))
+		r.Header.Set("Traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01") // Tracing is off, so the node ignores it.
+		w := httptest.NewRecorder()
+		if f.server.Handler().ServeHTTP(w, r); w.Code >= 300 {
+			b.Fatalf("got %d %s, want success", w.Code, w.Body)
+		}
+	}
+}

@@ -65,15 +65,16 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 		return api.RestoreResponse{}, err
 	}
 	log := n.config.Logger.With("instances", summary.Instances, "services", len(summary.Services), "bytes", summary.Bytes)
-	log.Info("restoring a snapshot", "by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
+	log.InfoContext(ctx, "restoring a snapshot",
+		"by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	restored, err := fsm.Restore(ctx, n.propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
 	if err != nil {
-		log.Warn("the snapshot was not restored", "error", err)
+		log.WarnContext(ctx, "the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err
 	}
-	log.Info("the snapshot was restored", "index", restored.Index)
+	log.InfoContext(ctx, "the snapshot was restored", "index", restored.Index)
 	return api.RestoreResponse{Index: restored.Index, Instances: summary.Instances, Services: len(summary.Services)}, nil
 }
 

@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
@@ -23,6 +25,8 @@ type Caller struct {
 	Address   string // the source IP address
 	UserAgent string // as the caller has sent it
 	Call      string // the front end's name for the request, for logs
+
+	Span trace.Span // of the request; nil unless [Node.StartSpan] has started one
 
 	token   *auth.Token
 	tokenID string // also of a token that was not found

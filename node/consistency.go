@@ -8,7 +8,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/span"
 )
 
 const (
@@ -138,7 +140,9 @@ func (n *Node) waitForMinIndex(ctx context.Context, caller Caller, c Consistency
 }
 
 // waitForReadIndex waits until this node has applied every write that was acknowledged before.
-func (n *Node) waitForReadIndex(ctx context.Context) error {
+func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
+	ctx, s := span.Child(ctx, "read index")
+	defer func() { span.End(s, api.Failure(err)) }()
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	index, err := n.log.ReadIndex(ctx)
@@ -159,10 +163,12 @@ func (n *Node) waitForReadIndex(ctx context.Context) error {
 
 // waitForIndex waits until this node has applied an index or the shutdown begins. It returns the error of onTimeout after the
 // timeout.
-func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error) error {
+func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error) (err error) {
 	if n.Applied() >= index {
 		return nil
 	}
+	ctx, s := span.Child(ctx, "wait for index")
+	defer func() { span.End(s, api.Failure(err)) }()
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	limited, cancelLimited := context.WithTimeout(ctx, timeout)

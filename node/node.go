@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/fsm"
@@ -51,6 +52,7 @@ type Config struct {
 	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
 	AllowStaleStart bool
 
+	Tracer trace.Tracer // nil means no spans
 	Logger *slog.Logger
 }
 

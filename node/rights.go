@@ -49,7 +49,7 @@ func (n *Node) authorize(c Caller, right auth.Right, service string) error {
 	}
 	if n.allows(c, right, service) {
 		if right == auth.Operator && n.config.Access != nil {
-			n.operatorLog.Info("an operator has made a call", "call", c.Call, "by", c.identity(), "from", c.Address)
+			n.operatorLog.InfoContext(c.LogContext(), "an operator has made a call", "call", c.Call, "by", c.identity(), "from", c.Address)
 		}
 		return nil
 	}
@@ -110,7 +110,8 @@ func (n *Node) confirmToken(ctx context.Context, c Caller) error {
 // refuse logs an error if it is a refusal, and returns it. The error may be nil.
 func (n *Node) refuse(c Caller, err error) error {
 	if errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden) {
-		n.refusalLog.Warn("a call was refused", "call", c.Call, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address, "reason", err)
+		n.refusalLog.WarnContext(c.LogContext(), "a call was refused",
+			"call", c.Call, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address, "reason", err)
 	}
 	return err
 }

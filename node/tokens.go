@@ -41,7 +41,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	if err := n.changeTokens(ctx, fsm.CreateToken(token)); err != nil {
 		return api.CreatedToken{}, err
 	}
-	n.operatorLog.Info("a token was created", "name", token.Name, "id", token.ID(), "by", caller.identity())
+	n.operatorLog.InfoContext(ctx, "a token was created", "name", token.Name, "id", token.ID(), "by", caller.identity())
 	return api.CreatedToken{Token: apiToken(token), Secret: string(secret)}, nil
 }
 
@@ -61,7 +61,7 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	if err := n.changeTokens(ctx, revoke); err != nil {
 		return api.Token{}, err
 	}
-	n.operatorLog.Info("a token was revoked", "name", token.Name, "id", id, "by", caller.identity())
+	n.operatorLog.InfoContext(ctx, "a token was revoked", "name", token.Name, "id", id, "by", caller.identity())
 	return apiToken(token), nil
 }
 

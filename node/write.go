@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -82,6 +83,8 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if r.Drain > 0 {
 		ctx, cancel := n.untilShutdown(ctx)
 		defer cancel()
+		ctx, s := span.Child(ctx, "drain")
+		defer s.End()
 		service, _ := r.Operations[0].Target()
 		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
 	}
@@ -94,6 +97,8 @@ const operationBytes = 1 << 10
 // commit waits for the caller's turn in the queue of the log, and proposes a write. The memory for the result is taken before, because
 // a write can't be refused afterwards.
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
+	ctx, s := span.Child(ctx, "write")
+	defer func() { endWrite(s, write, result, err) }()
 	state, bytes := n.state(), 0
 	for _, op := range write.Operations { // A small operation on a large instance has a large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())

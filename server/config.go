@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/span"
 )
 
 // Config is the configuration of a [Server].
@@ -93,7 +95,17 @@ type Config struct {
 	// Metrics is the registry behind /metrics. Nil means a new one.
 	Metrics *prometheus.Registry
 
+	// TracerProvider records the spans of requests. Nil means none.
+	TracerProvider trace.TracerProvider
+
 	Logger *slog.Logger // nil means no logs
+}
+
+func (c Config) tracer() trace.Tracer {
+	if c.TracerProvider == nil {
+		return nil
+	}
+	return c.TracerProvider.Tracer(span.Scope)
 }
 
 func (c Config) withDefaults() Config {

@@ -134,7 +134,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		Name: s.config.ID, Version: s.config.Version, Datacenter: s.config.Datacenter,
 		Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
 		Access: s.access(), Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart,
-		Memory: s.config.MemoryLimit, MaxConnections: maxConnections(), Logger: s.config.Logger,
+		Memory: s.config.MemoryLimit, MaxConnections: maxConnections(), Tracer: s.config.tracer(), Logger: s.config.Logger,
 	})
 	s.createEvaluator()
 	if err := s.registerMetrics(); err != nil {
@@ -294,7 +294,7 @@ func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transpor
 		NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
 		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
 		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, Unfit: s.unfit, Log: c.Logger,
-		Events: s.machine, Run: s.run, Disk: s.disk.Latest, StateHash: s.stateHash, MemoryLimit: c.MemoryLimit,
+		Events: s.machine, Run: s.run, Disk: s.disk.Latest, StateHash: s.stateHash, MemoryLimit: c.MemoryLimit, Tracer: c.tracer(),
 	}
 }
 

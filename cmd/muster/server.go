@@ -13,10 +13,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
@@ -134,7 +136,18 @@ listens only on the loopback interface, unless --insecure is set.`,
 				return err
 			}
 			defer concurrent.Start(cmd.Context(), reapOrphans)()
-			return p.runServer(cmd.Context(), c)
+			tracing.LogErrors(c.Logger)
+			provider, stopTracing, err := tracing.Start(cmd.Context(), "muster",
+				semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))
+			if err != nil {
+				return &usageError{err}
+			}
+			c.TracerProvider = provider
+			if err := p.runServer(cmd.Context(), c); err != nil {
+				return err // A node that has failed must not run on while it waits for the collector.
+			}
+			stopTracing()
+			return nil
 		},
 	}
 	addServerFlags(cmd.Flags(), &c)
@@ -234,7 +247,7 @@ func (l *logFlags) newLogger(w io.Writer) *slog.Logger {
 	if err := l.minLevel.UnmarshalText([]byte(l.level.value)); err != nil {
 		panic(err) // The flag allows only valid levels.
 	}
-	return slog.New(l.newHandler(w))
+	return tracing.WithTraceID(slog.New(l.newHandler(w)))
 }
 
 func (l *logFlags) newHandler(w io.Writer) slog.Handler {

@@ -53,6 +53,12 @@ func put(name, path string, handle func(*call) (Answer, error)) Route {
 	return Route{Name: "consul_" + name, method: http.MethodPut, path: path, handle: handle}
 }
 
+// Method returns the method that the route allows, or "" for any.
+func (rt Route) Method() string { return rt.method }
+
+// Path returns the path of the route. If it ends with a slash, the argument follows.
+func (rt Route) Path() string { return "/v1/" + rt.path }
+
 func (rt Route) withBody() Route {
 	rt.HasBody = true
 	return rt

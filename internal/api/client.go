@@ -22,6 +22,7 @@ import (
 	"unicode"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/span"
 )
 
 // Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks nodes that failed
@@ -187,9 +188,11 @@ func parseAddress(address, defaultScheme string) (*url.URL, error) {
 // response unless another cluster sent it.
 func (c *Client) roundTrip(
 	ctx context.Context, node *url.URL, call request, read func(*http.Response) error,
-) (http.Header, error) {
+) (header http.Header, err error) {
+	ctx, try := startTry(ctx, node, call)
+	defer func() { span.End(try, Failure(err)) }()
 	sent := c.credentials.current()
-	header, err := c.roundTripWith(ctx, sent.token, node, call, read)
+	header, err = c.roundTripWith(ctx, sent.token, node, call, read)
 	if errors.Is(err, ErrUnauthorized) && c.credentials.changedAfterRefusal(sent, err) && call.snapshot == nil {
 		return c.roundTripWith(ctx, c.credentials.current().token, node, call, read)
 	}
@@ -204,6 +207,7 @@ func (c *Client) roundTripWith(
 		return nil, err
 	}
 	r.Header.Set("User-Agent", c.userAgent)
+	setTraceparent(ctx, r.Header)
 	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+string(token))
 	}

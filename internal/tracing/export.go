@@ -31,24 +31,68 @@ const flushTime = 2 * time.Second
 //
 // The error names a variable with a bad value. Call [LogErrors] first: the exporter reports there which other values it ignores.
 func Start(ctx context.Context, service string, attrs ...attribute.KeyValue) (provider trace.TracerProvider, stop func(), err error) {
-	exporter, err := newExporter(ctx)
-	if exporter == nil || err != nil {
+	e, err := Open(ctx)
+	if e == nil {
 		return nil, func() {}, err
 	}
-	source, err := resource.New(ctx, resource.WithAttributes(semconv.ServiceName(service)), resource.WithAttributes(attrs...),
-		resource.WithTelemetrySDK(), resource.WithFromEnv())
+	provider = newProvider(slices.Concat([]attribute.KeyValue{semconv.ServiceName(service)}, attrs, e.attributes), e.batcher)
+	return provider, func() { e.Close(ctx) }, nil
+}
+
+// Exporter exports the spans of several services that run in one process. Nil is an exporter that is off.
+type Exporter struct {
+	attributes []attribute.KeyValue // from the environment
+	batcher    sdktrace.SpanProcessor
+}
+
+// Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask for traces. Errors are as
+// for [Start].
+func Open(ctx context.Context) (*Exporter, error) {
+	exporter, err := newExporter(ctx)
+	if exporter == nil || err != nil {
+		return nil, err
+	}
+	source, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithFromEnv())
 	if err != nil {
 		_ = exporter.Shutdown(ctx)
-		return nil, func() {}, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: use key=value,key=value: %w", err)
+		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: use key=value,key=value: %w", err)
 	}
-	sdk := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(source))
-	return sdk, func() {
-		flushing, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
-		defer cancel()
-		if err := sdk.Shutdown(flushing); err != nil {
-			otel.Handle(fmt.Errorf("the collector has not received the last spans within %s: %w", flushTime, err))
-		}
-	}, nil
+	// If its queue is full, the batcher drops spans. So a collector that is down delays no request.
+	return &Exporter{source.Attributes(), sdktrace.NewBatchSpanProcessor(exporter)}, nil
+}
+
+// Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its spans go to the exporter, and to
+// the other processors. If there are neither, Provider returns nil.
+func (e *Exporter) Provider(service, instance string, others ...sdktrace.SpanProcessor) trace.TracerProvider {
+	names := []attribute.KeyValue{semconv.ServiceName(service), semconv.ServiceInstanceID(instance)}
+	switch {
+	case e != nil:
+		return newProvider(slices.Concat(e.attributes, names), append(others, e.batcher)...)
+	case len(others) > 0:
+		return newProvider(names, others...)
+	}
+	return nil
+}
+
+// Close exports the remaining spans for up to 2 s, also if ctx has ended.
+func (e *Exporter) Close(ctx context.Context) {
+	if e == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
+	defer cancel()
+	if err := e.batcher.Shutdown(ctx); err != nil {
+		otel.Handle(fmt.Errorf("the collector has not received the last spans within %s: %w", flushTime, err))
+	}
+}
+
+// newProvider returns a provider for a resource. Of attributes with the same key, the last one counts.
+func newProvider(attributes []attribute.KeyValue, processors ...sdktrace.SpanProcessor) trace.TracerProvider {
+	options := []sdktrace.TracerProviderOption{sdktrace.WithResource(resource.NewSchemaless(attributes...))}
+	for _, p := range processors {
+		options = append(options, sdktrace.WithSpanProcessor(p))
+	}
+	return sdktrace.NewTracerProvider(options...)
 }
 
 // newExporter returns nil if traces are off.

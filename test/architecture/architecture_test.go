@@ -91,6 +91,11 @@ func TestPublicPackagesDoNotDependOnTheServer(t *testing.T) {
 		module+"/store", "github.com/hashicorp/raft", "github.com/hashicorp/memberlist", "go.etcd.io/bbolt")
 }
 
+// A program that uses the SDK chooses its own exporter, or none.
+func TestPublicPackagesLinkNoExporter(t *testing.T) {
+	wantNoDependency(t, []string{"./client/...", "./clienttest"}, "go.opentelemetry.io/otel/sdk", "go.opentelemetry.io/otel/exporters")
+}
+
 // A node must also run on the log in memory, on any platform.
 func TestNodeDependsOnNeitherClusterNorFiles(t *testing.T) {
 	wantNoDependency(t, []string{"./node/...", "./fsm", "./store", "./http/...", "./clienttest"},

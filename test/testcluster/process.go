@@ -24,6 +24,7 @@ type Process struct {
 
 	t       testing.TB
 	args    []string
+	env     []string // see [Process.SetEnv]
 	prefix  []string // command that starts the program in a network namespace, if any
 	overlay string   // see [Process.SetOverlay]
 	clock   string   // see [Process.SetClock]
@@ -165,6 +166,7 @@ func (p *Process) Start() {
 	p.command = exec.CommandContext(context.Background(), line[0], line[1:]...)
 	p.command.Stdout, p.command.Stderr = p.log, p.log
 	p.command.Env = append(os.Environ(), "GORACE=exitcode=0") // A data race does not change the exit status; see hasDataRace.
+	p.command.Env = append(p.command.Env, p.env...)
 	if p.clock != "" {
 		p.command.Env = append(p.command.Env, clockVariable+"="+p.clock)
 	}
@@ -178,6 +180,9 @@ func (p *Process) Start() {
 		close(exited)
 	}(p.command, p.exited)
 }
+
+// SetEnv sets more variables, as NAME=value, for the next starts.
+func (p *Process) SetEnv(variables ...string) { p.env = variables }
 
 // Kill kills the process with SIGKILL, if it is running.
 func (p *Process) Kill() {
