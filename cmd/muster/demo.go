@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"os"
 	"strings"
@@ -19,11 +20,13 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/tracing"
 )
 
 const (
 	demoNodes        = 3
 	scriptLeaderKill = "leader-kill"
+	scriptTrace      = "trace"
 
 	// demoTimeout limits the start of the demo, and a script. Each normally takes about five seconds.
 	demoTimeout = time.Minute
@@ -31,7 +34,7 @@ const (
 
 func (p *program) demo() *cobra.Command {
 	var port int
-	script := choice{allowed: []string{scriptLeaderKill}}
+	script := choice{allowed: []string{scriptLeaderKill, scriptTrace}}
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a cluster with sample services, and kill its leader",
@@ -42,9 +45,13 @@ Keys, which are also read from a pipe:
   k  kill the leader with SIGKILL; it restarts after 10 s
   p  pause an instance of payments
   r  resume the instance, and restart a killed node at once
+  t  print a recent trace, by preference one with a retry
   q  quit
 
-With --script, the demo runs unattended and prints its figures. The exit status is then 1 if a call has failed.`,
+With --script, the demo runs unattended. The script leader-kill prints its figures, and has the exit status 1 if a call has
+failed. The script trace pauses an instance, and prints a trace with a retry.
+
+With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export their traces.`,
 		Example: `  muster demo
   muster demo --script leader-kill -o json`,
 		Args: exactArgs(),
@@ -56,11 +63,20 @@ With --script, the demo runs unattended and prints its figures. The exit status 
 			if err != nil {
 				return err
 			}
-			if script.value != "" {
-				return runDemo(cmd.Context(), nodes, p.runLeaderKill)
+			tracing.LogErrors(slog.New(slog.NewTextHandler(p.stderr, nil)))
+			exporter, err := tracing.Open(cmd.Context())
+			if err != nil {
+				return &usageError{err}
+			}
+			defer exporter.Close(cmd.Context())
+			switch script.value {
+			case scriptLeaderKill:
+				return runDemo(cmd.Context(), nodes, exporter, p.runLeaderKill)
+			case scriptTrace:
+				return runDemo(cmd.Context(), nodes, exporter, p.runTrace)
 			}
 			fmt.Fprintln(p.stdout, "Starting three nodes and the sample services ...")
-			return ignoreIfDone(cmd.Context(), runDemo(cmd.Context(), nodes, p.runLiveDemo))
+			return ignoreIfDone(cmd.Context(), runDemo(cmd.Context(), nodes, exporter, p.runLiveDemo))
 		},
 	}
 	cmd.Flags().IntVar(&port, "http-port", 0,
@@ -97,7 +113,7 @@ func (p *program) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.
 
 // runDemo calls run while the nodes and the sample services are running.
 func runDemo(
-	ctx context.Context, nodes []*demo.Node, run func(context.Context, *demo.Cluster, *demo.Samples) error,
+	ctx context.Context, nodes []*demo.Node, exporter *tracing.Exporter, run func(context.Context, *demo.Cluster, *demo.Samples) error,
 ) (err error) {
 	startCtx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
@@ -106,7 +122,7 @@ func runDemo(
 		return err
 	}
 	defer func() { err = errors.Join(err, cluster.Close()) }()
-	samples, err := demo.StartSamples(startCtx, demo.Registry{URLs: urlsOf(nodes)})
+	samples, err := demo.StartSamples(startCtx, demo.Registry{URLs: urlsOf(nodes)}, exporter)
 	if err != nil {
 		return err
 	}
@@ -174,6 +190,21 @@ func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samp
 	return err
 }
 
+// runTrace pauses an instance, and prints the first trace with a retry.
+func (p *program) runTrace(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
+	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
+	defer cancel()
+	paused, _ := samples.Pause()
+	var trace demo.Trace
+	if err := cluster.Wait(ctx, func() bool {
+		trace, _ = samples.Trace(demoTimeout)
+		return trace.HasRetry()
+	}); err != nil {
+		return fmt.Errorf("wait for a trace with a retry: %w", err)
+	}
+	return p.print(trace, fmt.Sprintf("Paused %s.\n%s", paused, trace.Waterfall()))
+}
+
 func statsLine(s demo.Stats) string {
 	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms", s.Rate, s.Failed, s.Calls, milliseconds(s.P99))
 }
@@ -185,8 +216,9 @@ const (
 	refreshInterval = 200 * time.Millisecond
 	statsWindow     = 3 * time.Second
 	plainInterval   = 5 * time.Second // between two status lines without a terminal
+	maxRetryAge     = time.Minute     // of a trace with a retry that is preferred to the last trace
 
-	keyHelp      = "k kill the leader   p pause an instance   r bring it back   q quit"
+	keyHelp      = "k kill the leader   p pause an instance   r resume   t trace   q quit"
 	ctrlC, ctrlD = 3, 4
 	clearLine    = "\r\x1b[K"
 )
@@ -208,6 +240,7 @@ func (p *program) runLiveDemo(ctx context.Context, cluster *demo.Cluster, sample
 		leader: cluster.Leader(ctx), restartAt: map[*demo.Node]time.Time{},
 	}
 	defer d.screen.close()
+	tracing.LogErrors(slog.New(slog.NewTextHandler(d.screen, nil)))
 	d.printBox()
 	ticker := time.NewTicker(refreshInterval)
 	defer ticker.Stop()
@@ -280,12 +313,26 @@ func (d *liveDemo) handleKey(ctx context.Context, key rune) (quit bool) {
 		for n := range d.restartAt {
 			d.restartAt[n] = time.Now()
 		}
+	case 't':
+		d.printTrace()
 	case 'h', '?':
 		d.screen.println(keyHelp)
 	case 'q', ctrlC, ctrlD:
 		return true
 	}
 	return false
+}
+
+func (d *liveDemo) printTrace() {
+	trace, ok := d.samples.Trace(maxRetryAge)
+	if !ok {
+		d.eventf("No call has been traced yet. Press t again.")
+		return
+	}
+	fmt.Fprintf(d.screen, "\n%s\n", trace.Waterfall())
+	if !trace.HasRetry() {
+		d.eventf("To see a retry, press p and then t.")
+	}
 }
 
 func (d *liveDemo) killLeader(ctx context.Context) {
@@ -369,6 +416,14 @@ func (s *screen) println(line string) {
 		line = clearLine + line + "\r"
 	}
 	fmt.Fprintln(s.out, line)
+}
+
+// Write prints whole lines above the status.
+func (s *screen) Write(text []byte) (int, error) {
+	for line := range strings.Lines(string(text)) {
+		s.println(strings.TrimSuffix(line, "\n"))
+	}
+	return len(text), nil
 }
 
 func (s *screen) setStatus(status string) {

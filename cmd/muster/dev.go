@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -44,7 +46,8 @@ type devCommand struct {
 
 	tls devTLSDir // "" unless secure is set
 
-	memory budget.Memory // of each node
+	memory   budget.Memory     // of each node
+	exporter *tracing.Exporter // nil if traces are off
 }
 
 func (p *program) dev() *cobra.Command {
@@ -108,6 +111,10 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 		}
 	}
 	log := d.log.newLogger(p.stderr)
+	tracing.LogErrors(log)
+	if d.exporter, err = tracing.Open(ctx); err != nil {
+		return &usageError{err}
+	}
 	memory := limitMemory(log)
 	defer memory.start()()
 	d.memory = budget.Memory(memory.limit) / budget.Memory(d.nodes)
@@ -135,6 +142,7 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	if _, failed := errors.AsType[*nodeError](err); failed {
 		return err
 	}
+	defer d.exporter.Close(ctx)
 	d.log.muteErrors() // While all nodes stop, each reports that it can't reach the others.
 	return errors.Join(ignoreIfDone(ctx, err), closeNodes(ctx, nodes))
 }
@@ -153,7 +161,7 @@ func (d *devCommand) startSamples(ctx context.Context, nodes []*devNode) (*demo.
 		}
 		registry.TokenFile, registry.Authorities = d.tls.tokenFile(), authorities.Get()
 	}
-	return demo.StartSamples(ctx, registry)
+	return demo.StartSamples(ctx, registry, d.exporter)
 }
 
 func nodeName(i int) string { return "n" + strconv.Itoa(i+1) }
@@ -201,6 +209,7 @@ func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			MemoryLimit:     d.memory,
 			Datacenter:      "dc1",
 			Version:         currentBuild().Version,
+			TracerProvider:  d.exporter.Provider(cmp.Or(os.Getenv("OTEL_SERVICE_NAME"), "muster"), nodeName(i)),
 			Logger:          log.With("node", nodeName(i)),
 			CheckAllow:      []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}, // for expect_body
 		}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -27,7 +30,7 @@ type runningDemo struct {
 	temp string // its TMPDIR
 }
 
-func startDemo(t *testing.T) *runningDemo {
+func startDemo(t *testing.T, env ...string) *runningDemo {
 	t.Helper()
 	output, err := os.CreateTemp(t.TempDir(), "output")
 	if err != nil {
@@ -38,6 +41,7 @@ func startDemo(t *testing.T) *runningDemo {
 	d.t, d.log = t, output.Name()
 	d.command = exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(d.port))
 	d.command.Env = append(os.Environ(), "TMPDIR="+d.temp, "MUSTER_NONVOTER=true") // The nodes must ignore the setting.
+	d.command.Env = append(d.command.Env, env...)
 	d.command.Stdout, d.command.Stderr = output, output
 	d.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	d.keys, err = d.command.StdinPipe()
@@ -94,13 +98,35 @@ func TestDemoLosesNoCall(t *testing.T) {
 	t.Parallel()
 	d := startDemo(t)
 	d.press("", d.url()+"/ui/")
+	d.press("t", `(?s)Trace \w{32}.*orders +orders-\d.*payments +payments-\d`)
 	d.press("p", "Paused payments-1")
+	d.press("t", `(?s)░ +no answer.* try 2`)
 	d.waitForStatus("payments-1", registry.Unhealthy)
 	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
 	d.press("r", "is back")
 	d.waitForStatus("payments-1", registry.Healthy)
 	d.press("q", `Stopped after \d+ calls; 0 failed`)
 	if err := errors.Join(d.command.Wait(), d.checkCleanup(t.Context())); err != nil {
+		t.Errorf("%v\n%s", err, d.readLog())
+	}
+}
+
+func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
+	t.Parallel()
+	collector := otlp.Start(t)
+	d := startDemo(t, append(collector.Env(), "OTEL_SERVICE_NAME=registry")...)
+	waitFor(t, func(context.Context) error {
+		seen := map[string]bool{}
+		for _, s := range collector.Spans() {
+			seen[s.Service] = true
+		}
+		if got, want := slices.Sorted(maps.Keys(seen)), []string{"orders", "payments", "registry", "storefront"}; !slices.Equal(got, want) {
+			return fmt.Errorf("got spans of %q, want %q", got, want)
+		}
+		return nil
+	})
+	d.press("q", "Stopped after")
+	if err := d.command.Wait(); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
 	}
 }

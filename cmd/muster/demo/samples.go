@@ -15,11 +15,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/span"
+	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,12 +48,15 @@ type sample struct {
 	versions []string      // one for each instance
 }
 
+func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, n+1) }
+
 // Samples are the services storefront, orders and payments in this process. Each calls the next, 100 times a second. Each
 // instance has its own port and its own SDK client. The methods are not safe for concurrent use.
 type Samples struct {
 	instances []*instance
 	paused    *instance
 	pauses    int
+	traces    *recorder
 
 	stopCalls context.CancelFunc
 	calling   sync.WaitGroup
@@ -75,11 +82,11 @@ type Registry struct {
 }
 
 // StartSamples registers the instances. It returns when all are healthy and the calls have
-// begun. The context limits only the start. Call [Samples.Close] to end them.
-func StartSamples(ctx context.Context, nodes Registry) (*Samples, error) {
+// begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
+func StartSamples(ctx context.Context, nodes Registry, exporter *tracing.Exporter) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
-	s := &Samples{stopCalls: stopCalls}
-	if err := s.startInstances(ctx, nodes); err != nil {
+	s := &Samples{stopCalls: stopCalls, traces: newRecorder()}
+	if err := s.startInstances(ctx, nodes, exporter); err != nil {
 		s.Close(ctx)
 		return nil, fmt.Errorf("start the sample services: %w", err)
 	}
@@ -88,14 +95,14 @@ func StartSamples(ctx context.Context, nodes Registry) (*Samples, error) {
 	return s, nil
 }
 
-func (s *Samples) startInstances(ctx context.Context, nodes Registry) error {
+func (s *Samples) startInstances(ctx context.Context, nodes Registry, exporter *tracing.Exporter) error {
 	for _, service := range []sample{
 		{"storefront", "orders", 0, []string{"5.0.2", "5.0.2"}},
 		{"orders", "payments", time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
 		{"payments", "", 3 * time.Millisecond, []string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"}},
 	} {
 		for n := range service.versions {
-			i, err := startInstance(ctx, nodes, service, n)
+			i, err := startInstance(ctx, nodes, service, n, exporter.Provider(service.name, service.id(n), s.traces))
 			if err != nil {
 				return err
 			}
@@ -136,7 +143,7 @@ func (s *Samples) sendCalls(ctx context.Context) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 			defer cancel()
 			start := time.Now()
-			s.record(start, callers[n%len(callers)].callNext(ctx, rand.Text()))
+			s.record(start, callers[n%len(callers)].checkout(ctx))
 		})
 	}
 }
@@ -182,6 +189,10 @@ func (s *Samples) Stats(window time.Duration) Stats {
 	}
 	return stats
 }
+
+// Trace returns the last trace with a retry, if that began within maxAge, and otherwise the last trace. It returns false if there is
+// none yet.
+func (s *Samples) Trace(maxAge time.Duration) (Trace, bool) { return s.traces.choose(maxAge) }
 
 // Pause makes an instance of payments hang: it accepts connections, but answers no request and sends no heartbeat.
 // It returns the ID of the instance, and false if this instance was already paused.
@@ -231,6 +242,7 @@ func (s *Samples) Close(ctx context.Context) {
 type instance struct {
 	service sample
 	id      string
+	tracer  trace.Tracer
 	resumed atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
 
 	toRegistry   http.Transport
@@ -244,21 +256,28 @@ type instance struct {
 // zone returns the zone of the node or the instance with a number.
 func zone(n int) string { return fmt.Sprintf("zone-%c", 'a'+n%3) }
 
-func startInstance(ctx context.Context, nodes Registry, service sample, n int) (*instance, error) {
+func startInstance(ctx context.Context, nodes Registry, service sample, n int, traces trace.TracerProvider) (*instance, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	i := &instance{service: service, id: fmt.Sprintf("%s-%d", service.name, n+1)}
+	i := &instance{service: service, id: service.id(n), tracer: traces.Tracer(span.Scope)}
 	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.Authorities}
-	if i.client, err = client.New(client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i}); err != nil {
+	config := client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i, TracerProvider: traces}
+	if i.client, err = client.New(config); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	// A call to a paused instance succeeds through its hedge. Callers of the caller hedge too, which the default budget does
-	// not cover.
+	hedging := mesh.Hedging{After: hedgeAfter}
+	if service.name == "storefront" {
+		hedging.After *= 3 // It leaves the retry to orders, so that a trace shows one retry for one paused instance.
+	}
+	// A call to a paused instance succeeds through its hedge. The default budget does not cover that many hedges.
 	i.mesh = mesh.NewTransport(i.client,
-		mesh.WithHedging(mesh.Hedging{After: hedgeAfter}), mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}))
-	i.server = &http.Server{Handler: mesh.Handler(i), ReadHeaderTimeout: callTimeout}
+		mesh.WithTracerProvider(traces), mesh.WithHedging(hedging), mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}))
+	routes := http.NewServeMux()
+	routes.Handle("/", mesh.Handler(i, mesh.WithTracerProvider(traces)))
+	routes.Handle("/health", i) // without a span
+	i.server = &http.Server{Handler: routes, ReadHeaderTimeout: callTimeout}
 	i.serving.Go(func() { _ = i.server.Serve(listener) })
 
 	track := "stable"
@@ -311,6 +330,14 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	fmt.Fprintln(w, i.id, "ok")
+}
+
+// checkout is a call of storefront, and the root of its trace.
+func (i *instance) checkout(ctx context.Context) error {
+	ctx, root := i.tracer.Start(ctx, rootSpan)
+	err := i.callNext(ctx, rand.Text())
+	span.End(root, api.Failure(err))
+	return err
 }
 
 // callNext calls the service that this instance depends on, if any. The idempotency key allows retries and hedges.
