@@ -6,7 +6,7 @@
 //	go run ./examples/shop                  # in a third terminal
 //	curl -X POST http://127.0.0.1:8080/buy  # in a fourth terminal
 //
-// Both services write their spans to the standard output.
+// With OTEL_EXPORTER_OTLP_ENDPOINT, both services export their traces; see docs/traces.md.
 package main
 
 import (
@@ -24,7 +24,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/examples/spans"
+	"github.com/musterhq/muster/examples/traces"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,6 +44,11 @@ func main() {
 
 // run serves until ctx ends.
 func run(ctx context.Context, listen string, nodes []string) error {
+	stopTraces, err := traces.Export(ctx, "payments")
+	if err != nil {
+		return err
+	}
+	defer stopTraces()
 	muster, err := client.New(client.Config{Addrs: nodes, Logger: slog.Default()})
 	if err != nil {
 		return err
@@ -61,7 +66,7 @@ func run(ctx context.Context, listen string, nodes []string) error {
 		_ = json.NewEncoder(w).Encode(map[string]string{"charged_by": address.String()})
 	})
 	// The handler continues the traces of callers, and reports the load of this instance to them.
-	handler := mesh.Handler(routes, mesh.WithTracerProvider(spans.NewProvider(os.Stdout, "payments")))
+	handler := mesh.Handler(routes)
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()

@@ -19,7 +19,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/examples/spans"
+	"github.com/musterhq/muster/examples/traces"
 )
 
 func main() {
@@ -38,13 +38,17 @@ func main() {
 
 // run serves until ctx ends.
 func run(ctx context.Context, listen string, nodes []string) error {
+	stopTraces, err := traces.Export(ctx, "shop")
+	if err != nil {
+		return err
+	}
+	defer stopTraces()
 	muster, err := client.New(client.Config{Addrs: nodes, Logger: slog.Default()})
 	if err != nil {
 		return err
 	}
 	defer muster.Close()
-	tracing := mesh.WithTracerProvider(spans.NewProvider(os.Stdout, "shop"))
-	transport := mesh.NewTransport(muster, tracing)
+	transport := mesh.NewTransport(muster)
 	defer transport.Close()
 	services := &http.Client{Transport: transport, Timeout: 5 * time.Second}
 
@@ -58,7 +62,7 @@ func run(ctx context.Context, listen string, nodes []string) error {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(receipt)
 	})
-	server := &http.Server{Addr: listen, Handler: mesh.Handler(routes, tracing), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Addr: listen, Handler: mesh.Handler(routes), ReadHeaderTimeout: 5 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- server.ListenAndServe() }()
 	select {

@@ -1,9 +1,7 @@
 package integration
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,12 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/examples/spans"
+	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -24,8 +23,7 @@ import (
 type example struct {
 	t       *testing.T
 	command *exec.Cmd
-	stdout  bytes.Buffer // Read it after the exit.
-	log     string       // path of the standard error
+	log     string // path of the standard error
 }
 
 func buildExample(t *testing.T, name string) string {
@@ -37,7 +35,7 @@ func buildExample(t *testing.T, name string) string {
 	return path
 }
 
-func startExample(t *testing.T, path string, args ...string) *example {
+func startExample(t *testing.T, path string, env []string, args ...string) *example {
 	t.Helper()
 	log, err := os.CreateTemp(t.TempDir(), "log")
 	if err != nil {
@@ -45,7 +43,7 @@ func startExample(t *testing.T, path string, args ...string) *example {
 	}
 	defer log.Close()
 	e := &example{t: t, command: exec.CommandContext(t.Context(), path, args...), log: log.Name()}
-	e.command.Stdout, e.command.Stderr = &e.stdout, log
+	e.command.Env, e.command.Stderr = append(os.Environ(), env...), log
 	e.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := e.command.Start(); err != nil {
 		t.Fatal(err)
@@ -61,20 +59,11 @@ func (e *example) readLog() string {
 	return string(b)
 }
 
-// stop stops the program, and returns the spans that it has written.
-func (e *example) stop() (written []spans.Span) {
+func (e *example) stop() {
 	e.t.Helper()
 	if err := errors.Join(e.command.Process.Signal(syscall.SIGTERM), e.command.Wait()); err != nil {
 		e.t.Fatalf("%s: %v\n%s", e.command, err, e.readLog())
 	}
-	for decoder := json.NewDecoder(&e.stdout); decoder.More(); {
-		var s spans.Span
-		if err := decoder.Decode(&s); err != nil {
-			e.t.Fatal(err)
-		}
-		written = append(written, s)
-	}
-	return written
 }
 
 // The example shop must serve all customers while instances of payments are replaced.
@@ -83,7 +72,8 @@ func TestShopExample(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	registryFlag := "-muster=" + strings.Join(c.URLs(), ",")
 	payments, address := buildExample(t, "payments"), testcluster.FreeAddress(t)
-	shop := startExample(t, buildExample(t, "shop"), registryFlag, "-listen="+address)
+	collector := otlp.Start(t)
+	shop := startExample(t, buildExample(t, "shop"), append(collector.Env(), "OTEL_EXPORTER_OTLP_PROTOCOL=grpc"), registryFlag, "-listen="+address)
 	chargedBy := map[string]bool{}
 	buy := func(ctx context.Context) error {
 		response, err := testcluster.Do(ctx, http.MethodPost, "http://"+address+"/buy", "")
@@ -97,11 +87,10 @@ func TestShopExample(t *testing.T) {
 		chargedBy[receipt.By] = true
 		return err
 	}
-	current := startExample(t, payments, registryFlag)
+	current := startExample(t, payments, collector.Env(), registryFlag)
 	waitFor(t, buy)
-	var charges []spans.Span
 	for range 3 {
-		next := startExample(t, payments, registryFlag)
+		next := startExample(t, payments, collector.Env(), registryFlag)
 		waitFor(t, func(context.Context) error {
 			if log := next.readLog(); !strings.Contains(log, "payments serves") {
 				return fmt.Errorf("payments does not serve: %s", log)
@@ -110,7 +99,7 @@ func TestShopExample(t *testing.T) {
 		})
 		for n := range 20 {
 			if n == 10 {
-				charges = append(charges, current.stop()...)
+				current.stop()
 			}
 			if err := buy(t.Context()); err != nil {
 				t.Fatal(err)
@@ -118,26 +107,27 @@ func TestShopExample(t *testing.T) {
 		}
 		current = next
 	}
-	calls := shop.stop()
-	charges = append(charges, current.stop()...)
+	shop.stop()
+	current.stop()
+	charges := slices.DeleteFunc(collector.Spans(), func(s otlp.Span) bool { return s.Service != "payments" || s.Kind != "server" })
 	if len(chargedBy) < 3 || len(charges) < 40 {
-		t.Errorf("%d instances of payments wrote %d spans, want at least 3 and 40", len(chargedBy), len(charges))
+		t.Errorf("%d instances of payments exported %d spans, want at least 3 and 40", len(chargedBy), len(charges))
 	}
-	requireTraces(t, calls, charges)
+	requireTraces(t, collector.Spans(), charges)
 }
 
 // requireTraces checks that each span of payments belongs to a call of the shop, and this call to a request of a customer.
-func requireTraces(t *testing.T, shop, payments []spans.Span) {
+func requireTraces(t *testing.T, all, payments []otlp.Span) {
 	t.Helper()
-	byID := map[string]spans.Span{}
-	for _, s := range shop {
+	byID := map[string]otlp.Span{}
+	for _, s := range all {
 		byID[s.ID] = s
 	}
 	for _, charge := range payments {
-		call := byID[charge.Parent]
-		request := byID[call.Parent]
-		if charge.Kind != "server" || call.Kind != "client" || request.Kind != "server" ||
-			charge.Trace != call.Trace || call.Trace != request.Trace ||
+		call := byID[charge.ParentID]
+		request := byID[call.ParentID]
+		if call.Service != "shop" || call.Kind != "client" || request.Kind != "server" ||
+			charge.TraceID != call.TraceID || call.TraceID != request.TraceID ||
 			call.Attributes["server.address"] != "payments" || call.Attributes["network.peer.port"] == "" {
 			t.Fatalf("incomplete trace:\n%+v\n%+v\n%+v", request, call, charge)
 		}
