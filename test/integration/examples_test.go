@@ -73,7 +73,8 @@ func TestShopExample(t *testing.T) {
 	registryFlag := "-muster=" + strings.Join(c.URLs(), ",")
 	payments, address := buildExample(t, "payments"), testcluster.FreeAddress(t)
 	collector := otlp.Start(t)
-	shop := startExample(t, buildExample(t, "shop"), append(collector.Env(), "OTEL_EXPORTER_OTLP_PROTOCOL=grpc"), registryFlag, "-listen="+address)
+	withGRPC := append(collector.Env(), "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
+	shop := startExample(t, buildExample(t, "shop"), withGRPC, registryFlag, "-listen="+address)
 	chargedBy := map[string]bool{}
 	buy := func(ctx context.Context) error {
 		response, err := testcluster.Do(ctx, http.MethodPost, "http://"+address+"/buy", "")
