@@ -38,7 +38,7 @@ func classify(err error) proxyError {
 	switch {
 	case is(errNoService):
 		return proxyError{"http_request_denied", http.StatusBadGateway}
-	case is(errUnsupported), is(errRequestBody):
+	case is(errUnsupported), is(errRequestBody), is(context.Canceled): // The caller may have closed only its sending side.
 		return proxyError{"http_request_error", http.StatusBadGateway}
 	case is(errLoop):
 		return proxyError{"proxy_loop_detected", http.StatusBadGateway}
@@ -110,7 +110,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	e, details := classify(err), printable(err.Error())
 	details = details[:min(len(details), maxDetails)]
 	w.Header().Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(details)))
-	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+	if isGRPC(r) {
 		// A client of gRPC shows no body. It takes the cause from these headers.
 		const unavailable = "14"
 		w.Header().Set("Content-Type", "application/grpc")

@@ -46,8 +46,9 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		{"http://babbling", 502, "http_protocol_error", "malformed"},
 		{"http://127.0.0.1:1", 502, "connection_refused", "host 127.0.0.1:1"},
 		{"ftp://closing", 502, "http_request_error", "use http"},
+		{"http:http://other", 502, "http_request_error", "neither a path"},
 	} {
-		f.read(dial(t, f.address).send("GET "+test.target+"/ HTTP/1.1\r\nHost: x\r\n\r\n").response()).wantError(test.status, test.name, test.cause)
+		f.read(dial(t, f.address).send("GET "+test.target+"/ HTTP/1.1\r\nHost: closing\r\n\r\n").response()).wantError(test.status, test.name, test.cause)
 	}
 }
 

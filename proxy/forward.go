@@ -21,8 +21,15 @@ import (
 	"github.com/musterhq/muster/client/mesh"
 )
 
-// flushInterval is how long a part of a response with a Content-Length may wait for more. Other responses are flushed at once.
-const flushInterval = 20 * time.Millisecond
+const (
+	// flushInterval is how long a part of a response with a Content-Length may wait for more. Other responses are flushed at once.
+	flushInterval = 20 * time.Millisecond
+
+	// idleTimeout is how long an idle connection stays open. Node.js, uvicorn and Apache close theirs after 5 s, and a request that
+	// is sent at that moment is lost. HTTP/2 announces a close, so its connections can stay longer.
+	idleTimeout      = 4 * time.Second
+	idleTimeoutHTTP2 = 90 * time.Second
+)
 
 // forwarder forwards the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
 // without the proxy.
@@ -39,18 +46,21 @@ func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []
 		DisableCompression:    true,
 		MaxIdleConns:          1024,
 		MaxIdleConnsPerHost:   128,
-		IdleConnTimeout:       90 * time.Second,
+		IdleConnTimeout:       idleTimeout,
 		ExpectContinueTimeout: time.Second,
 	}
 	base.Protocols.SetHTTP1(!http2)
 	base.Protocols.SetUnencryptedHTTP2(http2)
+	if http2 {
+		base.IdleConnTimeout = idleTimeoutHTTP2
+	}
 	transport, err := mesh.New(p.client, append(slices.Clip(options), mesh.WithBase(base))...)
 	if err != nil {
 		return nil, err
 	}
 	f := &forwarder{proxy: p, transport: transport}
-	reverse := &httputil.ReverseProxy{
-		Rewrite: f.rewrite, Transport: f, BufferPool: new(bufferPool),
+	reverse := httputil.ReverseProxy{
+		Rewrite: f.rewrite, Transport: f, BufferPool: new(bufferPool), FlushInterval: flushInterval,
 		ModifyResponse: func(r *http.Response) error { closeIfUnread(r.Request, r.Header); return nil },
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			closeIfUnread(r, w.Header())
@@ -58,14 +68,21 @@ func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []
 		},
 		ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
 	}
-	if !http2 { // gRPC sends an error as headers that end the stream. A flush would separate the two.
-		reverse.FlushInterval = flushInterval
-	}
+	grpc := reverse
+	grpc.FlushInterval = 0 // gRPC sends an error as headers that end the stream. A flush would separate the two.
 	f.handler = traced(tracers, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Content-Type"] = nil // Otherwise net/http guesses one if the instance has sent none.
-		reverse.ServeHTTP(w, r)
+		if isGRPC(r) {
+			grpc.ServeHTTP(w, r)
+		} else {
+			reverse.ServeHTTP(w, r)
+		}
 	}))
 	return f, nil
+}
+
+func isGRPC(r *http.Request) bool {
+	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
 // traced gives each request a server span. Its children are the tries, which the mesh records.
@@ -86,9 +103,6 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
 	in, out := r.In, r.Out
 	out.URL.Scheme, out.URL.Host, out.URL.RawQuery = cmp.Or(in.URL.Scheme, "http"), in.Host, in.URL.RawQuery
-	if _, isService := mesh.ServiceOf(out.URL.Hostname()); isService {
-		out.URL.Host = out.URL.Hostname() // Each port would have its own connections and metrics. The header Host keeps it.
-	}
 	out.Trailer = in.Trailer // Its values arrive with the end of the body.
 	for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		if values := in.Header[name]; values != nil {
@@ -99,7 +113,7 @@ func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
 		caller, _, _ := net.SplitHostPort(in.RemoteAddr)
 		out.Header.Set("X-Forwarded-For", strings.Join(append(in.Header["X-Forwarded-For"], caller), ", "))
 	}
-	out.Header.Add("Via", strings.TrimSuffix(strings.TrimPrefix(in.Proto, "HTTP/"), ".0")+" "+proxyName)
+	out.Header.Add("Via", strings.TrimPrefix(in.Proto, "HTTP/")+" "+proxyName)
 }
 
 // RoundTrip makes the call, and counts it. It returns when the response headers have arrived.
@@ -127,6 +141,12 @@ func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err err
 func (f *forwarder) send(service string, r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "http" {
 		return nil, fmt.Errorf("%w: its scheme is %q: use http, or CONNECT for TLS", errUnsupported, r.URL.Scheme)
+	}
+	if r.URL.Opaque != "" { // It would go to the instance as it is, and could name another host there.
+		return nil, fmt.Errorf("%w: its target is neither a path nor a URL with a host", errUnsupported)
+	}
+	if service != "" { // Each spelling and port would have connections and metrics of its own. The header Host stays.
+		r.URL.Host = hostOf(service)
 	}
 	if err := prepareBody(r); err != nil {
 		return nil, err

@@ -95,7 +95,7 @@ func Start(c Config) (*Proxy, error) {
 	}
 	p.server = &http.Server{
 		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols), ReadHeaderTimeout: headerTimeout,
-		BaseContext: func(net.Listener) context.Context { return ctx },
+		BaseContext: func(net.Listener) context.Context { return ctx }, ConnContext: markTunnel,
 		ErrorLog:    slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
 	}
 	p.server.Protocols.SetHTTP1(true)

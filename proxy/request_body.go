@@ -30,7 +30,8 @@ func prepareBody(r *http.Request) (err error) {
 	case r.ContentLength > 0 && r.ContentLength <= maxKeptBody:
 		head = make([]byte, r.ContentLength)
 		_, err = io.ReadFull(r.Body, head)
-	case r.ContentLength < 0 && r.Header.Get("Expect") == "": // A read would answer Expect in place of the instance.
+	case r.ContentLength < 0 && r.Header.Get("Expect") == "" && r.Trailer == nil:
+		// A read would answer Expect in place of the instance. It would also write the trailers while the transport reads them.
 		head, rest, err = readAvailable(r.Body)
 	default:
 		rest = r.Body

@@ -86,6 +86,17 @@ func TestBodyOfUnknownLength(t *testing.T) {
 	})
 }
 
+// net/http writes the trailers when a read reaches the end of the body. A concurrent read of that map would crash the process.
+func TestBodyWithTrailersIsNotReadInTheBackground(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		body := strings.NewReader("small")
+		must(t, prepareBody(&http.Request{Body: io.NopCloser(body), ContentLength: -1, Trailer: http.Header{"Checksum": nil}}))
+		if synctest.Wait(); body.Len() < len("small") {
+			t.Error("the body was read")
+		}
+	})
+}
+
 func TestRequestAndResponseAreStreamedAtTheSameTime(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) {

@@ -21,6 +21,19 @@ func TestHostNamesTheService(t *testing.T) {
 	f.getDirectly("", "/charge").wantError(http.StatusBadGateway, "http_request_denied", "Host: payments")
 }
 
+func TestSpellingsOfAHostShareConnections(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) })
+	addresses := map[string]bool{}
+	hosts := []string{"payments", "payments:1", "payments:2", "payments.service.muster", "payments.SERVICE.muster", "payments.service.muster."}
+	for _, host := range hosts {
+		addresses[f.get("http://"+host).body] = true
+	}
+	if len(addresses) > 2 { // A slow machine may let one connection expire.
+		t.Errorf("the instance was called from %v, want one connection", addresses)
+	}
+}
+
 func TestOtherHostsAreCalledDirectlyOnLoopback(t *testing.T) {
 	f := newFixture(t)
 	f.registry.Stop()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -82,4 +83,12 @@ func (s *services) cacheAge() (oldest time.Duration) {
 		}
 	}
 	return oldest
+}
+
+// hostOf returns the shortest host that names a service.
+func hostOf(service string) string {
+	if name, ok := mesh.ServiceOf(service); ok && name == service {
+		return service
+	}
+	return service + ".service.muster"
 }

@@ -40,7 +40,7 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 		p.running.Go(func() {
 			defer func() { _ = caller.Close() }()
 			ctx := mesh.WithFilter(ctx, notAt(caller.LocalAddr().(*net.TCPAddr)))
-			if instance, err := p.dial(ctx, service, service+".service.muster"); err == nil {
+			if instance, err := p.dial(ctx, service, hostOf(service)); err == nil {
 				join(ctx, caller.(duplexConn), instance)
 			}
 		})
@@ -94,8 +94,8 @@ func join(ctx context.Context, a, b duplexConn) {
 func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	ctx, target := r.Context(), url.URL{Host: r.Host}
 	service, err := p.destination(ctx, target.Hostname(), r.Header)
-	if err == nil && r.ProtoMajor != 1 {
-		err = fmt.Errorf("%w: use HTTP/1.1 for CONNECT", errUnsupported)
+	if err == nil && (r.ProtoMajor != 1 || ctx.Value(inTunnelKey{}) != nil) {
+		err = fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel", errUnsupported)
 	}
 	if err != nil {
 		p.recordError(ctx, service, r.Host, err)
@@ -140,6 +140,16 @@ type tunnelConn struct {
 }
 
 func (c tunnelConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+type inTunnelKey struct{}
+
+// markTunnel is the [http.Server.ConnContext]. Each tunnel in a tunnel would make all reads of its connection slower.
+func markTunnel(ctx context.Context, conn net.Conn) context.Context {
+	if _, ok := conn.(tunnelConn); ok {
+		return context.WithValue(ctx, inTunnelKey{}, true)
+	}
+	return ctx
+}
 
 // tunnelListener passes the tunnels that carry HTTP back to the server.
 type tunnelListener struct {

@@ -101,4 +101,5 @@ func TestEachRequestInATunnelToPort80IsBalanced(t *testing.T) {
 		served[f.read(conn.send("GET / HTTP/1.1\r\nHost: payments\r\n\r\n").response()).body] = true
 		return served["p1"] && served["p2"]
 	})
+	f.read(conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").response()).wantError(http.StatusBadGateway, "http_request_error", "tunnel")
 }

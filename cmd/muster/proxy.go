@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -67,12 +66,20 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 			}
 			p.detachOutput(log.reportLost)
 			logger := log.newLogger(p.stderr)
-			sdk, err := p.connection.sdkClientWith(client.Config{Caller: caller, CacheFile: flags.cacheFile, Logger: logger})
+			tracing.LogErrors(logger)
+			tracers, stopTracing, err := tracing.Start(cmd.Context(), caller)
+			if err != nil {
+				return &usageError{err}
+			}
+			defer stopTracing()
+			sdk, err := p.connection.sdkClientWith(client.Config{
+				Caller: caller, CacheFile: flags.cacheFile, Logger: logger, TracerProvider: tracers,
+			})
 			if err != nil {
 				return err
 			}
 			defer func() { _ = sdk.Close() }()
-			address, stop, err := flags.start(cmd.Context(), sdk, caller, logger)
+			address, stop, err := flags.start(cmd.Context(), proxy.Config{Client: sdk, Tracers: tracers, Logger: logger})
 			if err != nil {
 				return err
 			}
@@ -93,36 +100,25 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	return withPprof(cmd)
 }
 
-// start starts a proxy and returns its address. The caller must call stop, which waits up to a limit for open connections.
-func (f *proxyFlags) start(
-	ctx context.Context, sdk *client.Client, caller string, log *slog.Logger,
-) (address *net.TCPAddr, stop func(limit time.Duration), err error) {
+// start adds the flags to a configuration, starts a proxy and returns its address. The caller must call stop, which waits up to a
+// limit for open connections.
+func (f *proxyFlags) start(ctx context.Context, c proxy.Config) (address *net.TCPAddr, stop func(limit time.Duration), err error) {
 	if f.tryTimeout < 0 {
 		return nil, nil, usagef("--%stry-timeout must not be negative", f.prefix)
 	}
-	log = tracing.WithTraceID(log)
-	tracing.LogErrors(log)
-	tracers, stopTracing, err := tracing.Start(ctx, caller)
+	c.Strategy, c.Zone, c.TryTimeout = f.strategy.value, f.zone, f.tryTimeout
+	if err := f.openPorts(ctx, &c); err != nil {
+		return nil, nil, err // The process exits, which closes the other ports.
+	}
+	running, err := proxy.Start(c)
 	if err != nil {
-		return nil, nil, &usageError{err}
+		return nil, nil, err
 	}
-	config := proxy.Config{Client: sdk, Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout, Tracers: tracers, Logger: log}
-	var running *proxy.Proxy
-	if err = f.openPorts(ctx, &config); err == nil {
-		running, err = proxy.Start(config)
-	}
-	if err != nil {
-		stopTracing()
-		return nil, nil, err // The process exits, which closes the ports.
-	}
-	stopMemory := limitMemory(log).start()
-	return config.HTTP.Addr().(*net.TCPAddr), func(limit time.Duration) {
-		defer stopTracing()
-		defer stopMemory()
+	return c.HTTP.Addr().(*net.TCPAddr), func(limit time.Duration) {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		if err := running.Close(closing); err != nil {
-			log.Warn("the stop did not wait any longer", "error", err)
+			c.Logger.Warn("the stop did not wait any longer", "error", err)
 		}
 	}, nil
 }

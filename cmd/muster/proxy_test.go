@@ -93,6 +93,12 @@ func TestRunWithProxy(t *testing.T) {
 	c.wantStatus(exitOK)
 }
 
+func TestRunStartsProgramWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
+	t.Setenv("OTEL_TRACES_EXPORTER", "console")
+	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").want(exitOK, "console\n")
+	run(t, serveInstances(t), "proxy --listen 127.0.0.1:0").wantError(exitUsage, "OTEL_TRACES_EXPORTER")
+}
+
 func TestProxyRefusesWrongFlags(t *testing.T) {
 	const addr, proxy = "127.0.0.1:1", "proxy --listen 127.0.0.1:0 "
 	for _, mapping := range []string{"5432", "postgres", "postgres=5432", "0=postgres", "70000=postgres", "5432=", "5432=a+b", "::1:5432=postgres"} {

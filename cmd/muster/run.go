@@ -19,12 +19,15 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/tracing"
+	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -155,17 +158,20 @@ func (p *program) setAddress(ctx context.Context, instance *registry.Instance) e
 
 // runRegistered runs a program and keeps it registered until it exits or is told to stop.
 func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
-	sdk, err := p.connection.sdkClientWith(client.Config{Caller: instance.Service, CacheFile: flags.proxy.cacheFile})
+	program := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
+	program.Stdin, program.Stdout, program.Stderr = os.Stdin, p.stdout, p.stderr
+	p.detachOutput(reportLostLines) // The program itself writes directly to the terminal or pipe.
+
+	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	tracers, stopTracing := flags.startTracing(ctx, instance.Service, log)
+	defer stopTracing()
+	sdk, err := p.connection.sdkClientWith(client.Config{Caller: instance.Service, CacheFile: flags.proxy.cacheFile, TracerProvider: tracers})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
-	program := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
-	program.Stdin, program.Stdout, program.Stderr = os.Stdin, p.stdout, p.stderr
-	p.detachOutput(reportLostLines) // The program itself writes directly to the terminal or pipe.
 	if flags.withProxy {
-		log := slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		address, stop, err := flags.proxy.start(ctx, sdk, instance.Service, log)
+		address, stop, err := flags.proxy.start(ctx, proxy.Config{Client: sdk, Tracers: tracers, Logger: log})
 		if err != nil {
 			return err
 		}
@@ -199,6 +205,20 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 		p.warn(r.Close(ctx))
 	}
 	return childErr
+}
+
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of the program,
+// so a value that only the program understands is no error.
+func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
+	if !r.withProxy {
+		return nil, func() {}
+	}
+	tracing.LogErrors(log)
+	tracers, stop, err := tracing.Start(ctx, service)
+	if err != nil {
+		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
+	}
+	return tracers, stop
 }
 
 // proxyVariables returns the variables that send a program to its proxy. Some programs read only one of the two.

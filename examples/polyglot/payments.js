@@ -53,8 +53,6 @@ const server = http.createServer(async (request, response) => {
   response.end(JSON.stringify(body) + "\n");
 });
 
-// By default, Node.js closes a connection that was idle for 5 s. A POST that a proxy sends at that moment would be lost.
-server.keepAliveTimeout = 0;
 server.listen(port, "127.0.0.1");
 
 // The program ends when the running requests are answered.

@@ -61,8 +61,10 @@ func TestPolyglotOrderIsOneTrace(t *testing.T) {
 	orders, payments := p.start("orders"), p.start("payments")
 	p.awaitRegistered(orders, payments)
 	proxy, address := startProxy(t, p.nodes, append(receiver.Env(), "OTEL_SERVICE_NAME=client")...)
-	_, err := order(t.Context(), newCaller(t, address, 1), 1)
-	must(t, err)
+	for range 2 { // The trace of the first order also shows how each proxy asks the registry.
+		_, err := order(t.Context(), newCaller(t, address, 1), 1)
+		must(t, err)
+	}
 
 	// A process exports its remaining spans before it exits.
 	for _, process := range []*process{proxy, orders.process, payments.process} {
@@ -70,15 +72,15 @@ func TestPolyglotOrderIsOneTrace(t *testing.T) {
 		process.awaitExit()
 	}
 	all := receiver.Spans()
-	first := slices.IndexFunc(all, func(s otlp.Span) bool { return s.Attributes["server.address"] == "orders" })
-	if first < 0 {
-		t.Fatalf("got %+v, want a call of orders", all)
+	calls := slices.DeleteFunc(slices.Clone(all), func(s otlp.Span) bool { return s.Name != "POST orders" })
+	if len(calls) != 2 {
+		t.Fatalf("got %+v, want two orders", all)
 	}
 
 	// Each span must be the child of the one before it, and the first one has no parent.
 	var got []string
 	parent := ""
-	for _, s := range receiver.Trace(all[first].TraceID) {
+	for _, s := range receiver.Trace(calls[1].TraceID) {
 		if s.ParentID != parent {
 			t.Errorf("the parent of %+v is not %q", s, parent)
 		}
