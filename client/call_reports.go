@@ -17,7 +17,7 @@ import (
 
 const (
 	// firstCallReport is the time from the first call to a service until the next report. The interval doubles from there
-	// up to [traffic.ReportInterval].
+	// up to the one that the node asks for, or else [traffic.ReportInterval].
 	firstCallReport = 3 * time.Second
 
 	// maxCallReports keeps a request below the size that the server accepts.
@@ -29,8 +29,8 @@ var _ traffic.Recorder = (*Client)(nil)
 // RecordCall counts a call to a service, so that the registry can show which programs call the service. Packages mesh and
 // grpcresolver do this for their calls; use it for other protocols. A negative latency means that it was not measured.
 //
-// RecordCall does not block. The client reports the sums about once a minute. Calls are lost if a report fails, or if the
-// client is closed before the next report.
+// RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry asks. Calls are lost if a
+// report fails, or if the client is closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
 	if c.callCounter.Add(service, latency, failed) {
 		concurrent.Notify(c.newCallee)
@@ -43,6 +43,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 	var interval time.Duration
 	var due, checkLeader <-chan time.Time // nil until the first call
 	var leader string                     // at the last report
+	maxInterval := traffic.ReportInterval
 	reportSoon := func() {
 		if interval != firstCallReport { // Otherwise a series of reasons would postpone the report.
 			interval, due, checkLeader = firstCallReport, time.After(firstCallReport), time.Tick(firstCallReport)
@@ -59,14 +60,19 @@ func (c *Client) reportCalls(ctx context.Context) {
 				reportSoon()
 			}
 		case <-due:
-			interval = min(2*interval, traffic.ReportInterval)
-			due = time.After(interval)
 			for reports := range slices.Chunk(c.callCounter.TakeReports(c.caller()), maxCallReports) {
-				if _, err := api.Do(ctx, c.calls, api.ReportCalls(reports...)); err != nil {
+				response, err := api.Do(ctx, c.calls, api.ReportCalls(reports...))
+				maxInterval = traffic.ReportInterval
+				if err != nil {
 					c.config.Logger.Debug("call report lost", "error", err)
 					break
 				}
+				if next := time.Duration(response.Body.NextReport); next >= traffic.MinReportInterval {
+					maxInterval = min(next, maxInterval)
+				}
 			}
+			interval = min(2*interval, maxInterval)
+			due = time.After(interval)
 			leader = c.calls.Leader()
 		}
 	}

@@ -2,7 +2,9 @@ package client
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,15 +13,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
+func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "c1")
 		n := startNode(t, cluster)
 		reports := make(chan api.CallReport, 100)
-		n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+		var old atomic.Bool // The node names no interval.
+		n.answers(func(w http.ResponseWriter, r *http.Request) bool {
 			var body api.HeartbeatRequest
 			if r.URL.Path == api.PathHeartbeats && json.Unmarshal(peekBody(r), &body) == nil {
 				reports <- body.Calls[0]
+				if old.Load() {
+					_, _ = io.WriteString(w, `{"renewed": 0}`)
+					return true
+				}
 			}
 			return false
 		})
@@ -33,10 +40,14 @@ func TestCallsAreReportedSoonAndThenEveryMinute(t *testing.T) {
 				}
 			}
 		}
-		want("payments", 3, 6, 12, 24, 48, 60, 60)
+		want("payments", 3, 5, 5)
+		synctest.Wait()
+		old.Store(true)
+		want("payments", 5, 10, 20, 40, 60, 60)
 		want("ledger", 3, 6, 12, 24)
 
 		synctest.Wait()
+		old.Store(false)
 		cluster.log.SetLeader(n.member)
 		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The answer names the new leader.
 		want("ledger", 6)

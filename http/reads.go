@@ -100,6 +100,17 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	return h.answerInTurn(w, r, func(context.Context) (any, error) { return list, err })
 }
 
+// callSeries returns the calls to some services over time. It needs neither a leader nor the state.
+func (h *handler) callSeries(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	services := p.list(api.ParamService)
+	if err := p.err(); err != nil {
+		return err
+	}
+	series, err := h.node.CallSeries(r.Context(), w.caller, services) // waits for other nodes, so it must not have a turn
+	return h.answerInTurn(w, r, func(context.Context) (any, error) { return series, err })
+}
+
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
 func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	service, err := pathName(r, "service")

@@ -50,6 +50,7 @@ func (h *handler) routes() []route {
 		{"discover", get, service, maxBody, h.discover},
 		{"watchers", get, service + "/watchers", maxBody, noParams(h.watchers)},
 		{"calls", get, api.PathCalls, maxBody, h.calls},
+		{"call_series", get, api.PathCallSeries, maxBody, h.callSeries},
 		{"prometheus_targets", get, api.PathTargets, maxBody, h.prometheusTargets},
 
 		{"register", post, instances, maxBody, h.postInstance},

@@ -55,7 +55,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	const readPayments, writePayments = "read on service payments", "write on service payments"
 	needs := map[string]string{
 		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments, "watch": readPayments,
-		"calls": readPayments, "transitions": readPayments, "prometheus_targets": readPayments,
+		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "prometheus_targets": readPayments,
 		"register": writePayments, "register_as": writePayments, "deregister": writePayments, "report_health": writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments, "batch": writePayments,
 		"metrics": "metrics", "cluster_events": "metrics",
@@ -98,7 +98,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 				tooLittle = f.token("little", rights[right][1])
 			}
 			switch name {
-			case "watch", "calls", "transitions", "prometheus_targets":
+			case "watch", "calls", "call_series", "transitions", "prometheus_targets":
 				path += "?service=payments"
 			case "revoke_token":
 				path = api.PathTokens + "/" + expired.id
@@ -138,6 +138,8 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 		f.register("payments", "payments-1")
 		switch name {
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
+		case "call_series":
+			f.call(method, path+"?service=payments", "").wantStatus(200)
 		case "healthz", "readyz", "services", "discover", "watchers", "calls", "instance", "maintenance", "history", "transitions",
 			"prometheus_targets":
 			f.call(method, path, "").wantStatus(200)

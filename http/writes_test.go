@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
@@ -532,7 +533,7 @@ func TestCallReports(t *testing.T) {
 	}
 	f.node.submitErr = fault.ErrNoLeader
 	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").wantProblem(api.CodeNoLeader)
-	f.call("POST", api.PathHeartbeats, "{"+calls+"}").wantStatus(200)
+	f.call("POST", api.PathHeartbeats, "{"+calls+"}").wantBody(`{"renewed":0,"missing":[],"differs":[],"next_report":"5s"}`)
 
 	for _, query := range []string{"", "?service=web", "?service=payments"} {
 		f.get(api.PathCalls + query).wantBody(
@@ -552,4 +553,21 @@ func BenchmarkRegister(b *testing.B) {
 			b.Fatalf("got %d %s, want success", w.Code, w.Body)
 		}
 	}
+}
+
+func TestCallSeries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, closed())
+		admin, shop := f.token("admin", operator).header, f.token("shop", auth.Rights{Read: auth.Patterns{"payments", "web"}}).header
+		time.Sleep(time.Until(time.Date(2000, 1, 1, 1, 0, 10, 0, time.UTC)))
+		f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "web", "to": "payments", "period": "10s", "count": 50, "failed": 1},
+			{"from": "secret", "to": "payments", "period": "10s", "count": 50}]}`, admin).wantStatus(200)
+		time.Sleep(time.Minute)
+		f.get(api.PathCallSeries+"?service=payments&service=web", shop).wantBody(`{"step":"10s","services":{"payments":` +
+			`[{"time":"2000-01-01T01:00:00Z","count":50,"rate":5,"failed":0.02,"p99":"0s"}],"web":[]},"missing_nodes":[]}`)
+		f.get(api.PathCallSeries+"?service=payments&service=secret", shop).wantProblem(api.CodeForbidden)
+		f.get(api.PathCallSeries, shop).wantProblem(api.CodeInvalidRequest, "1 to 30 times")
+		f.get(api.PathCallSeries+"?"+strings.Repeat("service=web&", 31), shop).wantProblem(api.CodeInvalidRequest, "not 31")
+		f.get(api.PathCallSeries+"?service=web+secret", admin).wantProblem(api.CodeInvalidRequest, "not a valid name")
+	})
 }

@@ -42,6 +42,8 @@ func FuzzPeerCall(f *testing.F) {
 		traffic.CallCalls: {
 			"web", `[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", "count": 3}]}]`,
 		},
+		traffic.CallSeries: {"web db", `[{"from": "a", "to": "web", "now": "2000-01-01T00:01:00Z", "pending": 1000,
+			"slots": [{"count": 3, "failed": 1, "latencies": [3], "begin": "2000-01-01T00:00:00Z", "end": "2000-01-01T00:00:10Z"}]}]`},
 		traffic.CallWatchers: {"web", `{"shop": 2}`},
 		"node-self":          {`{"id": "n2"}`},
 		"node-diagnose":      {"{}"},
@@ -90,6 +92,7 @@ func exchange(t *testing.T, call string, message []byte) {
 	n, caller := leader.Node, node.Caller{}
 	_ = n.HeartbeatOne(ctx, caller, api.Heartbeat{Service: "web", ID: "c"})
 	_, _ = n.Calls(ctx, caller, "")
+	_, _ = n.CallSeries(ctx, caller, []string{"web"})
 	_, _ = n.Watchers(ctx, caller, "web")
 	_, _ = n.SelfOf(ctx, caller, "n2")
 	_, _ = n.Diagnose(ctx, caller, "n2")

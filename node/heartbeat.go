@@ -31,6 +31,9 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	// The caller may repeat a failed request, so its reports must not count.
 	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool { return !n.mayReport(caller, report) })
 	n.traffic.Report(reports, n.state().Len())
+	if len(r.Calls) > 0 {
+		response.NextReport = registry.Duration(n.traffic.NextReport(n.state().Len()))
+	}
 	return response, nil
 }
 
@@ -145,6 +148,26 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.Ca
 	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !mayRead(c.From) || !mayRead(c.To) })
 	return list, nil
+}
+
+// CallSeries returns the calls to each of 1 to [traffic.MaxSeries] services over time. Like [Node.Calls], it counts a call only
+// if the caller may read both sides, and needs neither a leader nor the state.
+func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
+	if len(services) == 0 || len(services) > traffic.MaxSeries {
+		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", traffic.MaxSeries, len(services))
+	}
+	for _, service := range services {
+		if !registry.ValidName(service) {
+			return api.CallSeries{}, invalid(api.ParamService, "%q is not a valid name", service)
+		}
+		if err := n.authorize(caller, auth.Read, service); err != nil {
+			return api.CallSeries{}, err
+		}
+	}
+	if err := caller.Hold(nil, reportMemory); err != nil {
+		return api.CallSeries{}, err
+	}
+	return n.traffic.Series(ctx, services, n.readable(caller)), nil
 }
 
 // leaseCluster implements [lease.Cluster].

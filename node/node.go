@@ -108,6 +108,7 @@ func New(c Config) *Node {
 
 	n.traffic = traffic.NewMonitor(c.Peers)
 	c.Peers.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
+	c.Peers.HandleStream(traffic.CallSeries, n.traffic.HandleSeries)
 	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
 
 	n.calls = newNodeCalls(n)

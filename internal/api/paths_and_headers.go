@@ -13,6 +13,7 @@ const (
 	PathBatch       = "/v1/batch"
 	PathHeartbeats  = "/v1/heartbeats"
 	PathCalls       = "/v1/calls"
+	PathCallSeries  = "/v1/calls/series"
 	PathTargets     = "/v1/prometheus/targets"
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"

@@ -215,6 +215,22 @@ type CallSummary struct {
 	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
 }
 
+// CallSeries answers GET /v1/calls/series.
+type CallSeries struct {
+	Step         registry.Duration      `json:"step"`          // the period of a point
+	Services     map[string][]CallPoint `json:"services"`      // the oldest first; steps without a report are left out
+	MissingNodes []string               `json:"missing_nodes"` // labels of the nodes that did not answer
+}
+
+// CallPoint describes the calls of all clients to one service in one step.
+type CallPoint struct {
+	Time   time.Time         `json:"time"`   // when the step begins
+	Count  float64           `json:"count"`  // A report that covers several steps is shared between them.
+	Rate   float64           `json:"rate"`   // calls per second in the part of the step that reports cover
+	Failed float64           `json:"failed"` // share, 0 to 1
+	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
+}
+
 // WatcherList answers GET /v1/services/{service}/watchers.
 type WatcherList struct {
 	Watchers     []WatcherCount `json:"watchers"`      // sorted by Name and Node

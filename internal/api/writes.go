@@ -243,6 +243,8 @@ type HeartbeatResponse struct {
 	Differs []InstanceName `json:"differs"` // registered with another document than the digest's
 
 	Conflict []InstanceName `json:"conflict,omitempty"` // registered by a newer process, and not renewed
+
+	NextReport registry.Duration `json:"next_report,omitempty"` // when to report calls again; only if the request had reports
 }
 
 // SendHeartbeats renews the leases of up to [MaxHeartbeats] instances. The timeout should be shorter than the

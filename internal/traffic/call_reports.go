@@ -3,7 +3,9 @@ package traffic
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -16,15 +18,19 @@ const (
 	// Window is how long a node keeps a report.
 	Window = 5 * time.Minute
 
-	// ReportInterval is the usual time between two reports of a client.
+	// ReportInterval is the time between two reports of a client, unless the node asks for a shorter one.
 	ReportInterval = time.Minute
 
-	// slotLength is the time in which the reports about a pair are added up. They expire together.
-	slotLength = 30 * time.Second
+	// MinReportInterval is the shortest interval that a node asks for.
+	MinReportInterval = 5 * time.Second
+
+	// A slot adds up the calls of a pair in a period. The first pairs get short slots, which take five times the memory.
+	shortSlot, longSlot = Step, time.Minute
+	maxShortSlotPairs   = 100
 
 	// The memory of a slot, and of a pair without its names and slots; see package budget.
 	slotBytes = 400
-	pairBytes = 128
+	pairBytes = 192
 
 	// MaxReports is how many reports a request may have.
 	MaxReports = 1_000
@@ -91,12 +97,19 @@ type sum struct {
 	Latencies [numBuckets]float32 `json:"latencies"`
 }
 
-func (s *sum) add(other *sum) {
-	s.Count += other.Count
-	s.Failed += other.Failed
+// add adds a share of another sum, from 0 to 1.
+func (s *sum) add(other *sum, share float64) {
+	s.Count += other.Count * share
+	s.Failed += other.Failed * share
 	for n := range s.Latencies {
-		s.Latencies[n] += other.Latencies[n]
+		s.Latencies[n] += other.Latencies[n] * float32(share)
 	}
+}
+
+// rounded returns a number with six significant digits. That hides the rounding errors of shares.
+func rounded(x float64) float64 {
+	x, _ = strconv.ParseFloat(strconv.FormatFloat(x, 'g', 6, 64), 64)
+	return x
 }
 
 // p99 returns the upper bound of the bucket with the 99th percentile, or 0 if no latency was measured.
@@ -106,7 +119,7 @@ func (s *sum) p99() time.Duration {
 		total += float64(count)
 	}
 	for n, count := range slices.Backward(s.Latencies[:]) {
-		if above += float64(count); above*100 > total {
+		if above += float64(count); above*100 > total*1.0001 { // Exactly 1% is not enough, also after rounding errors.
 			return bounds[n]
 		}
 	}
@@ -122,7 +135,7 @@ type pairCalls struct {
 }
 
 func (p *pairCalls) merge(other *pairCalls) {
-	p.add(&other.sum)
+	p.add(&other.sum, 1)
 	p.Oldest, p.Newest = max(p.Oldest, other.Oldest), min(p.Newest, other.Newest)
 }
 
@@ -130,7 +143,7 @@ func (p *pairCalls) merge(other *pairCalls) {
 // next report is overdue, because the calls have stopped then.
 func (p *pairCalls) rate() float64 {
 	covered := p.Oldest - min(p.Newest, ReportInterval)
-	return p.Count / min(max(covered, minPeriod), Window).Seconds()
+	return p.Count / max(covered, minPeriod).Seconds()
 }
 
 // summarize merges the calls of several nodes, and sorts them by caller and service.
@@ -146,74 +159,118 @@ func summarize(all []*pairCalls) []api.CallSummary {
 	list := make([]api.CallSummary, 0, len(merged))
 	for _, p := range merged {
 		list = append(list, api.CallSummary{
-			From: p.From, To: p.To, Rate: p.rate(), Failed: p.Failed / p.Count, P99: registry.Duration(p.p99()),
+			From: p.From, To: p.To, Rate: rounded(p.rate()), Failed: rounded(p.Failed / p.Count), P99: registry.Duration(p.p99()),
 		})
 	}
 	slices.SortFunc(list, func(a, b api.CallSummary) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	return list
 }
 
+// slot is the sum of the calls from begin to end.
+type slot struct {
+	sum
+	begin, end time.Time
+}
+
+// parts divides the slot at the multiples of a length. It yields the multiple at or before each part, and the part. The calls
+// are shared in proportion to time, because a report does not say when they were made.
+func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
+	return func(yield func(time.Time, *slot) bool) {
+		for start := s.begin.Truncate(length); start.Before(s.end); start = start.Add(length) {
+			part := slot{begin: later(s.begin, start), end: earlier(s.end, start.Add(length))}
+			part.add(&s.sum, float64(part.end.Sub(part.begin))/float64(s.end.Sub(s.begin)))
+			if !yield(start, &part) {
+				return
+			}
+		}
+	}
+}
+
+func (s *slot) merge(other *slot) {
+	s.add(&other.sum, 1)
+	s.begin, s.end = earlier(s.begin, other.begin), later(s.end, other.end)
+}
+
+func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
+func later(a, b time.Time) time.Time   { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
+
 // callStore holds the reports that one node has received. Its methods are safe for concurrent use.
 type callStore struct {
 	mu      sync.Mutex
-	slots   map[pair][]*slot // the oldest first; never empty
+	pairs   map[pair]*pairSlots
 	bytes   int
 	cleaned time.Time
 }
 
-// slot is the sum of the reports that arrived within [slotLength].
-type slot struct {
-	sum
-	begin       time.Time // of the earliest period
-	first, last time.Time // arrivals
+type pairSlots struct {
+	length time.Duration // Each slot lies between two multiples of it.
+	slots  []*slot       // never empty
+
+	// The longest period of the recent reports, and when the next report of that client is overdue.
+	period  time.Duration
+	overdue time.Time
 }
 
-// add stores valid reports, and drops those that exceed the budget of a registry with a number of instances.
+// add stores valid reports, and drops what exceeds the budget of a registry with a number of instances.
 func (c *callStore) add(reports []api.CallReport, instances int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	c.clean(now)
+	c.clean()
+	now := time.Now().Round(0) // Slots follow the wall clock, so that all nodes divide the time alike.
 	for _, r := range reports {
-		key := pair{r.From, r.To}
-		slots := c.slots[key]
-		if len(slots) == 0 || now.Sub(slots[len(slots)-1].first) >= slotLength {
-			size := slotBytes
-			if len(slots) == 0 {
-				size += key.size()
-			}
-			if c.bytes+size > budget.CallReports.Bytes(instances) {
-				continue
-			}
-			c.bytes += size
-			slots = append(slots, &slot{begin: now, first: now})
-			c.slots[key] = slots
-		}
-		s := slots[len(slots)-1]
-		s.last = now
-		if begin := now.Add(-time.Duration(r.Period)); begin.Before(s.begin) {
-			s.begin = begin
-		}
-		s.Count += float64(r.Count)
-		s.Failed += float64(r.Failed)
+		key, period := pair{r.From, r.To}, time.Duration(r.Period)
+		report := slot{sum: sum{Count: float64(r.Count), Failed: float64(r.Failed)}, begin: now.Add(-period), end: now}
 		for _, b := range r.Latencies {
-			s.Latencies[bucketOf(time.Duration(b.UpTo))] += float32(b.Count)
+			report.Latencies[bucketOf(time.Duration(b.UpTo))] += float32(b.Count)
+		}
+		p := c.pairs[key]
+		if p == nil {
+			p = &pairSlots{length: longSlot}
+			if len(c.pairs) < maxShortSlotPairs {
+				p.length = shortSlot
+			}
+		}
+		if period >= p.period || now.After(p.overdue) {
+			p.period, p.overdue = period, now.Add(period+reportDelay)
+		}
+		for start, part := range report.parts(p.length) {
+			c.addPart(key, p, start, part, budget.CallReports.Bytes(instances))
 		}
 	}
 }
 
-// clean removes expired slots, at most once per second.
-func (c *callStore) clean(now time.Time) {
+func (c *callStore) addPart(key pair, p *pairSlots, start time.Time, part *slot, maxBytes int) {
+	for _, s := range slices.Backward(p.slots) {
+		if !s.begin.Before(start) && s.begin.Sub(start) < p.length {
+			s.merge(part)
+			return
+		}
+	}
+	size := slotBytes
+	if len(p.slots) == 0 {
+		size += key.size()
+	}
+	if c.bytes+size <= maxBytes {
+		c.bytes += size
+		p.slots = append(p.slots, new(*part))
+		c.pairs[key] = p
+	}
+}
+
+// clean removes expired slots, at most once per second. Slots are in the future if the clock was set back.
+func (c *callStore) clean() {
+	now := time.Now()
 	if now.Sub(c.cleaned) < time.Second {
 		return
 	}
 	c.cleaned = now
-	for key, slots := range c.slots {
-		c.slots[key] = slices.DeleteFunc(slots, func(s *slot) bool { return now.Sub(s.first) >= Window })
-		c.bytes -= slotBytes * (len(slots) - len(c.slots[key]))
-		if len(c.slots[key]) == 0 {
+	for key, p := range c.pairs {
+		before := len(p.slots)
+		p.slots = slices.DeleteFunc(p.slots, func(s *slot) bool { return now.Sub(s.end) >= Window || s.end.After(now) })
+		c.bytes -= slotBytes * (before - len(p.slots))
+		if len(p.slots) == 0 {
 			c.bytes -= key.size()
-			delete(c.slots, key)
+			delete(c.pairs, key)
 		}
 	}
 }
@@ -222,15 +279,15 @@ func (c *callStore) clean(now time.Time) {
 func (c *callStore) of(service string) (calls []*pairCalls) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.clean()
 	now := time.Now()
-	c.clean(now)
-	for key, slots := range c.slots {
+	for key, stored := range c.pairs {
 		if service != "" && key.From != service && key.To != service {
 			continue
 		}
 		p := &pairCalls{pair: key, Newest: Window}
-		for _, s := range slots {
-			p.merge(&pairCalls{sum: s.sum, Oldest: now.Sub(s.begin), Newest: now.Sub(s.last)})
+		for _, s := range stored.slots {
+			p.merge(&pairCalls{sum: s.sum, Oldest: now.Sub(s.begin), Newest: now.Sub(s.end)})
 		}
 		calls = append(calls, p)
 	}

@@ -14,9 +14,10 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// The calls between nodes. The request is the name of a service, and the answer is JSON.
+// The calls between nodes. The request is the name of a service, or several names for a series, and the answer is JSON.
 const (
 	CallCalls    = "traffic-calls"    // see [Monitor.HandleCalls]
+	CallSeries   = "traffic-series"   // see [Monitor.HandleSeries]
 	CallWatchers = "traffic-watchers" // see [Monitor.HandleWatchers]
 )
 
@@ -50,7 +51,7 @@ type watch struct {
 
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
-	return &Monitor{cluster: cluster, calls: callStore{slots: map[pair][]*slot{}}, watches: map[*watch]struct{}{}}
+	return &Monitor{cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, watches: map[*watch]struct{}{}}
 }
 
 // Report stores reports that have passed [Validate]. The number of registered instances determines how many are kept.
@@ -58,6 +59,18 @@ func (m *Monitor) Report(reports []api.CallReport, instances int) {
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
 		m.calls.add(reports, instances)
 	}
+}
+
+// NextReport returns when a client should report again. Small registries get frequent reports, for plots with more detail.
+// The interval grows with the number of clients, so that they send about 20 reports per second until it is [ReportInterval].
+// Clients that register no instance are noticed by their watches.
+func (m *Monitor) NextReport(instances int) time.Duration {
+	const perClient = time.Second / 20
+	nodes := len(m.cluster.NodeNames())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clients := max(instances, nodes*len(m.watches))
+	return min(max(time.Duration(clients)*perClient, MinReportInterval), ReportInterval)
 }
 
 // Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.

@@ -16,6 +16,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+const second = registry.Duration(time.Second)
+
 func reportOf(service string, count uint64) []api.CallReport {
 	return []api.CallReport{{From: "web", To: service, Period: registry.Duration(time.Minute), Count: count}}
 }
@@ -39,10 +41,11 @@ func TestRateOfClientsThatReportInTurn(t *testing.T) {
 func TestPairsAreLimitedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMonitor(singleNode{})
+		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
 			want := budget.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
 			for n := range want + 1 {
-				m.Report([]api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Count: 1}}, instances)
+				m.Report([]api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
 			}
 			if got := len(m.Calls(t.Context(), "").Calls); got != want {
 				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
@@ -58,6 +61,37 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
+}
+
+// docs/api.md promises this number.
+func TestBudgetHolds750PairsThatReportOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMonitor(singleNode{})
+		for range 2 * Window / MinReportInterval {
+			time.Sleep(MinReportInterval)
+			for n := range 750 {
+				m.Report([]api.CallReport{{From: fmt.Sprint("caller-", n), To: "payments", Period: 5 * second, Count: 5}}, 0)
+			}
+			if limit := budget.CallReports.Bytes(0); m.calls.bytes+slotBytes > limit {
+				t.Fatalf("the reports take %d of %d bytes, want room for more", m.calls.bytes, limit)
+			}
+		}
+	})
+}
+
+func TestManyClientsReportLessOften(t *testing.T) {
+	m := NewMonitor(silentCluster{})
+	for instances, want := range map[int]time.Duration{0: 5 * time.Second, 400: 20 * time.Second, 100_000: time.Minute} {
+		if got := m.NextReport(instances); got != want {
+			t.Errorf("with %d instances: got %s, want %s", instances, got, want)
+		}
+	}
+	for range 300 {
+		m.AddWatch("web", nil)
+	}
+	if got := m.NextReport(0); got != 30*time.Second {
+		t.Errorf("with 300 watches at one of two nodes: got %s, want 30s", got)
+	}
 }
 
 // silentCluster has a second node that never answers.

@@ -1,13 +1,12 @@
 // The view of the calls between services, in columns: callers, one service, what it calls, and what one of those calls.
 
 import {availability, columnHead, command, href, link, message, rowLink, searchField, strip} from './components.js';
-import {summaryOf} from './diagnosis.js';
+import {isFailing, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize} from './dom.js';
-import {compareNames, distinct, list, number, parseDuration} from './format.js';
-import {readLimit, unavailable} from './notices.js';
+import {compareNames, distinct, figure, list, parseDuration, percent} from './format.js';
+import {missingReports, readLimit, unavailable} from './notices.js';
 import {pollCalls, state} from './state.js';
 
-const FAILING = 0.01; // share of failed calls from which a line is red
 const RANKING_ROWS = 8;
 
 // Sizes in pixels, as in style.css.
@@ -15,11 +14,9 @@ const HEAD_HEIGHT = 56;
 const ROW_HEIGHT = 32;
 const FOCUS_BOX = {top: HEAD_HEIGHT, height: 96};
 
-const isFailing = call => call.failed >= FAILING;
 const hasLatency = call => call.failed < 1 && parseDuration(call.p99) > 0;
 const worstFirst = (a, b) => b.failed - a.failed || b.rate - a.rate;
 const sum = (calls, value) => calls.reduce((total, call) => total + value(call), 0);
-const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share * 100)}%`;
 
 /** Shows the calls of a service, and those of its callee `next`. Both names are optional. */
 export function callGraph(view, name, next) {
@@ -54,8 +51,6 @@ export function callGraph(view, name, next) {
       ranking('Worst failures anywhere', all.filter(isFailing), 'No pair of services has 1% of failed calls or more.'),
       ranking('Slowest calls anywhere', slowestFirst(data.calls), 'No latency is known.')));
 }
-
-const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Reports to ', list(nodes), ' are missing.'];
 
 // Returns the calls, the worst first. While a table is in use, the previous order holds.
 function arrange(view, calls) {
@@ -116,7 +111,6 @@ function focusBox(name) {
 }
 
 const figureHeads = () => ['Calls/s', 'Failed', 'p99 ms'].map(label => columnHead(label, 'num'));
-const figure = n => n < 0.1 ? '<0.1' : number(n < 10 ? n : Math.round(n));
 
 const figures = call => [
   h('td', {class: 'num'}, figure(call.rate)),

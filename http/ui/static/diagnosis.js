@@ -19,6 +19,9 @@ export const isAvailable = instance => instance.status === 'healthy' && !instanc
 // A new instance that waits for its first check is no loss.
 const isStarting = instance => !instance.reported && instance.checks?.some(c => c.status === 'unknown' && !c.output);
 
+/** Reports whether so many calls have failed that they are shown in red. */
+export const isFailing = calls => calls.failed >= 0.01;
+
 export const ids = instances => instances.map(instance => instance.id);
 
 /** Returns since when an instance has its condition. A warning does not change the status, so its check has the time. */

@@ -9,6 +9,12 @@ export const DAY = 24 * HOUR;
 
 export const number = new Intl.NumberFormat('en', {maximumFractionDigits: 1}).format;
 
+/** Formats a rate or a latency with two digits or more. */
+export const figure = n => n < 0.1 ? '<0.1' : number(n < 10 ? n : Math.round(n));
+
+/** Formats a share from 0 to 1. */
+export const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share * 100)}%`;
+
 /** Compares names so that p2 precedes p10. */
 export const compareNames = new Intl.Collator('en', {numeric: true}).compare;
 

@@ -116,3 +116,6 @@ export function noPermission(what, needs) {
     command(`${name} needs ${needs}`),
     h('p', {}, link('Back to the services you may see', href('services'))));
 }
+
+/** Names the nodes whose call reports an answer of the API lacks. */
+export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Reports to ', list(nodes), ' are missing.'];

@@ -2,16 +2,17 @@
 
 import {now, url} from './api.js';
 import {
-  age, button, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
+  age, button, columnHead, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
   serviceLink, strip,
 } from './components.js';
 import {earliest, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {overviewFeed, removedByCheck} from './feed.js';
-import {HOUR, MINUTE, clock, compareNames, count, list, number} from './format.js';
+import {HOUR, MINUTE, clock, compareNames, count, duration, list, number} from './format.js';
 import {readLimit} from './notices.js';
+import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
 import {curl} from './session.js';
-import {calls, historyOfAll, isLive, may, state} from './state.js';
+import {MAX_SERIES, calls, historyOfAll, isLive, may, pointsOf, pollSeries, state} from './state.js';
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
@@ -39,6 +40,21 @@ const COLUMNS = [
   {label: 'Changed', className: 'num', compare: (a, b) => changedAt(b) - changedAt(a)},
 ];
 
+// With few services, each has a row with plots. What is wrong goes below the rest of the row.
+const PLOT_COLUMNS = [
+  ...COLUMNS.slice(0, 3),
+  ...MEASURES.map(({head, field}) => ({label: head, className: 'measure', compare: (a, b) => latest(b, field) - latest(a, field)})),
+  COLUMNS.at(-1),
+];
+const latest = ({name}, field) => currentPoint(pointsOf(name))?.[field] ?? -1;
+
+const transitionsByService = memoize(transitions => Map.groupBy(transitions, t => t.service));
+
+function plotsOf(all) {
+  const series = pollSeries(all.map(s => s.name));
+  return {series, axis: axisFor(...all.map(s => pointsOf(s.name)))};
+}
+
 export function overview(view) {
   const all = [...summarizeAll(), ...expiredServices().map(t => summaryOf(t.service))].sort(byName);
   const history = historyOfAll();
@@ -49,7 +65,9 @@ export function overview(view) {
   const words = searchWords(view);
   const filtered = Boolean(words.length || view.group);
   const grouped = !filtered && !view.column;
-  const rows = grouped ? all.filter(s => s.group !== 'healthy') : (groups[view.group] ?? all).filter(s => matches(s, words));
+  const plots = all.length > 0 && all.length <= MAX_SERIES && plotsOf(all);
+  const listsHealthy = grouped && !plots;
+  const rows = listsHealthy ? all.filter(s => s.group !== 'healthy') : (groups[view.group] ?? all).filter(s => matches(s, words));
   rows.sort((a, b) => view.column ? view.column.compare(a, b) * view.direction : byGroup(a, b) || byShare(a, b));
 
   return h('div', {class: 'page split'},
@@ -60,10 +78,13 @@ export function overview(view) {
         searchField(view, 'Find services', 'Name, tag, instance or address'),
         tabs(view, all, groups),
         h('span', {class: 'count', role: 'status'}, filtered && count(rows.length, 'service'))),
-      table(view, rows, grouped),
+      table(view, rows, grouped, plots),
+      plots && rows.length > 0 && h('p', {key: 'plots', class: 'rest count'},
+        `Calls to each service as its callers saw them: the latest figure, and the last ${duration(plots.axis.end - plots.axis.begin)}.`,
+        seriesProblem(plots.series)),
       filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
         'No service matches. The search looks at names, tags, versions, zones, instance ids and addresses.'),
-      grouped && groups.healthy.length > 0 && healthyList(view, groups.healthy)),
+      listsHealthy && groups.healthy.length > 0 && healthyList(view, groups.healthy)),
     overviewFeed(view, history, failedMachines));
 }
 
@@ -131,7 +152,7 @@ function tabs(view, all, groups) {
     Object.entries(GROUPS).map(([group, label]) => tab(group, label, groups[group])));
 }
 
-function table(view, rows, grouped) {
+function table(view, rows, grouped, plots) {
   const limit = view.maxRows ?? MAX_ROWS;
   // While the table is in use, its rows keep their place and heading, and new rows go to the end.
   const held = view.headings && view.searched === view.search && isInUse('.services');
@@ -144,11 +165,13 @@ function table(view, rows, grouped) {
   const size = heading => rows.filter(s => GROUPS[s.group] === heading).length;
 
   return [
-    h('table', {class: 'services', 'aria-label': 'Services'},
-      h('thead', {}, h('tr', {}, COLUMNS.map(column => sortableHead(view, column)))),
+    h('table', {class: plots ? 'services with-plots' : 'services', 'aria-label': 'Services'},
+      h('thead', {}, h('tr', {},
+        (plots ? PLOT_COLUMNS : COLUMNS).map(column => sortableHead(view, column)),
+        plots && columnHead('What is wrong', 'sr-only'))),
       [...sections].map(([heading, summaries]) => h('tbody', {key: heading},
         heading && groupRow(heading, heading !== 'New' && number(size(heading))),
-        summaries.map(row)))),
+        summaries.map(summary => row(summary, plots))))),
     rows.length > limit && h('p', {key: 'rest', class: 'rest'},
       button(`Show more of ${number(rows.length)}`, () => view.maxRows = limit + MAX_ROWS)),
   ];
@@ -170,20 +193,28 @@ function sortableHead(view, column) {
 
 const marksCell = memoize(summary => h('td', {}, summary.all.length > 0 && strip(summary)));
 
-function row(summary) {
+function callCells({name}, {series, axis}) {
+  if (pointsOf(name).length) return plotCells(pointsOf(name), transitionsByService(historyOfAll().transitions).get(name) ?? [], axis);
+  const callees = calls().filter(call => call.from === name).map(call => call.to);
+  let text = callersByService(calls()).has(name) ? 'Waiting for more reports.' : 'No calls to it are known.';
+  if (callees.length) text += ` It calls ${list(callees, 3).join('')}.`;
+  return h('td', {class: 'no-calls count', colspan: MEASURES.length}, series.data && text);
+}
+
+function row(summary, plots) {
   const target = href('services', summary.name);
   const changed = changedAt(summary);
   function onclick(event) {
     if (!event.target.closest('a') && getSelection().isCollapsed) location.hash = target;
   }
   const className = summary.group + (now() - changed < MINUTE ? ' fresh' : '');
+  const why = h('td', {class: 'why'}, problemsOf(summary));
+  const when = h('td', {class: 'num when'}, changed > 0 && age(changed));
   return h('tr', {key: summary.name, class: className, 'data-go': true, onclick},
     h('th', {scope: 'row'}, rowLink(summary.name, target)),
     h('td', {class: 'num available'}, h('b', {}, number(summary.available.length)), ` of ${number(summary.all.length)}`),
     marksCell(summary),
-    h('td', {class: 'why'}, problemsOf(summary)),
-    h('td', {class: 'num wide'}, callerCount(summary) || ''),
-    h('td', {class: 'num when'}, changed > 0 && age(changed)));
+    plots ? [callCells(summary, plots), when, why] : [why, h('td', {class: 'num wide'}, callerCount(summary) || ''), when]);
 }
 
 const healthyItem = memoize(summary => h('li', {key: summary.name},

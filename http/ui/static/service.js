@@ -14,6 +14,7 @@ import {serviceFeed} from './feed.js';
 import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, subject}
   from './format.js';
 import {noPermission} from './notices.js';
+import {servicePlots} from './plots.js';
 import {calls, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
 
 const SEARCH_ABOVE = 30; // instances
@@ -35,6 +36,7 @@ export function service(view, name) {
       h('p', {class: 'lead'},
         summary ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
       h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
+      servicePlots(view, name, history.transitions),
       summary && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},
         searchField(view, 'Find instances', `One of ${number(summary.all.length)}: id or address`)),
       summary && table(view, summary, history)),

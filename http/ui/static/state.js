@@ -92,6 +92,44 @@ export function may(right, service) {
   return user()?.rights[right].some(matches) ?? true;
 }
 
+// Calls over time
+
+export const MAX_SERIES = 30; // services in one request
+export const SERIES_SPAN = 30 * MINUTE; // that the page keeps; nodes keep five minutes
+
+const series = {due: 0, path: '', points: new Map()};
+
+/**
+ * Returns the points of a service that pollSeries has collected, the oldest first. A point has the fields of the API, with begin,
+ * end and p99 in milliseconds. Its p99 is null if no latency was measured.
+ */
+export const pointsOf = service => series.points.get(service) ?? [];
+
+/** Polls the calls to some services over time, and returns {data, error} like poll. */
+export function pollSeries(services) {
+  const path = 'calls/series?' + new URLSearchParams(services.map(name => ['service', name]));
+  const due = series.path === path ? performance.now() >= series.due : series.due < Infinity;
+  if (due) refresh(Object.assign(series, {path}), path, 5 * SECOND, addPoints);
+  return series;
+}
+
+function addPoints({step, services}) {
+  for (const [name, points] of Object.entries(services)) {
+    const known = new Map(pointsOf(name).map(point => [point.begin, point]));
+    for (const point of points) {
+      const begin = Date.parse(point.time);
+      if (point.count < known.get(begin)?.count) continue; // A node has lost reports, or did not answer.
+      known.set(begin, {...point, begin, end: begin + parseDuration(step), p99: parseDuration(point.p99) || null});
+    }
+    series.points.set(name, [...known.values()].sort((a, b) => a.begin - b.begin));
+  }
+  for (const [name, points] of series.points) {
+    const kept = points.filter(point => point.end > now() - SERIES_SPAN);
+    if (kept.length) series.points.set(name, kept);
+    else series.points.delete(name);
+  }
+}
+
 // Transitions
 
 /** The latest transitions of one service, or of all if the service is ''. It is loaded once, and the watch adds to it. */

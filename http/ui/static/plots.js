@@ -1,0 +1,174 @@
+// Plots of the calls to a service over time: small ones for a row of the overview, and large ones for the page of the service.
+
+import {now} from './api.js';
+import {CONDITION_WORDS, mark} from './components.js';
+import {CONDITIONS, isFailing} from './diagnosis.js';
+import {h, redraw} from './dom.js';
+import {MINUTE, SECOND, clock, count, distinct, duration, exactClock, figure, list, percent} from './format.js';
+import {missingReports} from './notices.js';
+import {SERIES_SPAN, pointsOf, pollSeries} from './state.js';
+
+const STEP = 10 * SECOND; // of the points
+const MIN_SPAN = 5 * MINUTE;
+const MAX_AGE = 90 * SECOND; // of a point that counts as the present. A client reports at least once a minute.
+const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
+
+/** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
+export const MEASURES = [
+  {field: 'rate', label: 'Calls per second', head: 'Calls/s', format: figure, unit: '/s', minTop: 1},
+  {field: 'failed', label: 'Failed calls', head: 'Failed', format: percent, unit: '', minTop: 0.02},
+  {field: 'p99', label: 'Latency, p99', head: 'p99 ms', format: figure, unit: ' ms', minTop: 1},
+];
+
+/** Returns the last point if it is recent. */
+export const currentPoint = points => now() - points.at(-1)?.end < MAX_AGE ? points.at(-1) : undefined;
+
+/** Returns the time axis for lists of points. It grows from five minutes while the page is open. x is in percent. */
+export function axisFor(...lists) {
+  const end = Math.ceil(now() / STEP) * STEP;
+  const begin = Math.max(end - SERIES_SPAN, Math.min(end - MIN_SPAN, ...lists.map(points => points[0]?.begin ?? end)));
+  return {begin, end, x: time => Math.max(0, (time - begin) / (end - begin) * 100)};
+}
+
+/** Says why the plots may lack data. */
+export const seriesProblem = ({data, error}) => error ? ' The latest calls could not be loaded.' : data && missingReports(data);
+
+const valueText = (point, {field, format}, unit = '') => (point?.[field] ?? null) === null ? '–' : format(point[field]) + unit;
+const valueClass = (point, {field}) => field === 'failed' && point && isFailing(point) && 'error';
+
+// Returns a round number above all values, whose half is round too.
+function scaleTop(points, {field, minTop}) {
+  const highest = Math.max(minTop, ...points.map(point => point[field] * 1.05));
+  const power = 10 ** Math.floor(Math.log10(highest));
+  return Math.min(field === 'failed' ? 1 : Infinity, power * [1, 2, 3, 4, 6, 8, 10].find(factor => factor * power >= highest));
+}
+
+// Draws each point as a level line over its period. Nothing is drawn for a period without a report.
+function curve(points, measure, {x}) {
+  const top = scaleTop(points, measure);
+  const runs = [];
+  for (const point of points.filter(point => point[measure.field] !== null)) {
+    if (runs.at(-1)?.at(-1).end === point.begin) runs.at(-1).push(point);
+    else runs.push([point]);
+  }
+  const levels = run => run.map(point => `V${100 - point[measure.field] / top * 100}H${x(point.end)}`).join('');
+  const line = run => `M${x(run[0].begin)} ${100 - run[0][measure.field] / top * 100}${levels(run)}`;
+  const area = run => `M${x(run[0].begin)} 100${levels(run)}V100`;
+  const failures = measure.field === 'failed' ? points.filter(point => point.failed > 0) : [];
+  return h('svg', {class: 'curve', viewBox: '0 0 100 100', preserveAspectRatio: 'none'},
+    h('path', {class: 'area', d: runs.map(area).join('')}),
+    h('path', {class: 'level', d: runs.map(line).join('')}),
+    failures.length > 0 && h('path', {class: 'failures', d: failures.map(point => area([point])).join('')}));
+}
+
+const vertical = (className, x) => h('line', {class: className, x1: x + '%', x2: x + '%', y1: 0, y2: '100%'});
+const horizontal = y => h('line', {class: 'grid', x1: 0, x2: '100%', y1: y + '%', y2: y + '%'});
+
+// Returns the status changes on an axis, one for each step, the newest first. Each has the worst condition of its step.
+function statusChanges(transitions, axis) {
+  const shown = transitions.filter(t => t.time >= axis.begin && t.from !== t.to);
+  return [...Map.groupBy(shown, t => Math.floor(t.time / STEP) * STEP)].map(([step, all]) => {
+    const latest = all.filter(t => t.to !== 'unknown' || t.from !== 'absent'); // A new instance waits for its first check.
+    const byCondition = Map.groupBy(latest.length ? latest : all, t => t.to);
+    const conditions = ['unhealthy', 'absent', ...CONDITIONS.slice(1)].filter(condition => byCondition.has(condition));
+    const texts = conditions.map(condition => {
+      const ids = distinct(byCondition.get(condition).map(t => t.id));
+      return `${ids.length === 1 && ids[0].length <= 16 ? ids[0] : count(ids.length, 'instance')} ${CONDITION_WORDS[condition]}`;
+    });
+    return {step, condition: conditions[0], texts, x: Math.min(100, axis.x(byCondition.get(conditions[0]).at(-1).time))};
+  });
+}
+
+/** The cells of a row of the overview: the present value of each measure, and a small plot that marks lost instances. */
+export function plotCells(points, transitions, axis) {
+  const current = currentPoint(points);
+  const losses = statusChanges(transitions, axis).filter(change => change.condition === 'unhealthy');
+  return MEASURES.map(measure => {
+    const values = points.map(point => point[measure.field]).filter(value => value !== null);
+    const highest = values.length > 0 && `at most ${measure.format(Math.max(...values))}${measure.unit}`;
+    return h('td', {class: 'measure', 'data-label': measure.head, title: highest && `${measure.label}: ${highest}`},
+      h('span', {class: valueClass(current, measure)}, valueText(current, measure)),
+      h('svg', {role: 'img', 'aria-label': highest || 'not measured'},
+        horizontal(100), curve(points, measure, axis), losses.map(loss => vertical('change unhealthy', loss.x))));
+  });
+}
+
+/** The plots of a service, one above the other. The pointer or the arrow keys choose a step, which view.step keeps. */
+export function servicePlots(view, name, transitions) {
+  const series = pollSeries([name]);
+  const points = pointsOf(name);
+  if (!points.length) return null;
+  const axis = axisFor(points);
+  const changes = statusChanges(transitions, axis);
+  const within = time => Math.min(Math.max(Math.floor(time / STEP) * STEP, axis.begin), axis.end - STEP);
+  const step = view.step ? within(view.step) : currentPoint(points)?.begin ?? axis.end - STEP;
+  const point = points.find(point => point.begin === step);
+  const period = `${exactClock(step)} to ${exactClock(step + STEP)}`;
+  const events = list(changes.find(change => change.step === step)?.texts ?? []).join('');
+  const values = point ? MEASURES.map(m => `${m.label}: ${valueText(point, m, m.unit)}`).join('; ') : 'no report';
+
+  function choose(time) {
+    view.step = time;
+    redraw();
+  }
+  function onpointermove({clientX, currentTarget}) {
+    const {left, width} = currentTarget.querySelector('.plot').getBoundingClientRect();
+    choose(axis.begin + (clientX - left) / width * (axis.end - axis.begin));
+  }
+  function onkeydown(event) {
+    const from = within(view.step ?? step);
+    const time = {ArrowLeft: from - STEP, ArrowRight: from + STEP, Home: axis.begin, End: axis.end}[event.key];
+    if (!time || event.altKey || event.metaKey) return;
+    event.preventDefault();
+    choose(time);
+  }
+  const cursor = view.step &&
+    h('rect', {class: 'cursor', x: axis.x(step) + '%', width: axis.x(axis.begin + STEP) + '%', height: '100%'});
+
+  return h('section', {key: 'plots', class: 'plots'},
+    h('h2', {}, 'Calls to it ', h('span', {}, `in the last ${duration(axis.end - axis.begin)}, as the callers saw them.`,
+      seriesProblem(series))),
+    h('div', {
+      role: 'slider', tabindex: 0, 'aria-label': 'Time in the plots', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,
+      'aria-valuenow': step, 'aria-valuetext': `${period}. ${values}. ${events}`,
+      onpointermove, onpointerdown: onpointermove, onkeydown, onfocus: () => choose(view.step ?? step), onblur: () => choose(null),
+      onpointerleave: ({currentTarget, pointerType}) => pointerType === 'touch' || currentTarget.matches(':focus-visible') || choose(null),
+    },
+    h('svg', {class: 'changes'}, changeMarks(changes)),
+    MEASURES.map(measure => largePlot(measure, points, point, axis, [
+      cursor, changes.map(change => vertical('change ' + change.condition, change.x)),
+    ])),
+    h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, clock(tick))))),
+    h('p', {class: 'count'}, `Values of ${period}`, !point && ': no report', '. ', events && h('b', {}, events)));
+}
+
+function ticks({begin, end, x}) {
+  const interval = end - begin > 15 * MINUTE ? 5 * MINUTE : Math.ceil((end - begin) / (6 * MINUTE)) * MINUTE;
+  const all = [];
+  for (let tick = Math.ceil(begin / interval) * interval; x(tick) < 98; tick += interval) all.push(tick);
+  return all;
+}
+
+function largePlot(measure, points, point, axis, overlay) {
+  const top = scaleTop(points, measure);
+  const scale = [[0, top], [50, top / 2]].map(([y, value]) => [y, measure.format(value) + measure.unit]);
+  return [
+    h('p', {}, measure.label, ' ', h('b', {class: valueClass(point, measure)}, valueText(point, measure, measure.unit))),
+    h('svg', {class: 'plot'},
+      [...scale, [100, '0']].map(([y, label]) => [horizontal(y), h('text', {x: '100%', dx: 8, y: y + '%', dy: 4}, label)]),
+      curve(points, measure, axis), overlay),
+  ];
+}
+
+// A mark has its text on a side that has room.
+function changeMarks(changes) {
+  let free = 100; // The text of a newer mark begins here.
+  return changes.map(({x, condition, texts}, n) => {
+    const right = free - x > LABEL_WIDTH;
+    const left = !right && x - (changes[n + 1]?.x ?? 0) > LABEL_WIDTH;
+    free = left ? x - LABEL_WIDTH : x;
+    return h('svg', {x: x + '%'},
+      h('svg', {x: -3}, mark(condition)),
+      (left || right) && h('text', {x: left ? -10 : 10, y: 12, 'text-anchor': left && 'end'}, texts[0]));
+  });
+}

@@ -1,0 +1,120 @@
+package traffic
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// Step is the time between two points of a series.
+	Step = 10 * time.Second
+
+	// MaxSeries is how many services a query for series may name.
+	MaxSeries = 30
+
+	// reportDelay is how much later than expected a report may arrive.
+	reportDelay = time.Second
+)
+
+// pairSeries is what one node knows about the calls of a pair over time.
+type pairSeries struct {
+	pair
+	Now     time.Time     `json:"now"`     // on the clock of that node
+	Pending time.Duration `json:"pending"` // Slots that are younger may get further reports.
+	Slots   []sentSlot    `json:"slots"`
+}
+
+type sentSlot struct {
+	sum
+	Begin time.Time `json:"begin"`
+	End   time.Time `json:"end"`
+}
+
+// seriesOf returns the slots of the calls to services, whose names are separated by spaces.
+func (c *callStore) seriesOf(services string) (all []pairSeries) {
+	names := strings.SplitN(services, " ", MaxSeries)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clean()
+	now := time.Now()
+	for key, stored := range c.pairs {
+		if !slices.Contains(names, key.To) {
+			continue
+		}
+		complete := now.Add(-min(stored.period, ReportInterval) - reportDelay).Truncate(stored.length)
+		p := pairSeries{pair: key, Now: now, Pending: now.Sub(complete), Slots: make([]sentSlot, len(stored.slots))}
+		for n, s := range stored.slots {
+			p.Slots[n] = sentSlot{s.sum, s.begin, s.end}
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// HandleSeries answers [CallSeries].
+func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer) error {
+	return json.NewEncoder(to).Encode(m.calls.seriesOf(string(services)))
+}
+
+// Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
+// the calls between names for which include returns true.
+func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) api.CallSeries {
+	answers, missing := askAll(ctx, m, CallSeries, strings.Join(services, " "), m.calls.seriesOf)
+	byService := map[string][]pairSeries{}
+	for _, answer := range answers {
+		for _, p := range answer {
+			if include(p.From) && include(p.To) {
+				byService[p.To] = append(byService[p.To], p)
+			}
+		}
+	}
+	series := api.CallSeries{Step: registry.Duration(Step), Services: map[string][]api.CallPoint{}, MissingNodes: missing}
+	now := time.Now()
+	for _, service := range services {
+		series.Services[service] = points(byService[service], now)
+	}
+	return series
+}
+
+// points adds up the calls of pairs for each step. It leaves out the steps without a report, and the latest steps, for which
+// some clients have yet to report: their rate would be too low.
+func points(pairs []pairSeries, now time.Time) []api.CallPoint {
+	steps := map[int64]*slot{} // by Unix time
+	var pending time.Duration
+	for _, p := range pairs {
+		pending = max(pending, p.Pending)
+		offset := now.Sub(p.Now).Round(Step) // corrects a wrong clock, and keeps the slots within their steps
+		for _, sent := range p.Slots {
+			s := slot{sent.sum, sent.Begin.Add(offset), sent.End.Add(offset)}
+			if length := s.end.Sub(s.begin); length <= 0 || length > longSlot || s.Count <= 0 {
+				continue // No node sends this.
+			}
+			for start, part := range s.parts(Step) {
+				if step := steps[start.Unix()]; step != nil {
+					step.merge(part)
+				} else {
+					steps[start.Unix()] = new(*part)
+				}
+			}
+		}
+	}
+	list := []api.CallPoint{}
+	for _, unix := range slices.Sorted(maps.Keys(steps)) {
+		s, start := steps[unix], time.Unix(unix, 0).UTC()
+		if age := now.Sub(start.Add(Step)); age >= pending && age < Window {
+			list = append(list, api.CallPoint{
+				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / s.end.Sub(s.begin).Seconds()),
+				Failed: rounded(s.Failed / s.Count), P99: registry.Duration(s.p99()),
+			})
+		}
+	}
+	return list
+}

@@ -1,0 +1,142 @@
+package traffic
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+func everyName(string) bool { return true }
+
+func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
+	return m.Series(t.Context(), []string{"payments"}, everyName).Services["payments"]
+}
+
+func TestSteadyCallsGiveALevelSeries(t *testing.T) {
+	for _, interval := range []time.Duration{MinReportInterval, 7 * time.Second, ReportInterval} {
+		for _, otherPairs := range []int{0, maxShortSlotPairs} {
+			synctest.Test(t, func(t *testing.T) {
+				const clients = 4
+				m, start := NewMonitor(singleNode{}), time.Now()
+				for time.Since(start) < 2*Window {
+					for n := range otherPairs {
+						m.Report(reportOf(fmt.Sprint("other-", n), 1), 0)
+					}
+					m.Report([]api.CallReport{
+						{From: "web", To: "payments", Period: registry.Duration(interval), Count: uint64(interval.Seconds())},
+					}, 0)
+					time.Sleep(interval / clients)
+					if time.Since(start) < Window+2*longSlot {
+						continue // The clients began one after the other.
+					}
+					points := paymentsOf(t, m)
+					if len(points) < 17 || slices.ContainsFunc(points, func(p api.CallPoint) bool { return math.Abs(p.Rate-clients) > 0.001 }) {
+						t.Fatalf("interval %s, %d other pairs: got %v, want 3 minutes or more of the rate %d", interval, otherPairs, points, clients)
+					}
+				}
+			})
+		}
+	}
+}
+
+// twoNodes has a second node with a monitor. Without one, it is of a version that has no series.
+type twoNodes struct {
+	silentCluster
+	other *Monitor
+}
+
+func (c twoNodes) Stream(ctx context.Context, _, _ string, request []byte) (io.ReadCloser, error) {
+	if c.other == nil {
+		return nil, errors.New("unknown call")
+	}
+	var answer bytes.Buffer
+	return io.NopCloser(&answer), c.other.HandleSeries(ctx, request, &answer)
+}
+
+func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other, start := NewMonitor(singleNode{}), time.Now().UTC()
+		m := NewMonitor(twoNodes{other: other})
+		report := func(to *Monitor, from string, period registry.Duration, count, failed uint64, latency time.Duration) {
+			to.Report([]api.CallReport{{
+				From: from, To: "payments", Period: period, Count: count, Failed: failed,
+				Latencies: []api.LatencyBucket{{UpTo: registry.Duration(latency), Count: count}},
+			}}, 0)
+		}
+		time.Sleep(Step)
+		report(m, "web", 10*second, 90, 0, time.Millisecond)
+		report(other, "shop", 10*second, 10, 5, time.Second)
+		report(other, "secret", 10*second, 1000, 1000, time.Minute)
+		other.Report(reportOf("ledger", 1), 0)
+		time.Sleep(3 * Step)
+		report(m, "web", 15*second, 30, 0, time.Millisecond)
+		time.Sleep(2 * Step)
+
+		got := m.Series(t.Context(), []string{"payments", "idle"}, func(name string) bool { return name != "secret" })
+		want := api.CallSeries{Step: 10 * second, MissingNodes: []string{}, Services: map[string][]api.CallPoint{
+			"idle": {},
+			"payments": {
+				{Time: start, Count: 100, Rate: 10, Failed: 0.05, P99: second},
+				{Time: start.Add(2 * Step), Count: 10, Rate: 2, P99: second / 1000},
+				{Time: start.Add(3 * Step), Count: 20, Rate: 2, P99: second / 1000},
+			},
+		}}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("series (-want +got):\n%s", diff)
+		}
+		time.Sleep(Window)
+		if got := paymentsOf(t, m); len(got) != 0 {
+			t.Errorf("got %v after the window, want nothing", got)
+		}
+	})
+}
+
+func TestSeriesNamesOlderNode(t *testing.T) {
+	m := NewMonitor(twoNodes{})
+	m.Report([]api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
+	got := m.Series(t.Context(), []string{"payments"}, everyName)
+	if len(got.Services["payments"]) == 0 || !slices.Equal(got.MissingNodes, []string{"n2"}) {
+		t.Errorf("got %+v, want the points of n1, and n2 missing", got)
+	}
+}
+
+func TestSeriesCorrectsTheClockOfANode(t *testing.T) {
+	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	wrong := now.Add(time.Hour + time.Second)
+	got := points([]pairSeries{{Now: wrong, Slots: []sentSlot{{sum{Count: 10}, now.Add(time.Hour - Step), now.Add(time.Hour)}}}}, now)
+	if diff := cmp.Diff([]api.CallPoint{{Time: now.Add(-Step), Count: 10, Rate: 1}}, got); diff != "" {
+		t.Errorf("points (-want +got):\n%s", diff)
+	}
+}
+
+// BenchmarkSeries asks another node, which knows five callers for each of 2,000 services.
+func BenchmarkSeries(b *testing.B) {
+	other := NewMonitor(singleNode{})
+	var names []string
+	for n := range 2000 {
+		names = append(names, fmt.Sprint("service-", n))
+		for caller := range 5 {
+			other.Report([]api.CallReport{{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(Window), Count: 1}}, 100_000)
+		}
+	}
+	m := NewMonitor(twoNodes{other: other})
+	for name, services := range map[string][]string{"one": names[:1], "most": names[:MaxSeries]} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				m.Series(b.Context(), services, everyName)
+			}
+		})
+	}
+}
