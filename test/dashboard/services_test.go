@@ -56,7 +56,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.await("h1", "^There is no service")
 	b.show("services")
 	b.await("h1", `^team/payments is down\.$`)
-	b.await(".down", "^team/payments 0 of 0 no instance is left")
+	b.await(".down", "^team/payments 0 of 0 .*no instance is left")
 }
 
 func TestOldDataDoesNotLookHealthy(t *testing.T) {
@@ -200,9 +200,9 @@ func TestKeyboard(t *testing.T) {
 
 	// Rows keep their place while the focus is in the table.
 	report(t, node, "web", "w1", registry.Unhealthy, "")
-	b.await(".services [data-step]", "^payments web$")
+	b.await(".services [data-step]", "^payments ledger web$")
 	b.press(kb.Escape)
-	b.await(".services [data-step]", "^web payments$")
+	b.await(".services [data-step]", "^web payments ledger$")
 
 	b.press("?")
 	b.await("dialog[open]", "Single letters")

@@ -165,7 +165,7 @@ func TestRevokedTokenReturnsToTheForm(t *testing.T) {
 	token := node.createToken("shop", auth.Rights{Read: auth.Patterns{"*"}})
 	b.open(node.url)
 	b.signIn(token.Secret)
-	b.await(".healthy-list", "fares.*payments")
+	b.await(".services", "fares.*payments")
 	b.awaitLoad(func() { send(t, http.MethodDelete, node.operator+"/v1/tokens/"+token.ID, "") })
 	b.await("[role=alert]", `^You were signed out\. The token is wrong, or it was revoked`)
 	b.expectNoStoredToken()

@@ -16,6 +16,7 @@ import {MAX_SERIES, calls, historyOfAll, isLive, may, pointsOf, pollSeries, stat
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
+const MAX_TALL_ROWS = 10; // With more services, the plots are one line high.
 
 const GROUPS = {down: 'Down', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
 
@@ -52,7 +53,8 @@ const transitionsByService = memoize(transitions => Map.groupBy(transitions, t =
 
 function plotsOf(all) {
   const series = pollSeries(all.map(s => s.name));
-  return {series, axis: axisFor(...all.map(s => pointsOf(s.name)))};
+  const className = all.length > MAX_TALL_ROWS ? 'with-plots compact' : 'with-plots';
+  return {series, className, axis: axisFor(...all.map(s => pointsOf(s.name)))};
 }
 
 export function overview(view) {
@@ -64,8 +66,9 @@ export function overview(view) {
   const failedMachines = outages(all, 'address');
   const words = searchWords(view);
   const filtered = Boolean(words.length || view.group);
-  const grouped = !filtered && !view.column;
   const plots = all.length > 0 && all.length <= MAX_SERIES && plotsOf(all);
+  if (!(plots ? PLOT_COLUMNS : COLUMNS).includes(view.column)) view.column = null;
+  const grouped = !filtered && !view.column;
   const listsHealthy = grouped && !plots;
   const rows = listsHealthy ? all.filter(s => s.group !== 'healthy') : (groups[view.group] ?? all).filter(s => matches(s, words));
   rows.sort((a, b) => view.column ? view.column.compare(a, b) * view.direction : byGroup(a, b) || byShare(a, b));
@@ -165,7 +168,7 @@ function table(view, rows, grouped, plots) {
   const size = heading => rows.filter(s => GROUPS[s.group] === heading).length;
 
   return [
-    h('table', {class: plots ? 'services with-plots' : 'services', 'aria-label': 'Services'},
+    h('table', {class: plots ? 'services ' + plots.className : 'services', 'aria-label': 'Services'},
       h('thead', {}, h('tr', {},
         (plots ? PLOT_COLUMNS : COLUMNS).map(column => sortableHead(view, column)),
         plots && columnHead('What is wrong', 'sr-only'))),

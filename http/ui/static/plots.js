@@ -5,8 +5,8 @@ import {CONDITION_WORDS, mark} from './components.js';
 import {CONDITIONS, isFailing} from './diagnosis.js';
 import {h, redraw} from './dom.js';
 import {MINUTE, SECOND, clock, count, distinct, duration, exactClock, figure, list, percent} from './format.js';
-import {missingReports} from './notices.js';
-import {SERIES_SPAN, pointsOf, pollSeries} from './state.js';
+import {missingReports, readLimit} from './notices.js';
+import {SERIES_SPAN, calls, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
 const MIN_SPAN = 5 * MINUTE;
@@ -15,9 +15,9 @@ const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plo
 
 /** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
 export const MEASURES = [
-  {field: 'rate', label: 'Calls per second', head: 'Calls/s', format: figure, unit: '/s', minTop: 1},
+  {field: 'rate', label: 'Calls per second', head: 'Calls', format: figure, unit: '/s', minTop: 1},
   {field: 'failed', label: 'Failed calls', head: 'Failed', format: percent, unit: '', minTop: 0.02},
-  {field: 'p99', label: 'Latency, p99', head: 'p99 ms', format: figure, unit: ' ms', minTop: 1},
+  {field: 'p99', label: 'Latency, p99', head: 'p99', format: figure, unit: ' ms', minTop: 1},
 ];
 
 /** Returns the last point if it is recent. */
@@ -33,32 +33,35 @@ export function axisFor(...lists) {
 /** Says why the plots may lack data. */
 export const seriesProblem = ({data, error}) => error ? ' The latest calls could not be loaded.' : data && missingReports(data);
 
-const valueText = (point, {field, format}, unit = '') => (point?.[field] ?? null) === null ? '–' : format(point[field]) + unit;
+const valueText = (point, {field, format, unit}) => (point?.[field] ?? null) === null ? '–' : format(point[field]) + unit;
 const valueClass = (point, {field}) => field === 'failed' && point && isFailing(point) && 'error';
 
 // Returns a round number above all values, whose half is round too.
 function scaleTop(points, {field, minTop}) {
   const highest = Math.max(minTop, ...points.map(point => point[field] * 1.05));
   const power = 10 ** Math.floor(Math.log10(highest));
-  return Math.min(field === 'failed' ? 1 : Infinity, power * [1, 2, 3, 4, 6, 8, 10].find(factor => factor * power >= highest));
+  return Math.min(field === 'failed' ? 1 : Infinity, power * [1, 1.6, 2, 3, 4, 6, 8, 10].find(factor => factor * power >= highest));
 }
 
 // Draws each point as a level line over its period. Nothing is drawn for a period without a report.
 function curve(points, measure, {x}) {
   const top = scaleTop(points, measure);
-  const runs = [];
-  for (const point of points.filter(point => point[measure.field] !== null)) {
-    if (runs.at(-1)?.at(-1).end === point.begin) runs.at(-1).push(point);
-    else runs.push([point]);
+  const y = point => 100 - point[measure.field] / top * 100;
+  function paths(shown) {
+    const runs = [];
+    for (const point of shown) {
+      if (runs.at(-1)?.at(-1).end === point.begin) runs.at(-1).push(point);
+      else runs.push([point]);
+    }
+    const levels = run => run.map(point => `V${y(point)}H${x(point.end)}`).join('');
+    return [
+      h('path', {class: 'area', d: runs.map(run => `M${x(run[0].begin)} 100${levels(run)}V100`).join('')}),
+      h('path', {class: 'level', d: runs.map(run => `M${x(run[0].begin)} ${y(run[0])}${levels(run)}`).join('')}),
+    ];
   }
-  const levels = run => run.map(point => `V${100 - point[measure.field] / top * 100}H${x(point.end)}`).join('');
-  const line = run => `M${x(run[0].begin)} ${100 - run[0][measure.field] / top * 100}${levels(run)}`;
-  const area = run => `M${x(run[0].begin)} 100${levels(run)}V100`;
-  const failures = measure.field === 'failed' ? points.filter(point => point.failed > 0) : [];
   return h('svg', {class: 'curve', viewBox: '0 0 100 100', preserveAspectRatio: 'none'},
-    h('path', {class: 'area', d: runs.map(area).join('')}),
-    h('path', {class: 'level', d: runs.map(line).join('')}),
-    failures.length > 0 && h('path', {class: 'failures', d: failures.map(point => area([point])).join('')}));
+    paths(points.filter(point => point[measure.field] !== null)),
+    measure.field === 'failed' && h('svg', {class: 'failures'}, paths(points.filter(isFailing))));
 }
 
 const vertical = (className, x) => h('line', {class: className, x1: x + '%', x2: x + '%', y1: 0, y2: '100%'});
@@ -68,8 +71,8 @@ const horizontal = y => h('line', {class: 'grid', x1: 0, x2: '100%', y1: y + '%'
 function statusChanges(transitions, axis) {
   const shown = transitions.filter(t => t.time >= axis.begin && t.from !== t.to);
   return [...Map.groupBy(shown, t => Math.floor(t.time / STEP) * STEP)].map(([step, all]) => {
-    const latest = all.filter(t => t.to !== 'unknown' || t.from !== 'absent'); // A new instance waits for its first check.
-    const byCondition = Map.groupBy(latest.length ? latest : all, t => t.to);
+    const checked = all.filter(t => t.to !== 'unknown' || t.from !== 'absent'); // A new instance waits for its first check.
+    const byCondition = Map.groupBy(checked.length ? checked : all, t => t.to);
     const conditions = ['unhealthy', 'absent', ...CONDITIONS.slice(1)].filter(condition => byCondition.has(condition));
     const texts = conditions.map(condition => {
       const ids = distinct(byCondition.get(condition).map(t => t.id));
@@ -89,7 +92,7 @@ export function plotCells(points, transitions, axis) {
     return h('td', {class: 'measure', 'data-label': measure.head, title: highest && `${measure.label}: ${highest}`},
       h('span', {class: valueClass(current, measure)}, valueText(current, measure)),
       h('svg', {role: 'img', 'aria-label': highest || 'not measured'},
-        horizontal(100), curve(points, measure, axis), losses.map(loss => vertical('change unhealthy', loss.x))));
+        horizontal(100), losses.map(loss => vertical('change unhealthy', loss.x)), curve(points, measure, axis)));
   });
 }
 
@@ -97,15 +100,15 @@ export function plotCells(points, transitions, axis) {
 export function servicePlots(view, name, transitions) {
   const series = pollSeries([name]);
   const points = pointsOf(name);
-  if (!points.length) return null;
+  if (!points.length && !calls().some(call => call.to === name)) return null;
   const axis = axisFor(points);
   const changes = statusChanges(transitions, axis);
   const within = time => Math.min(Math.max(Math.floor(time / STEP) * STEP, axis.begin), axis.end - STEP);
-  const step = view.step ? within(view.step) : currentPoint(points)?.begin ?? axis.end - STEP;
+  const step = view.step ? within(view.step) : points.at(-1)?.begin ?? axis.end - STEP;
   const point = points.find(point => point.begin === step);
   const period = `${exactClock(step)} to ${exactClock(step + STEP)}`;
   const events = list(changes.find(change => change.step === step)?.texts ?? []).join('');
-  const values = point ? MEASURES.map(m => `${m.label}: ${valueText(point, m, m.unit)}`).join('; ') : 'no report';
+  const values = point ? MEASURES.map(m => `${m.label}: ${valueText(point, m)}`).join('; ') : 'no report';
 
   function choose(time) {
     view.step = time;
@@ -126,8 +129,8 @@ export function servicePlots(view, name, transitions) {
     h('rect', {class: 'cursor', x: axis.x(step) + '%', width: axis.x(axis.begin + STEP) + '%', height: '100%'});
 
   return h('section', {key: 'plots', class: 'plots'},
-    h('h2', {}, 'Calls to it ', h('span', {}, `in the last ${duration(axis.end - axis.begin)}, as the callers saw them.`,
-      seriesProblem(series))),
+    h('h2', {}, 'Calls ', h('span', {}, `in the last ${duration(axis.end - axis.begin)}, as callers saw them.`,
+      seriesProblem(series), ' ', readLimit())),
     h('div', {
       role: 'slider', tabindex: 0, 'aria-label': 'Time in the plots', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,
       'aria-valuenow': step, 'aria-valuetext': `${period}. ${values}. ${events}`,
@@ -153,10 +156,10 @@ function largePlot(measure, points, point, axis, overlay) {
   const top = scaleTop(points, measure);
   const scale = [[0, top], [50, top / 2]].map(([y, value]) => [y, measure.format(value) + measure.unit]);
   return [
-    h('p', {}, measure.label, ' ', h('b', {class: valueClass(point, measure)}, valueText(point, measure, measure.unit))),
+    h('p', {}, measure.label, ' ', h('b', {class: valueClass(point, measure)}, valueText(point, measure))),
     h('svg', {class: 'plot'},
       [...scale, [100, '0']].map(([y, label]) => [horizontal(y), h('text', {x: '100%', dx: 8, y: y + '%', dy: 4}, label)]),
-      curve(points, measure, axis), overlay),
+      ticks(axis).map(tick => vertical('grid', axis.x(tick))), curve(points, measure, axis), overlay),
   ];
 }
 
