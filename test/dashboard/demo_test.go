@@ -40,16 +40,22 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 	})
 	b.open(node)
 	b.await("h1", "^All 3 services are healthy")
-	time.Sleep(4 * time.Minute)
-	b.inspect("demo-overview")
-
-	if _, err := io.WriteString(keys, "p"); err != nil {
-		t.Fatal(err)
+	press := func(key string) {
+		if _, err := io.WriteString(keys, key); err != nil {
+			t.Fatal(err)
+		}
 	}
+	time.Sleep(4 * time.Minute) // No screenshot is taken before the pause, because its CPU time would show in the latency.
+	press("p")
 	b.await(".partly", "^payments 5 of 6")
 	time.Sleep(40 * time.Second)
 	b.inspect("demo-overview-paused")
 	b.show("services/payments")
 	b.await(".changes", "")
 	b.inspect("demo-service-paused")
+
+	press("r")
+	b.show("services")
+	b.await("h1", "^All 3 services are healthy")
+	b.inspect("demo-overview")
 }
