@@ -121,6 +121,9 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 		}
 		f := newFixture(t)
 		f.register("payments", "payments-1")
+		if name == "call_series" {
+			path += "?service=payments"
+		}
 		r := f.call(method, path, bodies[name])
 		if r.Code != 200 && r.Code != 201 && r.Code != 204 {
 			t.Errorf("status %d: %s; want 200, 201 or 204", r.Code, r.Body)
