@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -154,6 +155,13 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 	response, err := f.transport.RoundTrip(r)
 	if err != nil && service == "" {
 		return nil, &hostError{r.URL.Host, err}
+	}
+	tries := mesh.TriesOf(response)
+	if failed, ok := errors.AsType[*mesh.TryError](err); ok {
+		tries = failed.Tries
+	}
+	if tries > 1 {
+		f.proxy.metrics.retries.WithLabelValues(service).Add(float64(tries - 1))
 	}
 	return response, err
 }

@@ -33,7 +33,7 @@ func TestMetrics(t *testing.T) {
 		`muster_proxy_requests_total{code="503",service=""} 1`,
 		`muster_proxy_errors_total{service="",type="destination_not_found"} 1`,
 		`muster_proxy_request_duration_seconds_count{service="payments"} 1`,
-		`muster_proxy_lb_picks_total{muster_service="payments"} 2`,
+		`muster_proxy_retries_total{service="payments"} 1`,
 		`muster_proxy_connections 3`,
 		`muster_proxy_cache_age_seconds `,
 	)
@@ -42,4 +42,14 @@ func TestMetrics(t *testing.T) {
 	if page.StatusCode != http.StatusOK || err != nil || len(problems) > 0 {
 		t.Errorf("the port for metrics has answered %s with the problems %v and the error %v, want none", page.Status, problems, err)
 	}
+}
+
+func TestOpenCircuitBreakerIsCounted(t *testing.T) {
+	f := newFixture(t)
+	f.register("payments", "dead", closedPort)
+	eventually(t, "the circuit breaker is open", func() bool { return f.get("http://payments/").StatusCode == http.StatusServiceUnavailable })
+	eventually(t, "the event is counted", func() bool {
+		return strings.Contains(f.getDirectly("", "/metrics").body, `muster_proxy_balancer_events_total{event="breaker open",service="payments"}`)
+	})
+	f.wantMetrics(`muster_proxy_retries_total{service="payments"}`)
 }

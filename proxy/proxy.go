@@ -14,6 +14,7 @@ import (
 
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
@@ -25,8 +26,8 @@ const (
 	// connectTimeout limits the time to connect to an instance or to another host.
 	connectTimeout = 10 * time.Second
 
-	// headerTimeout limits how long a caller may take to send the headers of a request. Idle connections have no limit: if the
-	// proxy closed one, a request that is on its way would fail.
+	// headerTimeout limits how long a caller on another machine may take to send the headers of a request. Idle connections have no
+	// limit: if the proxy closed one, a request that is on its way would fail.
 	headerTimeout = time.Minute
 )
 
@@ -89,14 +90,18 @@ func Start(c Config) (*Proxy, error) {
 		log:     ratelog.New(cmp.Or(c.Logger, slog.New(slog.DiscardHandler))),
 		tunnels: newTunnelListener(c.HTTP.Addr()), connections: newConnections(), abort: abort,
 	}
+	p.metrics = newMetrics(p.connections.count, p.services.cacheAge)
 	if err := p.openMesh(c); err != nil {
 		abort()
 		return nil, err
 	}
-	p.server = &http.Server{
-		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols), ReadHeaderTimeout: headerTimeout,
+	p.server = &http.Server{ //nolint:gosec // ReadHeaderTimeout follows.
+		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols),
 		BaseContext: func(net.Listener) context.Context { return ctx }, ConnContext: markTunnel,
-		ErrorLog:    slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
+		ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
+	}
+	if !p.address.IP.IsLoopback() {
+		p.server.ReadHeaderTimeout = headerTimeout
 	}
 	p.server.Protocols.SetHTTP1(true)
 	p.server.Protocols.SetUnencryptedHTTP2(true)
@@ -115,29 +120,32 @@ func Start(c Config) (*Proxy, error) {
 	return p, nil
 }
 
-// openMesh creates the metrics, the transports and the dialer.
-func (p *Proxy) openMesh(c Config) (err error) {
-	if p.metrics, err = newMetrics(p.connections.count, p.services.cacheAge); err != nil {
-		return err
-	}
+// openMesh creates the transports and the dialer.
+func (p *Proxy) openMesh(c Config) error {
 	var balancing []lb.Option
 	if c.Zone != "" {
 		balancing = append(balancing, lb.WithZone(c.Zone))
 	}
 	options := []mesh.Option{
 		mesh.WithStrategy(cmp.Or(c.Strategy, lb.Strategies()[0])), mesh.WithBalancer(balancing...),
-		mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.logChange),
-		mesh.WithMeterProvider(p.metrics.meters), mesh.WithTracerProvider(c.Tracers), mesh.WithPropagator(propagation.TraceContext{}),
+		mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.recordEvent),
+		mesh.WithPropagator(propagation.TraceContext{}),
+		mesh.WithTracerProvider(cmp.Or[trace.TracerProvider](c.Tracers, noop.NewTracerProvider())),
 	}
 	// These three start no goroutines before their first call, so an error leaves nothing to close.
 	var errs [3]error
 	p.http1, errs[0] = newForwarder(p, false, c.Tracers, options)
 	p.http2, errs[1] = newForwarder(p, true, c.Tracers, options)
-	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.logChange)})...)
+	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
 	return cmp.Or(errs[:]...)
 }
 
-func (p *Proxy) logChange(e lb.Event) {
+func (p *Proxy) recordEvent(e lb.Event) {
+	event := string(e.Kind)
+	if e.Kind == lb.EventBreaker {
+		event += " " + e.Reason
+	}
+	p.metrics.events.WithLabelValues(e.Service, event).Inc()
 	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
 }
 

@@ -38,6 +38,7 @@ type call struct {
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
 	notRetried    error        // what has prevented a retry; can be nil
+	origin        origin       // here to save an allocation
 }
 
 // result is the result of a try. If no instance could be called, try is nil.
@@ -115,7 +116,8 @@ func (c *call) run() (*http.Response, error) {
 	if best.response == nil {
 		return nil, c.errorOf(best)
 	}
-	best.response.Request = c.req.WithContext(context.WithValue(c.ctx, instanceKey{}, best.try.picked.Instance()))
+	c.origin = origin{best.try.picked.Instance(), c.tries}
+	best.response.Request = c.req.WithContext(context.WithValue(c.ctx, originKey{}, &c.origin))
 	return best.response, nil
 }
 

@@ -211,15 +211,34 @@ func (t *Transport) calledServices(yield func(*service) bool) {
 	t.services.Range(func(_, s any) bool { return yield(s.(*service)) })
 }
 
-type instanceKey struct{}
+type originKey struct{}
+
+// origin tells how a response came about.
+type origin struct {
+	instance *registry.Instance
+	tries    int
+}
+
+func originOf(r *http.Response) (o *origin) {
+	if r != nil && r.Request != nil {
+		o, _ = r.Request.Context().Value(originKey{}).(*origin)
+	}
+	return o
+}
 
 // InstanceOf returns the instance that sent a response. It returns false if the call did not go to a service. The tags and
 // metadata of the instance are shared, so do not change them.
 func InstanceOf(r *http.Response) (registry.Instance, bool) {
-	if r != nil && r.Request != nil {
-		if i, ok := r.Request.Context().Value(instanceKey{}).(*registry.Instance); ok {
-			return *i, true
-		}
+	if o := originOf(r); o != nil {
+		return *o.instance, true
 	}
 	return registry.Instance{}, false
+}
+
+// TriesOf returns how many tries the call of a response had, like [TryError.Tries]. It returns 0 if the call did not go to a service.
+func TriesOf(r *http.Response) int {
+	if o := originOf(r); o != nil {
+		return o.tries
+	}
+	return 0
 }

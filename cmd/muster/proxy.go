@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +19,10 @@ import (
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
 )
+
+// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The heap of a proxy is so small that
+// Go's default of 100 spends a tenth of the CPU time on collections. `make bench-proxy` shows the effect on CPU time and memory.
+const proxyGCPercent = 180
 
 // proxyFlags are the flags that the commands proxy and run share.
 type proxyFlags struct {
@@ -109,6 +115,9 @@ func (f *proxyFlags) start(ctx context.Context, c proxy.Config) (address *net.TC
 	c.Strategy, c.Zone, c.TryTimeout = f.strategy.value, f.zone, f.tryTimeout
 	if err := f.openPorts(ctx, &c); err != nil {
 		return nil, nil, err // The process exits, which closes the other ports.
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(proxyGCPercent)
 	}
 	running, err := proxy.Start(c)
 	if err != nil {

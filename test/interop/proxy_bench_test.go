@@ -25,9 +25,9 @@ import (
 
 const (
 	benchConnections = 32
-	benchRounds      = 5
-	benchTurn        = time.Second // of one proxy with one workload
-	maxProxyMemory   = 40          // MiB
+	benchRounds      = 21
+	benchTurn        = 250 * time.Millisecond // of one proxy with one workload
+	maxProxyMemory   = 40                     // MiB
 )
 
 // workload is a call of the service backend, and the answer that it must get.
