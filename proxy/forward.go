@@ -166,7 +166,8 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 	return response, err
 }
 
-const bufferSize = 32 << 10
+// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds one.
+const bufferSize = 48 << 10
 
 // bufferPool holds the buffers for copying response bodies.
 type bufferPool struct{ pool sync.Pool }
