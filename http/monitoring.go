@@ -51,7 +51,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		}, []string{"route", "method", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "muster_http_request_duration_seconds",
-			Help:    "Duration of requests by route and method, without watches and long polls.",
+			Help:    "Duration of requests by route and method, without watches, long polls and drains.",
 			Buckets: []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60},
 		}, []string{"route", "method"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -79,16 +79,20 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duration) {
 	method := methodLabel(r.Method)
 	m.requests.WithLabelValues(w.route, method, strconv.Itoa(w.status)).Inc()
-	if !waitsForChanges(w, r) {
+	if !waitsForOthers(w, r) {
 		m.duration.WithLabelValues(w.route, method).Observe(duration.Seconds())
 	}
 }
 
-// waitsForChanges reports whether a request is a watch, a long poll or a blocking query of Consul's API. These take minutes on a fast
-// node, and would hide the latency of other requests.
-func waitsForChanges(w *response, r *nethttp.Request) bool {
-	const index = api.ParamIndex + "="
-	return w.route == "watch" || strings.HasPrefix(r.URL.RawQuery, index) || strings.Contains(r.URL.RawQuery, "&"+index)
+// waitsForOthers reports whether a request is a watch, a long poll, a blocking query of Consul's API or a drain. These take long even
+// on a fast node, and would hide the latency of other requests.
+func waitsForOthers(w *response, r *nethttp.Request) bool {
+	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
+		if name, _, _ := strings.Cut(parameter, "="); name == api.ParamIndex || name == api.ParamDrain {
+			return true
+		}
+	}
+	return w.route == "watch"
 }
 
 // methodLabel replaces unknown methods, because each would create a new time series.

@@ -167,7 +167,7 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 	if err := caller.Hold(nil, reportMemory); err != nil {
 		return api.CallSeries{}, err
 	}
-	return n.traffic.Series(ctx, services, n.readable(caller)), nil
+	return n.traffic.Series(ctx, services, n.readable(caller))
 }
 
 // leaseCluster implements [lease.Cluster].

@@ -226,7 +226,7 @@ type CallSeries struct {
 type CallPoint struct {
 	Time   time.Time         `json:"time"`   // when the step begins
 	Count  float64           `json:"count"`  // A report that covers several steps is shared between them.
-	Rate   float64           `json:"rate"`   // calls per second in the part of the step that reports cover
+	Rate   float64           `json:"rate"`   // calls per second
 	Failed float64           `json:"failed"` // share, 0 to 1
 	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -37,8 +39,9 @@ type Cluster interface {
 
 // Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
 type Monitor struct {
-	cluster Cluster
-	calls   callStore
+	cluster    Cluster
+	calls      callStore
+	seriesTurn *semaphore.Weighted
 
 	mu      sync.Mutex
 	watches map[*watch]struct{}
@@ -51,7 +54,10 @@ type watch struct {
 
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
-	return &Monitor{cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, watches: map[*watch]struct{}{}}
+	return &Monitor{
+		cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, seriesTurn: semaphore.NewWeighted(1),
+		watches: map[*watch]struct{}{},
+	}
 }
 
 // Report stores reports that have passed [Validate]. The number of registered instances determines how many are kept.
@@ -75,7 +81,7 @@ func (m *Monitor) NextReport(instances int) time.Duration {
 
 // Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
 func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
-	answers, missing := askAll(ctx, m, CallCalls, service, m.calls.of)
+	answers, missing := askAll(ctx, m, CallCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
 	all := slices.Concat(slices.Collect(maps.Values(answers))...)
 	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
 }
@@ -113,7 +119,7 @@ func (m *Monitor) watchesOf(service string) map[string]int {
 
 // Watchers returns the open watches of a service on all nodes.
 func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
-	answers, missing := askAll(ctx, m, CallWatchers, service, m.watchesOf)
+	answers, missing := askAll(ctx, m, CallWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
 	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
 	for node, counts := range answers {
 		for name, count := range counts {
@@ -132,13 +138,13 @@ func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer
 }
 
 // askAll returns the answers of the nodes by name, and the sorted names of the nodes that did not answer in time.
-func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func(string) T) (map[string]T, []string) {
+func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func() (T, error)) (map[string]T, []string) {
 	missing := []string{}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	ask := func(raftID string) (answer T, err error) {
 		if raftID == m.cluster.RaftID() {
-			return local(service), nil
+			return local()
 		}
 		body, err := m.cluster.Stream(ctx, raftID, call, []byte(service))
 		if err != nil {

@@ -3,6 +3,7 @@ package traffic
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -19,6 +20,10 @@ const (
 
 	// MaxSeries is how many services a query for series may name.
 	MaxSeries = 30
+
+	// maxSeriesSlots limits the answer of a node, and so the memory of a query to about 30 MB for each node. It is more than the budget
+	// of a small registry holds.
+	maxSeriesSlots = 8_000
 
 	// reportDelay is how much later than expected a report may arrive.
 	reportDelay = time.Second
@@ -39,15 +44,18 @@ type sentSlot struct {
 }
 
 // seriesOf returns the slots of the calls to services, whose names are separated by spaces.
-func (c *callStore) seriesOf(services string) (all []pairSeries) {
+func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
 	names := strings.SplitN(services, " ", MaxSeries)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clean()
-	now := time.Now()
+	now, slots := time.Now(), 0
 	for key, stored := range c.pairs {
 		if !slices.Contains(names, key.To) {
 			continue
+		}
+		if slots += len(stored.slots); slots > maxSeriesSlots {
+			return nil, errors.New("the services have too many callers for a series") // A part of them would give wrong figures.
 		}
 		complete := now.Add(-min(stored.period, ReportInterval) - reportDelay).Truncate(stored.length)
 		p := pairSeries{pair: key, Now: now, Pending: now.Sub(complete), Slots: make([]sentSlot, len(stored.slots))}
@@ -56,18 +64,29 @@ func (c *callStore) seriesOf(services string) (all []pairSeries) {
 		}
 		all = append(all, p)
 	}
-	return all
+	return all, nil
 }
 
 // HandleSeries answers [CallSeries].
 func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer) error {
-	return json.NewEncoder(to).Encode(m.calls.seriesOf(string(services)))
+	answer, err := m.calls.seriesOf(string(services))
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(to).Encode(answer)
 }
 
 // Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
 // the calls between names for which include returns true.
-func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) api.CallSeries {
-	answers, missing := askAll(ctx, m, CallSeries, strings.Join(services, " "), m.calls.seriesOf)
+//
+// Queries take turns, because one can need far more memory than its client has reserved. The error is that of ctx.
+func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) (api.CallSeries, error) {
+	if err := m.seriesTurn.Acquire(ctx, 1); err != nil {
+		return api.CallSeries{}, err
+	}
+	defer m.seriesTurn.Release(1)
+	names := strings.Join(services, " ")
+	answers, missing := askAll(ctx, m, CallSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
 	byService := map[string][]pairSeries{}
 	for _, answer := range answers {
 		for _, p := range answer {
@@ -81,7 +100,7 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(na
 	for _, service := range services {
 		series.Services[service] = points(byService[service], now)
 	}
-	return series
+	return series, nil
 }
 
 // points adds up the calls of pairs for each step. It leaves out the steps without a report, and the latest steps, for which
@@ -111,7 +130,7 @@ func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 		s, start := steps[unix], time.Unix(unix, 0).UTC()
 		if age := now.Sub(start.Add(Step)); age >= pending && age < Window {
 			list = append(list, api.CallPoint{
-				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / s.end.Sub(s.begin).Seconds()),
+				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / Step.Seconds()),
 				Failed: rounded(s.Failed / s.Count), P99: registry.Duration(s.p99()),
 			})
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,11 +21,20 @@ import (
 
 func everyName(string) bool { return true }
 
-func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
-	return m.Series(t.Context(), []string{"payments"}, everyName).Services["payments"]
+func mustSeries(t testing.TB, m *Monitor, include func(string) bool, services ...string) api.CallSeries {
+	t.Helper()
+	series, err := m.Series(t.Context(), services, include)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return series
 }
 
-func TestSteadyCallsGiveALevelSeries(t *testing.T) {
+func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
+	return mustSeries(t, m, everyName, "payments").Services["payments"]
+}
+
+func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 	for _, interval := range []time.Duration{MinReportInterval, 7 * time.Second, ReportInterval} {
 		for _, otherPairs := range []int{0, maxShortSlotPairs} {
 			synctest.Test(t, func(t *testing.T) {
@@ -84,12 +94,12 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 		report(m, "web", 15*second, 30, 0, time.Millisecond)
 		time.Sleep(2 * Step)
 
-		got := m.Series(t.Context(), []string{"payments", "idle"}, func(name string) bool { return name != "secret" })
+		got := mustSeries(t, m, func(name string) bool { return name != "secret" }, "payments", "idle")
 		want := api.CallSeries{Step: 10 * second, MissingNodes: []string{}, Services: map[string][]api.CallPoint{
 			"idle": {},
 			"payments": {
 				{Time: start, Count: 100, Rate: 10, Failed: 0.05, P99: second},
-				{Time: start.Add(2 * Step), Count: 10, Rate: 2, P99: second / 1000},
+				{Time: start.Add(2 * Step), Count: 10, Rate: 1, P99: second / 1000},
 				{Time: start.Add(3 * Step), Count: 20, Rate: 2, P99: second / 1000},
 			},
 		}}
@@ -106,10 +116,33 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 func TestSeriesNamesOlderNode(t *testing.T) {
 	m := NewMonitor(twoNodes{})
 	m.Report([]api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
-	got := m.Series(t.Context(), []string{"payments"}, everyName)
+	got := mustSeries(t, m, everyName, "payments")
 	if len(got.Services["payments"]) == 0 || !slices.Equal(got.MissingNodes, []string{"n2"}) {
 		t.Errorf("got %+v, want the points of n1, and n2 missing", got)
 	}
+}
+
+func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
+	m := NewMonitor(singleNode{})
+	for n := range maxSeriesSlots / 4 {
+		m.Report([]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(Window), Count: 1}}, 100_000)
+	}
+	if got := mustSeries(t, m, everyName, "payments"); len(got.Services["payments"]) > 0 || len(got.MissingNodes) != 1 {
+		t.Errorf("got %+v, want no points, and the node missing", got)
+	}
+}
+
+func TestSeriesQueriesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, start := NewMonitor(silentCluster{}), time.Now()
+		var queries sync.WaitGroup
+		for range 3 {
+			queries.Go(func() { _, _ = m.Series(t.Context(), []string{"payments"}, everyName) })
+		}
+		if queries.Wait(); time.Since(start) != 3*answerTimeout {
+			t.Errorf("three queries of a silent node took %s, want %s", time.Since(start), 3*answerTimeout)
+		}
+	})
 }
 
 func TestSeriesCorrectsTheClockOfANode(t *testing.T) {
@@ -135,7 +168,7 @@ func BenchmarkSeries(b *testing.B) {
 	for name, services := range map[string][]string{"one": names[:1], "most": names[:MaxSeries]} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				m.Series(b.Context(), services, everyName)
+				mustSeries(b, m, everyName, services...)
 			}
 		})
 	}

@@ -47,7 +47,7 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 	b.inspect("plots-service")
 
 	// The reports begin three minutes ago. The time before is a gap.
-	if left := eval[float64](b, "document.querySelector('.level').getBBox().x"); left < 10 || left > 45 {
+	if left := eval[float64](b, "document.querySelector('.curve .values').getBBox().x"); left < 10 || left > 45 {
 		t.Errorf("the curve begins at %.0f%% of the plot, want about 40%%", left)
 	}
 	eval[bool](b, "document.querySelector('[role=slider]').focus(), true")

@@ -69,7 +69,7 @@ function firstService(calls) {
   return (calls.find(isFailing) ?? calls.find(call => called.has(call.from)) ?? calls[0]).from;
 }
 
-// Reports cover minutes and arrive late, so they can look good for a service that has just gone down.
+// The figures cover minutes and arrive late, so they can look good for a service that has just gone down.
 const isDown = name => state.services.has(name) && summaryOf(name).group === 'down';
 
 function headline(name, callers, callees) {

@@ -10,7 +10,7 @@ import {SERIES_SPAN, calls, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
 const MIN_SPAN = 5 * MINUTE;
-const MAX_AGE = 90 * SECOND; // of a point that counts as the present. A client reports at least once a minute.
+const MAX_AGE = 130 * SECOND; // of a point that counts as the present. With one report a minute, the latest is up to 121 s old.
 const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
 
 /** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
@@ -43,7 +43,7 @@ function scaleTop(points, {field, minTop}) {
   return Math.min(field === 'failed' ? 1 : Infinity, power * [1, 1.6, 2, 3, 4, 6, 8, 10].find(factor => factor * power >= highest));
 }
 
-// Draws each point as a level line over its period. Nothing is drawn for a period without a report.
+// Draws each point as a horizontal line over its period. Nothing is drawn for a period without a report.
 function curve(points, measure, {x}) {
   const top = scaleTop(points, measure);
   const y = point => 100 - point[measure.field] / top * 100;
@@ -53,10 +53,10 @@ function curve(points, measure, {x}) {
       if (runs.at(-1)?.at(-1).end === point.begin) runs.at(-1).push(point);
       else runs.push([point]);
     }
-    const levels = run => run.map(point => `V${y(point)}H${x(point.end)}`).join('');
+    const lines = run => run.map(point => `V${y(point)}H${x(point.end)}`).join('');
     return [
-      h('path', {class: 'area', d: runs.map(run => `M${x(run[0].begin)} 100${levels(run)}V100`).join('')}),
-      h('path', {class: 'level', d: runs.map(run => `M${x(run[0].begin)} ${y(run[0])}${levels(run)}`).join('')}),
+      h('path', {class: 'area', d: runs.map(run => `M${x(run[0].begin)} 100${lines(run)}V100`).join('')}),
+      h('path', {class: 'values', d: runs.map(run => `M${x(run[0].begin)} ${y(run[0])}${lines(run)}`).join('')}),
     ];
   }
   return h('svg', {class: 'curve', viewBox: '0 0 100 100', preserveAspectRatio: 'none'},
