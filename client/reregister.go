@@ -67,7 +67,9 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 		if a == nil {
 			return l.repairMembers(ctx)
 		}
-		err := l.group.try(ctx, a)
+		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", a.targets[0].name.Service, a.targets[0].name.ID)
+		err := l.group.try(traced, a)
+		endSpan(&err)
 		l.attemptDone(a, err)
 		for _, t := range a.targets {
 			t.unlock()

@@ -67,3 +67,21 @@ func TestNodeLearnsThatACallIsNotSampled(t *testing.T) {
 		t.Errorf("got the traceparent %q from a client without traces, want none", header)
 	}
 }
+
+func TestRegistrationInTheBackgroundHasASpan(t *testing.T) {
+	recorder := tracetest.NewSpanRecorder()
+	tracers := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder))
+	c := newClient(t, func(c *Config) { c.TracerProvider = tracers }, startNode(t, newCluster(t, "c1")))
+	r, err := c.Register(t.Context(), payments("p1"), InBackground())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for status := range r.Changes(t.Context()) {
+		if status.State == Registered {
+			break
+		}
+	}
+	if spans := recorder.Started(); len(spans) != 2 || spans[0].Name() != "muster.Register" || !spans[1].Parent().Equal(spans[0].SpanContext()) {
+		t.Errorf("got %d spans, want muster.Register and its try", len(spans))
+	}
+}

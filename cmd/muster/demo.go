@@ -195,10 +195,11 @@ func (p *program) runTrace(ctx context.Context, cluster *demo.Cluster, samples *
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
 	paused, _ := samples.Pause()
+	pausedAt := time.Now()
 	var trace demo.Trace
 	if err := cluster.Wait(ctx, func() bool {
 		trace, _ = samples.Trace(demoTimeout)
-		return trace.HasRetry()
+		return trace.HasRetry() && trace.Start.After(pausedAt)
 	}); err != nil {
 		return fmt.Errorf("wait for a trace with a retry: %w", err)
 	}

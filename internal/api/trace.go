@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Failure returns the code of an error for [span.End], or "" for nil. Besides the codes of the API, it knows "canceled" and "unreachable".
+// Failure returns the code of an error for [span.End], or "" for nil. Besides the codes of the API, it knows "canceled", "unreachable"
+// and "_OTHER".
 func Failure(err error) string {
 	switch {
 	case err == nil:

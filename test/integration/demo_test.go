@@ -99,15 +99,25 @@ func TestDemoLosesNoCall(t *testing.T) {
 	d := startDemo(t)
 	d.press("", d.url()+"/ui/")
 	d.press("t", `(?s)Trace \w{32}.*orders +orders-\d.*payments +payments-\d`)
-	d.press("p", "Paused payments-1")
+	d.press("p", `Paused payments-\d`)
+	paused := regexp.MustCompile(`Paused (payments-\d)`).FindStringSubmatch(d.readLog())[1]
 	d.press("t", `(?s)░ +no answer.* try 2`)
-	d.waitForStatus("payments-1", registry.Unhealthy)
+	d.waitForStatus(paused, registry.Unhealthy)
 	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
 	d.press("r", "is back")
-	d.waitForStatus("payments-1", registry.Healthy)
+	d.waitForStatus(paused, registry.Healthy)
 	d.press("q", `Stopped after \d+ calls; 0 failed`)
 	if err := errors.Join(d.command.Wait(), d.checkCleanup(t.Context())); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
+	}
+}
+
+func TestDemoPrintsATraceUnattended(t *testing.T) {
+	t.Parallel()
+	port := testcluster.FreePorts(t, 0, 1, 2, 10, 11, 12, 20, 21, 22)
+	output, err := muster(t, "demo", "--http-port", strconv.Itoa(port), "--script", "trace")
+	if want := `(?s)Paused payments-\d.*storefront.* try 2`; err != nil || !regexp.MustCompile(want).MatchString(output) {
+		t.Errorf("got the error %v and this output, want %s:\n%s", err, want, output)
 	}
 }
 

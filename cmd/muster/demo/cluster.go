@@ -144,6 +144,8 @@ func (c *Cluster) StartNode(n *Node) error {
 	}
 	// Settings for the user's own nodes must not apply.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
+	// The demo kills its nodes, so they must not keep their spans for the usual 5 s. A later value of the user's wins.
+	command.Env = append([]string{"OTEL_BSP_SCHEDULE_DELAY=200"}, command.Env...)
 	command.Stdout, command.Stderr = log, log
 	command.ExtraFiles = []*os.File{c.remover.pipe}
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: c.killer.shell.Process.Pid}

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -55,7 +56,6 @@ func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, n+1) }
 type Samples struct {
 	instances []*instance
 	paused    *instance
-	pauses    int
 	traces    *recorder
 
 	stopCalls context.CancelFunc
@@ -200,9 +200,8 @@ func (s *Samples) Pause() (id string, ok bool) {
 	if s.paused != nil {
 		return s.paused.id, false
 	}
-	payments := s.instancesOf("payments")
-	s.paused = payments[s.pauses%len(payments)]
-	s.pauses++
+	// The callers prefer fast instances. One that they avoid at the moment could be paused without a retry to show.
+	s.paused = slices.MaxFunc(s.instancesOf("payments"), func(a, b *instance) int { return cmp.Compare(a.lastCall.Load(), b.lastCall.Load()) })
 	s.paused.resumed.Store(new(make(chan struct{})))
 	return s.paused.id, true
 }
@@ -240,10 +239,11 @@ func (s *Samples) Close(ctx context.Context) {
 
 // instance is a running instance of a sample service.
 type instance struct {
-	service sample
-	id      string
-	tracer  trace.Tracer
-	resumed atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
+	service  sample
+	id       string
+	tracer   trace.Tracer
+	resumed  atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
+	lastCall atomic.Int64                  // in Unix nanoseconds
 
 	toRegistry   http.Transport
 	client       *client.Client
@@ -323,6 +323,7 @@ func (i *instance) RoundTrip(r *http.Request) (*http.Response, error) {
 func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	i.waitWhilePaused(r.Context())
 	if r.URL.Path != "/health" {
+		i.lastCall.Store(time.Now().UnixNano())
 		pause.For(r.Context(), i.service.work)
 		if err := i.callNext(r.Context(), r.Header.Get("Idempotency-Key")); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
