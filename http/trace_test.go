@@ -82,12 +82,13 @@ func TestSpansHaveNoSecretsAndNoAnonymousCallers(t *testing.T) {
 		t.Errorf("got %d spans, want those of two requests", got)
 	}
 	for _, s := range recorder.Ended() {
-		text := fmt.Sprint(s.Name(), s.Status(), s.Events())
+		var text strings.Builder
+		text.WriteString(fmt.Sprint(s.Name(), s.Status(), s.Events()))
 		for _, a := range s.Attributes() {
-			text += " " + a.Value.String()
+			text.WriteString(" " + a.Value.String())
 		}
-		if strings.Contains(text, secret) {
-			t.Errorf("a span has the secret: %s", text)
+		if strings.Contains(text.String(), secret) {
+			t.Errorf("a span has the secret: %s", text.String())
 		}
 	}
 }

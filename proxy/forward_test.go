@@ -74,12 +74,12 @@ func TestStrategyAndZone(t *testing.T) {
 	for id, zone := range map[string]string{"a": "near", "b": "near", "c": "far"} {
 		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: serve(t, answer(id))})
 	}
-	var order string
+	var order strings.Builder
 	for range 12 {
-		order += f.get("http://payments/").body
+		order.WriteString(f.get("http://payments/").body)
 	}
-	if !strings.Contains(order, strings.Repeat("ab", 5)) {
-		t.Errorf("the calls went to %s, want a and b in turn", order)
+	if !strings.Contains(order.String(), strings.Repeat("ab", 5)) {
+		t.Errorf("the calls went to %s, want a and b in turn", order.String())
 	}
 }
 

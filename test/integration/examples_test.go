@@ -180,7 +180,7 @@ func TestReadme(t *testing.T) {
 	}
 	shell := exec.CommandContext(t.Context(), "bash", "-c", strings.ReplaceAll(script.String(), "bin/muster", "muster"))
 	shell.Env = append(os.Environ(), "PATH="+filepath.Dir(testcluster.Binary(t))+":"+os.Getenv("PATH"))
-	demoPort := testcluster.FreePorts(t, 0, 1, 2, 10, 11, 12, 20, 21, 22)
+	demoPort := testcluster.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
 	shell.Env = append(shell.Env, "MUSTER_HTTP_PORT="+strconv.Itoa(demoPort))
 	output, err := shell.CombinedOutput()
 	if err != nil {
@@ -205,7 +205,7 @@ func normalize(output string) string {
 func startClusterScript(t *testing.T) (dir string, ports *strings.Replacer) {
 	t.Helper()
 	dir = t.TempDir()
-	first := testcluster.FreePorts(t, 0, 1, 2, 10, 11, 12, 20, 21, 22)
+	first := testcluster.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
 	script := exec.CommandContext(context.Background(), "../../scripts/cluster.sh", dir)
 	script.Env = append(os.Environ(), "MUSTER="+testcluster.Binary(t), "MUSTER_PORT="+strconv.Itoa(first))
 	script.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
