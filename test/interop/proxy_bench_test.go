@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -25,8 +24,8 @@ import (
 
 const (
 	benchConnections = 32
-	benchRounds      = 21
-	benchTurn        = 250 * time.Millisecond // of one proxy with one workload
+	benchRounds      = 60
+	benchTurn        = 100 * time.Millisecond // of one proxy with one workload; the speed of a shared machine changes within seconds
 	maxProxyMemory   = 40                     // MiB
 )
 
@@ -41,7 +40,7 @@ type contender struct {
 	*process
 	caller
 	name string
-	cpu  map[string][]float64 // µs for a call in each round, by the name of the workload
+	cpu  map[string]float64 // µs for a call, as the mean of all rounds, by the name of the workload
 }
 
 // BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies take turns,
@@ -67,7 +66,7 @@ func BenchmarkProxy(b *testing.B) {
 	var all []*contender
 	add := func(name string) func(*process, string) *contender {
 		return func(p *process, address string) *contender {
-			c := &contender{p, newCaller(b, address, benchConnections), name, map[string][]float64{}}
+			c := &contender{p, newCaller(b, address, benchConnections), name, map[string]float64{}}
 			testutil.Eventually(b, timeout, func() error { return c.check(b, workloads[0], new(bytes.Buffer)) })
 			all = append(all, c)
 			return c
@@ -83,7 +82,7 @@ func BenchmarkProxy(b *testing.B) {
 			for turn := range all {
 				c := all[(round+turn)%len(all)]
 				if cpu := c.measure(b, w); round > 0 { // The first round opens the connections and grows the heaps.
-					c.cpu[w.name] = append(c.cpu[w.name], cpu)
+					c.cpu[w.name] += cpu / benchRounds
 				}
 			}
 		}
@@ -104,7 +103,7 @@ func BenchmarkProxy(b *testing.B) {
 }
 
 func printComparison(b *testing.B, workloads []workload, all []*contender, traefik *contender) {
-	fmt.Printf("\nCPU time for a call with %d connections, and its ratio to Traefik's: medians of %d rounds\n\n", benchConnections, benchRounds)
+	fmt.Printf("\nCPU time for a call with %d connections, and its ratio to Traefik's: means of %d rounds\n\n", benchConnections, benchRounds)
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	for _, w := range workloads {
 		fmt.Fprintf(table, "\t%s", w.name)
@@ -113,7 +112,7 @@ func printComparison(b *testing.B, workloads []workload, all []*contender, traef
 	for _, c := range all {
 		fmt.Fprint(table, c.name)
 		for _, w := range workloads {
-			fmt.Fprintf(table, "\t%.0f µs (%.2f)", median(c.cpu[w.name]), c.ratio(traefik, w))
+			fmt.Fprintf(table, "\t%.0f µs (%.2f)", c.cpu[w.name], c.ratio(traefik, w))
 		}
 		fmt.Fprintf(table, "\t%.1f MiB\n", c.peakMemory(b))
 	}
@@ -154,16 +153,9 @@ func (c *contender) check(b *testing.B, w workload, answer *bytes.Buffer) error 
 	return err
 }
 
-// ratio returns the median of the ratios of the CPU times in each round.
 func (c *contender) ratio(other *contender, w workload) float64 {
-	var ratios []float64
-	for round, cpu := range c.cpu[w.name] {
-		ratios = append(ratios, cpu/other.cpu[w.name][round])
-	}
-	return median(ratios)
+	return c.cpu[w.name] / other.cpu[w.name]
 }
-
-func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // cpuTime returns the user and system time of all threads. It reads the clock of clock_getcpuclockid(3); /proc has steps of 10 ms.
 func (c *contender) cpuTime(b *testing.B) time.Duration {
