@@ -19,6 +19,7 @@ import (
 )
 
 func main() {
+	runtime.MemProfileRate = 0 // Its table takes almost 1 MiB. --pprof-addr turns it on.
 	p := program{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
 	os.Exit(p.run(untilSignal(context.Background()), os.Args[1:]))
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
+	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -45,6 +46,8 @@ func servePprof(ctx context.Context, address string) (stop func(), err error) {
 	if err != nil {
 		return nil, listenAddress{address: address, flag: "--pprof-addr"}.explain(err)
 	}
+	runtime.MemProfileRate = 512 << 10 // Go's default; see main.
+
 	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command line is left
 	// out here, because arguments can be secret.
 	mux := http.NewServeMux()
