@@ -113,7 +113,11 @@ func (p *process) awaitExit() {
 func startDev(t *testing.T) {
 	t.Helper()
 	start(t, testcluster.Binary(t), "dev", "--nodes", "1", "--data-dir", "data", "--log-level", "info")
-	testcluster.AwaitWrites(t, devAPI)
+	// A node answers a linearizable read a moment before it is ready for other reads.
+	await(t, "at the start of muster dev", "200", func() string {
+		response, _ := testcluster.Get(t.Context(), devAPI+"/readyz")
+		return fmt.Sprint(response.Status)
+	})
 }
 
 // await waits until observe returns what is wanted.
