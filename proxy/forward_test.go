@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
@@ -211,7 +212,10 @@ func TestGRPCCallsOfOneConnectionAvoidAFailingInstance(t *testing.T) {
 	for _, place := range []string{"headers", "trailers"} {
 		t.Run(place, func(t *testing.T) {
 			f := newFixture(t)
-			f.grpcInstance("good")
+			f.grpcInstance("good", grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+				time.Sleep(3 * time.Millisecond) // its work, which the other instance does not do
+				return h(ctx, r)
+			}))
 			f.grpcInstance("bad", grpc.UnaryInterceptor(func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
 				if place == "trailers" {
 					_ = grpc.SendHeader(ctx, nil)

@@ -9,8 +9,19 @@ import (
 	"testing"
 )
 
-func TestCloseFinishesRequestsAndWaitsForTunnels(t *testing.T) {
-	f, port := newTCPFixture(t)
+// beginClose begins to close the proxy, and returns when it refuses new connections.
+func (f *fixture) beginClose() <-chan error {
+	closed := make(chan error, 1)
+	go func() { closed <- f.close(f.Context()) }()
+	eventually(f.T, "new connections are refused", func() bool {
+		conn, err := new(net.Dialer).DialContext(f.Context(), "tcp", f.address)
+		return err != nil || conn.Close() != nil
+	})
+	return closed
+}
+
+func TestCloseFinishesRequests(t *testing.T) {
+	f := newFixture(t)
 	began, finish := make(chan struct{}), make(chan struct{})
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
@@ -19,22 +30,24 @@ func TestCloseFinishesRequestsAndWaitsForTunnels(t *testing.T) {
 		}
 		fmt.Fprint(w, "paid")
 	})
-	f.register("postgres", "a", serveTCP(t, greeter("a")))
-	f.awaitInstances(1)
 	f.get("http://payments/").want("paid") // Its connection stays open, and is idle.
-	slow, tunnel := dial(t, f.address).send("POST /slow HTTP/1.1\r\nHost: payments\r\n\r\n"), dial(t, port.Addr().String())
-	expect(t, tunnel.reader, "a")
+	slow := dial(t, f.address).send("POST /slow HTTP/1.1\r\nHost: payments\r\n\r\n")
 	<-began
 
-	closed := make(chan error, 1)
-	go func() { closed <- f.close(t.Context()) }()
-	eventually(t, "new connections are refused", func() bool {
-		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", f.address)
-		return err != nil || conn.Close() != nil
-	})
+	closed := f.beginClose()
 	close(finish)
 	f.read(slow.response()).want("paid")
-	slow.rest()
+	must(t, <-closed)
+}
+
+func TestCloseWaitsForTunnels(t *testing.T) {
+	f, port := newTCPFixture(t)
+	f.register("postgres", "a", serveTCP(t, greeter("a")))
+	f.awaitInstances(1)
+	tunnel := dial(t, port.Addr().String())
+	expect(t, tunnel.reader, "a")
+
+	closed := f.beginClose()
 	expect(t, tunnel.send("still open").reader, "still open")
 	must(t, tunnel.conn.CloseWrite())
 	if got := tunnel.rest(); got != "bye" {
