@@ -104,7 +104,7 @@ func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	}
 	if service != "" && target.Port() == "80" {
 		if caller, err := acceptTunnel(w); err == nil {
-			p.tunnels.add(caller)
+			p.tunnels.Put(caller)
 		}
 		return
 	}
@@ -150,41 +150,3 @@ func markTunnel(ctx context.Context, conn net.Conn) context.Context {
 	}
 	return ctx
 }
-
-// tunnelListener passes the tunnels that carry HTTP back to the server.
-type tunnelListener struct {
-	address net.Addr
-	conns   chan net.Conn
-	closed  chan struct{}
-	close   func()
-}
-
-func newTunnelListener(address net.Addr) *tunnelListener {
-	l := &tunnelListener{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
-	l.close = sync.OnceFunc(func() { close(l.closed) })
-	return l
-}
-
-func (l *tunnelListener) add(conn net.Conn) {
-	select {
-	case l.conns <- conn:
-	case <-l.closed:
-		_ = conn.Close()
-	}
-}
-
-func (l *tunnelListener) Accept() (net.Conn, error) {
-	select {
-	case conn := <-l.conns:
-		return conn, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *tunnelListener) Close() error {
-	l.close()
-	return nil
-}
-
-func (l *tunnelListener) Addr() net.Addr { return l.address }

@@ -10,15 +10,17 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/connqueue"
 )
 
 // pipeNetwork is a [Network] without sockets, for tests with synctest.
 type pipeNetwork struct {
 	mu        sync.Mutex
-	listeners map[string]*connQueue
+	listeners map[string]*connqueue.Queue
 }
 
-func newPipeNetwork() *pipeNetwork { return &pipeNetwork{listeners: map[string]*connQueue{}} }
+func newPipeNetwork() *pipeNetwork { return &pipeNetwork{listeners: map[string]*connqueue.Queue{}} }
 
 type pipeAddress string
 
@@ -29,7 +31,7 @@ func (a pipeAddress) String() string { return string(a) }
 func (p *pipeNetwork) Listen(_ context.Context, address string) (net.Listener, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.listeners[address] = newConnQueue(pipeAddress(address))
+	p.listeners[address] = connqueue.New(pipeAddress(address))
 	return p.listeners[address], nil
 }
 
@@ -41,7 +43,7 @@ func (p *pipeNetwork) Dial(_ context.Context, address string) (net.Conn, error) 
 		return nil, errors.New("there is no listener at " + address)
 	}
 	here, there := net.Pipe()
-	go listener.put(there)
+	go listener.Put(there)
 	return here, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/connqueue"
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
@@ -75,7 +76,7 @@ type Port struct {
 	self        Process
 	connections *connections
 	listener    net.Listener
-	raft, calls *connQueue // accepted connections
+	raft, calls *connqueue.Queue // accepted connections
 	accepting   sync.WaitGroup
 	senders     raftSenders
 	refusals    *slog.Logger
@@ -104,7 +105,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	p := &Port{
 		config: c, connections: newConnections(c.Network, c.TLS), listener: listener, refusals: ratelog.New(c.Log),
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
-		raft: newConnQueue(listener.Addr()), calls: newConnQueue(listener.Addr()),
+		raft: connqueue.New(listener.Addr()), calls: connqueue.New(listener.Addr()),
 		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
 		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
 		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),
@@ -165,43 +166,6 @@ func (p *Port) Close() {
 	_ = p.calls.Close()
 	p.accepting.Wait()
 }
-
-// connQueue is a [net.Listener] for connections that the peer port has accepted.
-type connQueue struct {
-	address net.Addr
-	conns   chan net.Conn
-	closed  chan struct{}
-	once    sync.Once
-}
-
-func newConnQueue(address net.Addr) *connQueue {
-	return &connQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
-}
-
-// put waits until conn is accepted. It closes conn if the queue is closed.
-func (q *connQueue) put(conn net.Conn) {
-	select {
-	case q.conns <- conn:
-	case <-q.closed:
-		_ = conn.Close()
-	}
-}
-
-func (q *connQueue) Accept() (net.Conn, error) {
-	select {
-	case conn := <-q.conns:
-		return conn, nil
-	case <-q.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (q *connQueue) Close() error {
-	q.once.Do(func() { close(q.closed) })
-	return nil
-}
-
-func (q *connQueue) Addr() net.Addr { return q.address }
 
 // dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a new
 // connection succeeds long before the old one has repeated its packets. And net/http does not cancel a dial with its call.

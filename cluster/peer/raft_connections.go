@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/connqueue"
 )
 
 const (
@@ -43,7 +44,7 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	}
 	if first[0] != raftPreamble {
 		_ = conn.SetReadDeadline(time.Time{})
-		p.calls.put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn), uncount: uncount})
+		p.calls.Put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn), uncount: uncount})
 		return
 	}
 	clusterID, raftID, from, err := readPreamble(conn)
@@ -61,7 +62,7 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 		return
 	}
 	uncount()
-	p.raft.put(&stallConn{Conn: p.senders.add(parseProcess(from).RaftID, conn)})
+	p.raft.Put(&stallConn{Conn: p.senders.add(parseProcess(from).RaftID, conn)})
 }
 
 // HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a connection only between two
@@ -153,7 +154,7 @@ func (p *Port) RaftLayer(parse func(raft.ServerAddress) Address) raft.StreamLaye
 }
 
 type raftStreamLayer struct {
-	*connQueue
+	*connqueue.Queue
 	port  *Port
 	parse func(raft.ServerAddress) Address
 }
@@ -166,7 +167,7 @@ const OwnRaft raft.ServerAddress = "self"
 func (s raftStreamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if server == OwnRaft {
 		sender, receiver := net.Pipe()
-		s.put(receiver)
+		s.Put(receiver)
 		return s.port.connections.track(sender)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)

@@ -1,0 +1,48 @@
+// Package connqueue passes connections that are already open to a server that expects a listener.
+package connqueue
+
+import (
+	"net"
+	"sync"
+)
+
+// Queue is a [net.Listener] that accepts the connections of [Queue.Put]. It has no buffer, and is safe for concurrent use.
+type Queue struct {
+	address net.Addr
+	conns   chan net.Conn
+	closed  chan struct{}
+	once    sync.Once
+}
+
+// New returns a queue whose Addr is address.
+func New(address net.Addr) *Queue {
+	return &Queue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+// Put waits until conn is accepted. It closes conn if the queue is closed.
+func (q *Queue) Put(conn net.Conn) {
+	select {
+	case q.conns <- conn:
+	case <-q.closed:
+		_ = conn.Close()
+	}
+}
+
+// Accept returns the next connection, or [net.ErrClosed] after Close.
+func (q *Queue) Accept() (net.Conn, error) {
+	select {
+	case conn := <-q.conns:
+		return conn, nil
+	case <-q.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close closes the queue. Accepted connections stay open. The error is always nil.
+func (q *Queue) Close() error {
+	q.once.Do(func() { close(q.closed) })
+	return nil
+}
+
+// Addr implements [net.Listener].
+func (q *Queue) Addr() net.Addr { return q.address }
