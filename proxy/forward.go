@@ -147,7 +147,7 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 		return nil, fmt.Errorf("%w: its target is neither a path nor a URL with a host", errUnsupported)
 	}
 	if service != "" { // Each spelling and port would have connections and metrics of its own. The header Host stays.
-		r.URL.Host = hostOf(service)
+		r.URL.Host = mesh.HostOf(service)
 	}
 	if err := prepareBody(r); err != nil {
 		return nil, err

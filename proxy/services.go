@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -83,12 +82,4 @@ func (s *services) cacheAge() (oldest time.Duration) {
 		}
 	}
 	return oldest
-}
-
-// hostOf returns the shortest host that names a service.
-func hostOf(service string) string {
-	if name, ok := mesh.ServiceOf(service); ok && name == service {
-		return service
-	}
-	return service + ".service.muster"
 }

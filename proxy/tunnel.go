@@ -40,7 +40,7 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 		p.running.Go(func() {
 			defer func() { _ = caller.Close() }()
 			ctx := mesh.WithFilter(ctx, notAt(caller.LocalAddr().(*net.TCPAddr)))
-			if instance, err := p.dial(ctx, service, hostOf(service)); err == nil {
+			if instance, err := p.dial(ctx, service, mesh.HostOf(service)); err == nil {
 				join(ctx, caller.(duplexConn), instance)
 			}
 		})

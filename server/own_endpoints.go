@@ -13,7 +13,7 @@ import (
 // onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
 // checks of loopback addresses give them no access that they do not have already.
 func (s *Server) onlyLocal() bool {
-	return isLoopback(s.listener.Addr().String()) && isLoopback(s.config.PeerAddr) && isLoopback(s.config.GossipAddr)
+	return IsLoopback(s.listener.Addr().String()) && IsLoopback(s.config.PeerAddr) && IsLoopback(s.config.GossipAddr)
 }
 
 const (

@@ -26,20 +26,20 @@ func (c Config) validateAccess() error {
 		return errors.New("--public needs --tls-dir: without it, everybody may read and change all services")
 	}
 	for _, b := range [][2]string{{"--http-addr", c.HTTPAddr}, {"--peer-addr", c.PeerAddr}, {"--gossip-addr", c.GossipAddr}} {
-		if !c.Insecure && !isLoopback(b[1]) {
+		if !c.Insecure && !IsLoopback(b[1]) {
 			return fmt.Errorf("%s %s is not a loopback address, so everybody who reaches it could change the registry: "+
 				"close the node with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
 		}
 	}
-	if c.DNSAddr != "" && !c.Insecure && !isLoopback(c.DNSAddr) {
+	if c.DNSAddr != "" && !c.Insecure && !IsLoopback(c.DNSAddr) {
 		return fmt.Errorf("--dns-addr %s is not a loopback address, so everybody who reaches it could read the registry: "+
 			"close the node with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
 	}
 	return nil
 }
 
-// isLoopback reports whether a valid host:port is on the loopback interface. Of names, only localhost is: others can change.
-func isLoopback(address string) bool {
+// IsLoopback reports whether a valid host:port is on the loopback interface. Of names, only localhost is: others can change.
+func IsLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && ip.IsLoopback()

@@ -20,6 +20,14 @@ func ServiceOf(host string) (service string, ok bool) {
 	return host, !strings.ContainsAny(host, ".:") && !strings.EqualFold(host, "localhost") && registry.ValidName(host)
 }
 
+// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf].
+func HostOf(service string) string {
+	if name, ok := ServiceOf(service); ok && name == service {
+		return service
+	}
+	return service + serviceDomain
+}
+
 // serviceOfURL is the default of [WithServices].
 func serviceOfURL(u *url.URL) (service string, ok bool) {
 	if !isHTTP(u) {

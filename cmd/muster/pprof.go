@@ -5,13 +5,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"net/netip"
 	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/server"
 )
 
 // withPprof adds the flag --pprof-addr to a command, and returns the command. If the flag is set, the process serves Go's profiles
@@ -37,8 +37,7 @@ func withPprof(cmd *cobra.Command) *cobra.Command {
 // Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
 // --insecure.
 func servePprof(ctx context.Context, address string) (stop func(), err error) {
-	host, _, _ := net.SplitHostPort(address)
-	if ip, _ := netip.ParseAddr(host); !ip.IsLoopback() && host != "localhost" {
+	if !server.IsLoopback(address) {
 		return nil, usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
 			"authentication; from another machine, use ssh -L or kubectl port-forward", address)
 	}
@@ -46,7 +45,7 @@ func servePprof(ctx context.Context, address string) (stop func(), err error) {
 	if err != nil {
 		return nil, listenAddress{address: address, flag: "--pprof-addr"}.explain(err)
 	}
-	runtime.MemProfileRate = 512 << 10 // Go's default; see main.
+	runtime.MemProfileRate = 512 << 10 // Go's default. The function main has turned it off.
 
 	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command line is left
 	// out here, because arguments can be secret.
@@ -55,10 +54,10 @@ func servePprof(ctx context.Context, address string) (stop func(), err error) {
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	wait := concurrent.Start(ctx, func(context.Context) { _ = server.Serve(listener) })
+	profiles := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	wait := concurrent.Start(ctx, func(context.Context) { _ = profiles.Serve(listener) })
 	return func() {
-		_ = server.Close()
+		_ = profiles.Close()
 		wait()
 	}, nil
 }
