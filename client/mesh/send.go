@@ -70,9 +70,8 @@ func (c *call) startTry(a *attempt, pick func() (lb.Call, error)) (_ *try, err e
 	t.sending.canMove = c.maxRetries > 0 && c.tries == 0
 	t.request = c.req.WithContext(httptrace.WithClientTrace(ctx, &t.sending.trace))
 	if c.tries > 0 || c.hedging != nil { // The caller may change its request while a try that has lost is still running.
-		t.request.Trailer = nil // The caller can set its values while the body is read, so Clone must not read it.
 		t.request = t.request.Clone(t.request.Context())
-		t.request.Trailer = c.req.Trailer
+		t.request.Trailer = c.req.Trailer // The caller can set its values while the body is read.
 	}
 	c.transport.telemetry.addTraceHeaders(t.request)
 	t.setBody(c.body.next())
