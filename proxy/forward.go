@@ -146,7 +146,7 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 	if r.URL.Opaque != "" { // It would go to the instance as it is, and could name another host there.
 		return nil, fmt.Errorf("%w: its target is neither a path nor a URL with a host", errUnsupported)
 	}
-	if service != "" { // Each spelling and port would have connections and metrics of its own. The header Host stays.
+	if service != "" { // Each spelling and port would have connections of its own. The header Host stays.
 		r.URL.Host = mesh.HostOf(service)
 	}
 	if err := prepareBody(r); err != nil {

@@ -82,7 +82,7 @@ type Proxy struct {
 	running sync.WaitGroup
 }
 
-// Start starts a proxy. It does not contact the registry, which may be down. The caller must call [Proxy.Close], unless there is
+// Start starts a proxy. It does not wait for the registry, which may be down. The caller must call [Proxy.Close], unless there is
 // an error.
 func Start(c Config) (*Proxy, error) {
 	ctx, abort := context.WithCancel(context.Background())

@@ -21,8 +21,8 @@ const (
 	inUse = 5 * time.Minute
 )
 
-// services are the services that the proxy has called. The mesh keeps a watch, a balancer and metrics for each name, so only
-// names that the registry has confirmed may reach it. Otherwise callers could use up memory and watches with made-up names.
+// services are the services that the proxy has called. Each name gets a watch, a balancer and metrics, so the proxy admits only
+// names that the registry has confirmed. Otherwise callers could use up memory and watches with made-up names.
 // Its methods are safe for concurrent use.
 type services struct {
 	client   *client.Client

@@ -5,7 +5,7 @@ import "net/http"
 // grpcStatusHeader is in the trailers of a response of gRPC, or in its headers if the response has no messages.
 const grpcStatusHeader = "Grpc-Status"
 
-// statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. Without its own status, an
+// statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. If only that counted, an
 // instance that fails at once would look like the fastest one, and get all calls.
 func statusOf(r *http.Response) int {
 	if r.StatusCode != http.StatusOK {

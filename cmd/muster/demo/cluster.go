@@ -144,7 +144,7 @@ func (c *Cluster) StartNode(n *Node) error {
 	}
 	// Settings for the user's own nodes must not apply.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
-	// The demo kills its nodes, so they must not keep their spans for the usual 5 s. A later value of the user's wins.
+	// The demo kills its nodes, so they must not keep their spans for the usual 5 s. If the user sets the variable, that value applies.
 	command.Env = append([]string{"OTEL_BSP_SCHEDULE_DELAY=200"}, command.Env...)
 	command.Stdout, command.Stderr = log, log
 	command.ExtraFiles = []*os.File{c.remover.pipe}
