@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
@@ -140,9 +141,9 @@ func (r *scriptRun) instance() registry.Instance {
 	if kind := r.choose(6); kind < 2 {
 		i.Consul, i.Lease = &registry.Consul{Host: pick(r, "10.0.0.1", "10.0.0.1", "x1"), ID: i.ID}, nil
 		if kind == 0 {
-			i.Service, i.Consul.ID = registry.HostService, registry.HostRecordID
+			i.Service, i.Consul.ID = registry.HostService, consulhost.RecordConsulID
 		}
-		i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
+		i.ID = consulhost.InstanceID(i.Consul.ID, i.Consul.Host)
 		i.Checks = []registry.Check{{
 			Name: "http", Type: registry.CheckTTL, TTL: pick(r, 0, registry.Duration(time.Second)),
 			DeregisterAfter: registry.Duration(time.Second),
@@ -161,10 +162,10 @@ func (r *scriptRun) checkHosts() {
 				continue
 			}
 			onHosts++
-			hosts[i.Host()] = true
-			record := state.HostRecord(i.Host())
-			want := registry.Revision{}.SetHost(i, record)
-			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && (record != nil || !registry.IsNamedHost(i.Host()))
+			hosts[consulhost.Of(i)] = true
+			record := state.HostRecord(consulhost.Of(i))
+			want := consulhost.ApplyRecord(registry.Revision{}, i, record)
+			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && (record != nil || !consulhost.IsNamed(consulhost.Of(i)))
 			if !agrees && !r.restored {
 				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
 			}

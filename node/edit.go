@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -103,9 +104,9 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 // takes an ID, and the programs there lack the right to change their host.
 func (e *Edit) affectsOtherHost(d *draft, own string) bool {
 	i := cmp.Or(d.next, d.old)
-	isMachine := !registry.IsNamedHost(i.Host()) || e.Hosts.members.find(i.Host()) != nil
+	isMachine := !consulhost.IsNamed(consulhost.Of(i)) || e.Hosts.members.find(consulhost.Of(i)) != nil
 	switch {
-	case i.Host() == own:
+	case consulhost.Of(i) == own:
 		return false
 	case i.Service != registry.HostService:
 		return isMachine && d.old == nil
@@ -145,7 +146,7 @@ func (d *draft) operation() (op operation.Operation, changes bool) {
 
 // isEmptyRecord reports whether an instance is the record of a host that needs none.
 func isEmptyRecord(i *registry.Instance) bool {
-	return i.Service == registry.HostService && !registry.IsNamedHost(i.Host()) && i.Consul.Details == "" && len(i.Checks) == 0
+	return i.Service == registry.HostService && !consulhost.IsNamed(consulhost.Of(i)) && i.Consul.Details == "" && len(i.Checks) == 0
 }
 
 // draftOf returns the draft of an instance. It begins as the current version, which may be nil.
@@ -169,7 +170,7 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	if i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)
 	}
-	i.ID = registry.ConsulInstanceID(i.Consul.ID, i.Consul.Host)
+	i.ID = consulhost.InstanceID(i.Consul.ID, i.Consul.Host)
 	checks := i.Checks
 	i.Checks = nil
 	for old := range e.Hosts.view.state.WithConsulID(i.Consul.ID, i.Consul.Host) {
@@ -179,7 +180,7 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		}
 		e.Deregister(old)
 	}
-	if host := e.Hosts.withKey(i.Host()); host.Member != nil && registry.IsNamedHost(host.Key) {
+	if host := e.Hosts.withKey(consulhost.Of(&i)); host.Member != nil && consulhost.IsNamed(host.Key) {
 		e.Record(host) // It keeps the address if the member is removed.
 	}
 	e.draftOf(i.Service, i.ID).next = &i
@@ -200,7 +201,7 @@ func (e *Edit) SetMaintenance(i *registry.Instance, m registry.Maintenance) {
 // Instance returns the instance with one of Consul's IDs on a host as this edit has it, or nil.
 func (e *Edit) Instance(host Host, id string) *registry.Instance {
 	for _, d := range e.drafts {
-		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService && i.Host() == host.Key && i.Consul.ID == id {
+		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService && consulhost.Of(i) == host.Key && i.Consul.ID == id {
 			return i
 		}
 	}
@@ -212,7 +213,7 @@ func (e *Edit) Instance(host Host, id string) *registry.Instance {
 
 // PutCheck adds a check to an instance or to the record of a host. It replaces the check with the same name on this host.
 func (e *Edit) PutCheck(i *registry.Instance, c registry.Check) {
-	for other := range e.Hosts.view.state.WithCheck(c.Name, i.Host()) {
+	for other := range e.Hosts.view.state.WithCheck(c.Name, consulhost.Of(i)) {
 		if other.Service != i.Service || other.ID != i.ID {
 			e.removeCheck(other, c.Name)
 		}
@@ -240,12 +241,12 @@ func (e *Edit) removeCheck(i *registry.Instance, name string) {
 
 // Record returns the record of a host, and creates it if there is none.
 func (e *Edit) Record(host Host) *registry.Instance {
-	id := registry.HostInstanceID(host.Key)
+	id := consulhost.RecordID(host.Key)
 	d := e.draftOf(registry.HostService, id)
 	if d.next == nil {
 		d.next = &registry.Instance{
 			Service: registry.HostService, ID: id, Address: host.Address,
-			Consul: &registry.Consul{Host: host.Key, ID: registry.HostRecordID},
+			Consul: &registry.Consul{Host: host.Key, ID: consulhost.RecordConsulID},
 		}
 	}
 	return d.next
@@ -257,7 +258,7 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 		return host, nil
 	}
 	// Otherwise a client could redirect the instances that this address registers later.
-	if !registry.IsNamedHost(host.Key) && canonicalHost(address) != host.Key {
+	if !consulhost.IsNamed(host.Key) && canonicalHost(address) != host.Key {
 		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
 	}
 	record := e.Record(host)
@@ -279,7 +280,7 @@ func (e *Edit) RemoveHost(host Host) {
 func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
 	// Nearly every report finds its check in the state of this node. The others may follow a write that it has not applied yet.
 	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
-	if i, err := hosts.AgentCheck(id); err == nil && i != nil && i.Host() == hosts.OfCaller().Key && i.Check(id).TTL > 0 {
+	if i, err := hosts.AgentCheck(id); err == nil && i != nil && consulhost.Of(i) == hosts.OfCaller().Key && i.Check(id).TTL > 0 {
 		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
 			return err
 		}

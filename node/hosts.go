@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -19,7 +20,7 @@ type Host struct {
 	Address string
 
 	Member *Member            // the node of the cluster that runs there, or nil
-	Record *registry.Instance // see [registry.HostService]; nil if there is none
+	Record *registry.Instance // see package consulhost; nil if there is none
 }
 
 func canonicalHost(name string) string {
@@ -85,7 +86,7 @@ func (l *memberList) keyOf(caller Caller) string {
 	switch key := canonicalHost(caller.Address); {
 	case key != "127.0.0.1" && key != "::1":
 		return key
-	case registry.IsNamedHost(l.own), strings.HasPrefix(l.own, "127."):
+	case consulhost.IsNamed(l.own), strings.HasPrefix(l.own, "127."):
 		return "127.0.0.1"
 	default:
 		return canonicalHost(l.own)
@@ -132,8 +133,8 @@ func (h Hosts) MembersAndRecords() (hosts []Host) {
 	}
 	if records := h.view.state.Service(registry.HostService); records != nil {
 		for record := range records.Instances() {
-			if h.members.find(record.Host()) == nil {
-				hosts = append(hosts, h.describe(record.Host(), record))
+			if h.members.find(consulhost.Of(record)) == nil {
+				hosts = append(hosts, h.describe(consulhost.Of(record), record))
 			}
 		}
 	}
@@ -173,7 +174,7 @@ func (h Hosts) instanceOf(m *Member) *registry.Instance {
 		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
 		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
 	}
-	return registry.Revision{Index: 1}.SetHost(i, h.withKey(m.HostKey).Record)
+	return consulhost.ApplyRecord(registry.Revision{Index: 1}, i, h.withKey(m.HostKey).Record)
 }
 
 // WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.
@@ -246,7 +247,7 @@ func (n *Node) authorizeHost(caller Caller, record *registry.Instance) error {
 		return n.authorize(caller, auth.Write, registry.HostService)
 	}
 	if record != nil {
-		for i := range n.state().OnHost(record.Host()) {
+		for i := range n.state().OnHost(consulhost.Of(record)) {
 			if err := n.authorize(caller, auth.Write, i.Service); err != nil {
 				return err
 			}

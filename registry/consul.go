@@ -2,20 +2,12 @@ package registry
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
-	"net/netip"
 	"slices"
-	"strings"
 	"time"
 )
 
-// HostService is the reserved service with a record for each host that has an address, metadata or checks of its own. Such a
-// record is an instance with the [Consul.ID] [HostRecordID]. Only Consul's API changes it, and no list shows it.
-const (
-	HostService  = "_hosts"
-	HostRecordID = "host"
-)
+// HostService is a reserved name of a service. A Muster server stores the hosts of Consul's API under it, and no list shows it.
+const HostService = "_hosts"
 
 // The limits for what clients of Consul's API may send, where they differ from those of other clients.
 const (
@@ -51,58 +43,6 @@ type ConsulCheck struct {
 	Details     string // JSON with the fields that the server only returns
 }
 
-// ConsulInstanceID returns the ID of the instance that has one of Consul's IDs on a host, such as "web:10.0.0.7". If that is
-// ambiguous or no valid name, the ID ends with a hash.
-func ConsulInstanceID(id, host string) string {
-	name := id + ":" + host
-	if ValidName(name) && !strings.Contains(host, ":") {
-		return name
-	}
-	name = strings.Map(func(r rune) rune {
-		if isAlphanumeric(r) || r == ':' || r == '-' {
-			return r
-		}
-		return '_'
-	}, name)
-	sum := sha256.Sum256([]byte(id + "\x00" + host))
-	suffix := "-" + hex.EncodeToString(sum[:8])
-	return name[:min(len(name), MaxNameBytes-len(suffix))] + suffix
-}
-
-// HostInstanceID returns the ID of the instance of [HostService] that is the record of a host.
-func HostInstanceID(host string) string { return ConsulInstanceID(HostRecordID, host) }
-
-// Host returns the host of an instance. Without [Instance.Consul], that is its address.
-func (i *Instance) Host() string {
-	if i.Consul != nil {
-		return i.Consul.Host
-	}
-	return i.Address
-}
-
-// IsNamedHost reports whether a [Consul.Host] is a name. Such a host needs a record, which has its address.
-func IsNamedHost(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err != nil
-}
-
-// SetHost returns the version of an instance after the record of its host has changed. The record is nil if there is none. The
-// version is always new, because Consul's API shows the host as a part of the instance.
-func (r Revision) SetHost(old, record *Instance) *Instance {
-	next := *old
-	next.HostFailure = ""
-	if record != nil {
-		if old.Consul.Address == "" {
-			next.Address = record.Address
-		}
-		if n := slices.IndexFunc(record.Checks, func(c Check) bool { return c.Status == Unhealthy || c.Status == Unknown }); n >= 0 {
-			next.HostFailure = "the check " + truncate(record.Checks[n].Name, 64) + " of the host does not pass"
-		}
-	}
-	r.markModified(old, &next)
-	return &next
-}
-
 // sameConsulDocument completes [Instance.sameDocument]. The result of a check without a timer is a part of the document, because
 // Consul's catalog sets it with each registration.
 func (i *Instance) sameConsulDocument(other *Instance) bool {
@@ -119,14 +59,12 @@ func (i *Instance) sameConsulDocument(other *Instance) bool {
 func (i *Instance) validateConsul() error {
 	c := i.Consul
 	switch {
-	case c == nil && i.Service == HostService, c != nil && i.Service == HostService && c.ID != HostRecordID:
+	case c == nil && i.Service == HostService:
 		return invalid("service", "%q is reserved for the hosts of Consul's API", HostService)
 	case c == nil && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Consul != nil }):
 		return invalid("checks", "belong to Consul's API, but the instance does not")
 	case c == nil:
 		return nil
-	case i.ID != ConsulInstanceID(c.ID, c.Host):
-		return invalid("id", "must be %q, not %q", ConsulInstanceID(c.ID, c.Host), i.ID)
 	case i.longTextBytes() > maxConsulBytes:
 		return invalid("checks", "and tags have %d bytes of text together; at most %d are allowed", i.longTextBytes(), maxConsulBytes)
 	}

@@ -64,7 +64,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 			c.LeaseIndex = r.leaseIndexOf(c)
 		}
 	}
-	r.markModified(old, &i)
+	r.MarkModified(old, &i)
 	return &i, nil
 }
 
@@ -104,7 +104,7 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, prese
 	next := *old
 	next.Reported = report
 	if report.Status != old.Reported.Status {
-		r.markModified(old, &next)
+		r.MarkModified(old, &next)
 	}
 	return &next, nil
 }
@@ -129,7 +129,7 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	next.Checks = slices.Clone(old.Checks)
 	next.Checks[n].setResult(result)
 	if visible {
-		r.markModified(old, &next)
+		r.MarkModified(old, &next)
 	}
 	return &next, nil
 }
@@ -144,7 +144,7 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	}
 	next := *old
 	next.Maintenance = m
-	r.markModified(old, &next)
+	r.MarkModified(old, &next)
 	return &next
 }
 
@@ -159,13 +159,13 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 		next.LeaseIndex = r.Index
 	}
 	if expired != old.Expired {
-		r.markModified(old, &next)
+		r.MarkModified(old, &next)
 	}
 	return &next
 }
 
-// markModified sets the index, the status and the times of a new version that watchers must see.
-func (r Revision) markModified(old, next *Instance) {
+// MarkModified sets the index, the status and the times of a new version that watchers must see. Old is nil if the instance is new.
+func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()
 	next.updateTimes(old, r.Time)

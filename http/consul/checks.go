@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
@@ -217,7 +218,7 @@ func checksOfNode(c *call) (Answer, error) {
 		host := hosts.Named(c.argument)
 		exists := hosts.Exists(host)
 		for i := range l.from(hosts.AllInstances()) {
-			if i.Host() == host.Key {
+			if consulhost.Of(i) == host.Key {
 				exists = true
 				addChecks(l, checksOfInstance(i, host))
 			}

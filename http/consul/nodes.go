@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/node"
 )
 
@@ -109,8 +110,8 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 		all[host.Key] = host
 	}
 	for i := range l.from(hosts.AllInstances()) {
-		if _, ok := all[i.Host()]; !ok {
-			host := hosts.Named(strings.Clone(i.Host())) // The text is a part of the whole instance.
+		if _, ok := all[consulhost.Of(i)]; !ok {
+			host := hosts.Named(strings.Clone(consulhost.Of(i))) // The text is a part of the whole instance.
 			all[host.Key] = host
 		}
 	}
@@ -141,7 +142,7 @@ func (c *call) answerNode(join func(*list) []byte, ifUnknown string) (Answer, er
 		hosts := view.Hosts()
 		host, taken := hosts.Named(c.argument), map[string]bool{}
 		for i := range l.from(hosts.AllInstances()) {
-			if i.Host() != host.Key {
+			if consulhost.Of(i) != host.Key {
 				continue
 			}
 			s := showService(i)

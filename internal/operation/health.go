@@ -3,6 +3,7 @@ package operation
 import (
 	"cmp"
 
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -68,7 +69,7 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
 }
 
-// FollowHost updates an instance after the record of its host has changed; see [registry.HostService]. The log does not carry it:
+// FollowHost updates an instance after the record of its host has changed; see package consulhost. The log does not carry it:
 // the catalog applies it together with the change of the record.
 type FollowHost struct {
 	Service, ID string
@@ -83,5 +84,5 @@ func (f FollowHost) Validate() error { return invalid("operation", "follows from
 
 // Next implements [Operation].
 func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
-	return at.SetHost(old, f.Record), nil
+	return consulhost.ApplyRecord(at, old, f.Record), nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -22,7 +23,9 @@ type Register struct {
 func (r Register) Target() (service, id string) { return r.Instance.Service, r.Instance.ID }
 
 // Validate checks the instance and the precondition.
-func (r Register) Validate() error { return cmp.Or(r.Instance.Validate(), r.If.validate()) }
+func (r Register) Validate() error {
+	return cmp.Or(consulhost.ValidateID(&r.Instance), r.Instance.Validate(), r.If.validate())
+}
 
 // Next implements [Operation].
 func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {

@@ -4,17 +4,18 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
 
-// The instances of Consul's API depend on the record of their host; see [registry.HostService]. A change of the record that
+// The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that
 // watchers would see changes them at the same index. So all APIs show the same status, and the index of a service covers its hosts.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
 	if hosts := s.Service(registry.HostService); hosts != nil {
-		return hosts.Get(registry.HostInstanceID(host))
+		return hosts.Get(consulhost.RecordID(host))
 	}
 	return nil
 }
@@ -47,13 +48,13 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 		switch {
 		case i == nil || i.Consul == nil:
 		case i.Service == registry.HostService:
-			conflict = c.New == nil && registry.IsNamedHost(i.Host()) && othersRemain(i, byHost, i.Host())
+			conflict = c.New == nil && consulhost.IsNamed(consulhost.Of(i)) && othersRemain(i, byHost, consulhost.Of(i))
 		case registers:
-			conflict = othersRemain(i, byConsulID, i.Consul.ID, i.Host()) ||
-				registry.IsNamedHost(i.Host()) && !existsAfter(registry.HostService, registry.HostInstanceID(i.Host()))
+			conflict = othersRemain(i, byConsulID, i.Consul.ID, consulhost.Of(i)) ||
+				consulhost.IsNamed(consulhost.Of(i)) && !existsAfter(registry.HostService, consulhost.RecordID(consulhost.Of(i)))
 		}
 		if conflict {
-			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, i.Host())
+			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, consulhost.Of(i))
 		}
 	}
 	return nil
@@ -64,7 +65,7 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 	if _, registers := c.Op.(operation.Register); !registers || c.New.Consul == nil || c.New.Service == registry.HostService {
 		return c.New
 	}
-	next := at.SetHost(c.New, t.Instance(registry.HostService, registry.HostInstanceID(c.New.Consul.Host)))
+	next := consulhost.ApplyRecord(at, c.New, t.Instance(registry.HostService, consulhost.RecordID(c.New.Consul.Host)))
 	if old := c.Old; old != nil && old.Status == next.Status {
 		next.StatusSince = old.StatusSince // The registration alone may have had another status.
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
@@ -258,7 +259,8 @@ func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 // every instance that valid operations can produce.
 func validateStored(i *registry.Instance) error {
 	reported := registry.Report{Status: cmp.Or(i.Reported.Status, registry.Healthy), Output: i.Reported.Output}
-	err := cmp.Or(i.Validate(), registry.Report{Status: i.Status}.Validate(""), reported.Validate(""), i.Maintenance.Validate(),
+	err := cmp.Or(consulhost.ValidateID(i), i.Validate(),
+		registry.Report{Status: i.Status}.Validate(""), reported.Validate(""), i.Maintenance.Validate(),
 		registry.Report{Status: registry.Unhealthy, Output: i.HostFailure}.Validate(""), validateTime("status_since", i.StatusSince))
 	for _, c := range i.Checks {
 		err = cmp.Or(err, registry.Report{Status: c.Status, Output: c.Output}.Validate(c.Name), validateTime("changed_at", c.ChangedAt))
