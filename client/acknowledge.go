@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 // maxAckDelay is the maximum delay before a failed acknowledgement is repeated. Drains wait for it.
@@ -43,7 +42,7 @@ func (c *Client) acknowledge(ctx context.Context) {
 		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict):
 			// The stream has ended. The next one has an id of its own.
 		default:
-			if !pause.For(ctx, backoff(failures, maxAckDelay)) {
+			if !concurrent.Sleep(ctx, backoff(failures, maxAckDelay)) {
 				return
 			}
 			failures++

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/crc32c"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -138,7 +138,7 @@ func (c *Client) saveCacheFile(ctx context.Context) {
 				return
 			}
 		}
-		pause.For(ctx, cacheFileDelay)
+		concurrent.Sleep(ctx, cacheFileDelay)
 		if err := writeCacheFile(c.config.CacheFile, c.cache.saved()); err != nil {
 			c.config.Logger.Warn("could not write the cache file", "file", c.config.CacheFile, "error", err)
 		}

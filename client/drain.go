@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // A node is asked to wait for minDrainWait at first, and twice as long each time. So if a node fails, little time is lost.
@@ -79,7 +79,7 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 			if len(result.Unconfirmed) == 0 {
 				return nil
 			}
-			if wait = min(2*wait, maxDrainWait); !pause.For(ctx, minBackoff) {
+			if wait = min(2*wait, maxDrainWait); !concurrent.Sleep(ctx, minBackoff) {
 				return nil
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 )
@@ -21,7 +21,7 @@ func startWatchers(t *testing.T, n *testNode, delay time.Duration, names ...stri
 		go func() {
 			for s := range c.Watch(t.Context(), "payments") {
 				if len(s.Instances) == 0 {
-					pause.For(t.Context(), delay)
+					concurrent.Sleep(t.Context(), delay)
 				}
 			}
 		}()

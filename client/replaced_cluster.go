@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -39,7 +39,7 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 		if err == nil && len(missing) == 0 {
 			return
 		}
-		pause.For(ctx, jitter(registrationPoll))
+		concurrent.Sleep(ctx, jitter(registrationPoll))
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -42,7 +41,7 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 		if err != nil && !isRefused(err) {
 			return err
 		}
-		if !pause.For(ctx, jitter(batchDelay)) || time.Now().After(end) {
+		if !concurrent.Sleep(ctx, jitter(batchDelay)) || time.Now().After(end) {
 			concurrent.Notify(l.wake)
 			return nil
 		}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -30,7 +30,7 @@ func retry(ctx context.Context, write func() error) error {
 			last = err
 		}
 		unknown = unknown || fault.IsUnknown(err)
-		if errors.Is(err, ErrUnauthorized) || !pause.For(ctx, backoff(failures, time.Second)) {
+		if errors.Is(err, ErrUnauthorized) || !concurrent.Sleep(ctx, backoff(failures, time.Second)) {
 			break
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -124,7 +124,7 @@ func TestDeadlineDoesNotHideNoLeader(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.log.SetLeader(nil)
 		f.set(func() {
-			f.onRequest = func(r *http.Request, _ string) error { pause.For(r.Context(), 7*time.Second); return nil }
+			f.onRequest = func(r *http.Request, _ string) error { concurrent.Sleep(r.Context(), 7*time.Second); return nil }
 		})
 		if _, err := c.Register(limited(t), payments("p1")); !errors.Is(err, ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Register returns %v, want ErrNoLeader and the deadline", err)

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -30,7 +30,7 @@ func silent(_ http.ResponseWriter, r *http.Request) bool {
 func delayed(d time.Duration) func(http.ResponseWriter, *http.Request) bool {
 	return func(_ http.ResponseWriter, r *http.Request) bool {
 		peekBody(r)
-		return !pause.For(r.Context(), d)
+		return !concurrent.Sleep(r.Context(), d)
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -54,7 +54,7 @@ func (c *Client) stream(ctx context.Context) {
 				c.checkHistory(sub)
 			}
 		}
-		pause.For(sub.ctx, w.Delay())
+		concurrent.Sleep(sub.ctx, w.Delay())
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -57,11 +56,11 @@ func (c *Client) manageSubscriptions(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !pause.For(ctx, subscribeDelay) {
+		if !concurrent.Sleep(ctx, subscribeDelay) {
 			return
 		}
 		if !c.updateSubscriptions(ctx) {
-			if !pause.For(ctx, fetchRetryDelay/2+rand.N(fetchRetryDelay)) {
+			if !concurrent.Sleep(ctx, fetchRetryDelay/2+rand.N(fetchRetryDelay)) {
 				return
 			}
 			concurrent.Notify(c.cache.subscriptionsChanged)

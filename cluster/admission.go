@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // callProcess returns the [peer.Process] that runs a node.
@@ -122,7 +122,7 @@ func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Proc
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	answer, err := a.port.Call(ctx, at, callProcess, nil)
-	for errors.Is(err, peer.ErrNoAnswer) && pause.For(ctx, leaderRetryInterval) { // The connection may have been an old one.
+	for errors.Is(err, peer.ErrNoAnswer) && concurrent.Sleep(ctx, leaderRetryInterval) { // The connection may have been an old one.
 		answer, err = a.port.Call(ctx, at, callProcess, nil)
 	}
 	if err != nil {
@@ -182,7 +182,7 @@ func (a *admission) acceptsAddress(member Server, address string) bool {
 // checkClaims decides about the processes at the addresses that gossip has named, until ctx ends. So the members find each other
 // after all of them have moved.
 func (a *admission) checkClaims(ctx context.Context) {
-	for pause.For(ctx, claimInterval) {
+	for concurrent.Sleep(ctx, claimInterval) {
 		a.mu.Lock()
 		claims := maps.Clone(a.claims)
 		clear(a.claims)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -188,7 +188,7 @@ func (b *bootstrapper) handleCanVote(ctx context.Context, vote bootstrapVote) ([
 
 // checkVote returns an error if this node can't vote. It first waits until the node has listened for other clusters.
 func (b *bootstrapper) checkVote(ctx context.Context, vote bootstrapVote) error {
-	if !vote.Forced && !pause.For(ctx, b.listeningLeft()) {
+	if !vote.Forced && !concurrent.Sleep(ctx, b.listeningLeft()) {
 		return ctx.Err()
 	}
 	return b.identity.get().canVote(vote)

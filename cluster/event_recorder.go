@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/store"
 )
 
@@ -82,7 +82,7 @@ func (r *eventRecorder) run(ctx context.Context) {
 		} else if err := r.recordMissingEvents(ctx); err != nil && ctx.Err() == nil {
 			r.log.Debug("events of the cluster could not be recorded yet", "error", err)
 		}
-		if !pause.For(ctx, interval) {
+		if !concurrent.Sleep(ctx, interval) {
 			return
 		}
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 // callLeaderGone asks a voter to confirm that a leader is gone. The request is a [leaderTerm]. The voter sends a
@@ -89,7 +88,7 @@ func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 			}
 			return
 		}
-		if !pause.For(ctx, probeInterval) {
+		if !concurrent.Sleep(ctx, probeInterval) {
 			return
 		}
 	}
@@ -123,7 +122,7 @@ func chooseCandidate(answers map[string]pollAnswer, term uint64) (candidate stri
 
 func (e *fastElector) handleLeaderGone(ctx context.Context, l leaderTerm) ([]byte, error) {
 	for e.raft.CurrentTerm() <= l.Term && !e.isGone(ctx, l.Leader) {
-		if !pause.For(ctx, probeInterval) {
+		if !concurrent.Sleep(ctx, probeInterval) {
 			return nil, ctx.Err()
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -54,7 +54,7 @@ func (f *finder) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
 			f.log.Warn("this node has no cluster yet and keeps trying", "reason", err)
 		}
-		if !pause.For(ctx, joinInterval) {
+		if !concurrent.Sleep(ctx, joinInterval) {
 			return
 		}
 	}

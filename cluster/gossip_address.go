@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // resolveInterval is how often the name in [Config.AdvertiseGossip] is resolved, and how long that may take.
@@ -37,7 +37,7 @@ func (a *advertiser) start(ctx context.Context) error {
 
 // run follows the name until ctx ends.
 func (a *advertiser) run(ctx context.Context) {
-	for a.config.AdvertiseGossip != "" && pause.For(ctx, resolveInterval) {
+	for a.config.AdvertiseGossip != "" && concurrent.Sleep(ctx, resolveInterval) {
 		if err := a.update(ctx); err != nil {
 			a.fail(err)
 			return

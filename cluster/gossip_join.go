@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -76,7 +76,7 @@ func (j *gossipJoiner) run(ctx context.Context) {
 				"join", j.join, "errors", describeFailures(failures))
 			nextWarning = time.Now().Add(6 * joinWarningDelay)
 		}
-		if !pause.For(ctx, interval) {
+		if !concurrent.Sleep(ctx, interval) {
 			return
 		}
 	}
@@ -180,7 +180,7 @@ func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 // cluster that it finds for the only one.
 func (j *gossipJoiner) awaitFirstJoin(ctx context.Context) {
 	for start := time.Now(); len(j.join) > 0 && j.failures.Load() == nil && time.Since(start) < firstJoinWait; {
-		if !pause.For(ctx, firstJoinWait/100) {
+		if !concurrent.Sleep(ctx, firstJoinWait/100) {
 			return
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // gossipRepairer asks a member for its status if gossip lacks it or differs from its last answer, and joins its gossip. So
@@ -30,7 +30,7 @@ func (r *gossipRepairer) run(ctx context.Context) {
 			}
 		}
 		repairs.Wait()
-		if !pause.For(ctx, minRepairInterval) {
+		if !concurrent.Sleep(ctx, minRepairInterval) {
 			return
 		}
 		select {

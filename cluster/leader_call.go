@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -183,7 +183,7 @@ func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool
 			return false
 		}
 	}
-	return pause.For(ctx, lateAnswerWait)
+	return concurrent.Sleep(ctx, lateAnswerWait)
 }
 
 // callForward asks a node to pass a request on to the leader that it follows. The request has the name of the call, a line

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 // leadership follows which node is the leader.
@@ -137,7 +136,7 @@ func (l *leadership) awaitReady(ctx context.Context) {
 			l.readyTerm.Store(term)
 			return
 		}
-		if !pause.For(ctx, leaderRetryInterval) {
+		if !concurrent.Sleep(ctx, leaderRetryInterval) {
 			return
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/diskspace"
 )
 
@@ -56,14 +56,14 @@ func (l *logLimiter) limit() (bytes int64, snapshot uint64) {
 }
 
 func (l *logLimiter) run(ctx context.Context) {
-	for l.log != nil && pause.For(ctx, logCheckInterval) {
+	for l.log != nil && concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := l.limit()
 		if l.log.TrimLog(limit) != nil {
 			return // The storage has reported the error, and the process ends.
 		}
 		due := l.log.LogBytes(snapshot, l.applied()) >= limit/2 || l.log.NeedsSnapshot()
 		if due && l.raft.await(ctx, l.raft.Snapshot()) != nil {
-			pause.For(ctx, snapshotRetryInterval) // Raft has logged the error.
+			concurrent.Sleep(ctx, snapshotRetryInterval) // Raft has logged the error.
 		}
 	}
 }

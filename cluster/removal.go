@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store"
 )
 
@@ -171,7 +171,7 @@ func (w *removalWatcher) Removed() error {
 // a node without a leader asks the other nodes.
 func (w *removalWatcher) run(ctx context.Context) {
 	leaderless := 0 // consecutive checks
-	for w.Removed() == nil && pause.For(ctx, checkInterval) {
+	for w.Removed() == nil && concurrent.Sleep(ctx, checkInterval) {
 		if refusal := w.directory.refusedAsCopy.Load(); refusal != nil {
 			w.setRemoved(fmt.Sprintf("%s. Stop this copy. To make a separate cluster of it, run 'muster recover' on it. "+
 				"If it is the original, stop the other process and start this one again", *refusal))

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // Server is a node in the configuration of Raft.
@@ -89,7 +89,7 @@ type addressChange struct {
 // reach a server at its new address without that, but a node that starts has only the configuration.
 func (m *membership) updateAddresses(ctx context.Context) {
 	changes := map[raft.ServerID]addressChange{}
-	for pause.For(ctx, checkInterval) {
+	for concurrent.Sleep(ctx, checkInterval) {
 		m.updateAddress(ctx, changes)
 	}
 }

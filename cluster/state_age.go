@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // freshness is the age of this node's state. The time since the last contact with the leader would not be enough: the
@@ -42,7 +42,7 @@ func (r *reader) keepFresh(ctx context.Context) {
 		if _, caughtUp := r.Age(); !caughtUp {
 			interval = leaderRetryInterval
 		}
-		if !pause.For(ctx, interval) {
+		if !concurrent.Sleep(ctx, interval) {
 			return
 		}
 	}

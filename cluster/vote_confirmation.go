@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 // callRole asks the leader for the [role] of the node with a Raft id.
@@ -81,7 +81,7 @@ func (w *voteWatcher) run(ctx context.Context) {
 		default:
 			w.confirmed.Store(w.askRole(ctx) == roleVoter)
 		}
-		if !pause.For(ctx, interval) {
+		if !concurrent.Sleep(ctx, interval) {
 			return
 		}
 	}

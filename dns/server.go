@@ -18,7 +18,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/quota"
@@ -109,7 +109,7 @@ func (s *Server) Serve(ctx context.Context, ports *Ports) {
 		if conn, err := listener.Accept(); err == nil {
 			running.Go(func() { s.serveTCP(ctx, conn.(*quota.Conn)) })
 		} else {
-			pause.For(ctx, errorPause)
+			concurrent.Sleep(ctx, errorPause)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		} else if err != nil {
-			pause.For(ctx, errorPause)
+			concurrent.Sleep(ctx, errorPause)
 		} else if answer := s.respond(ctx, callerAt(session.RemoteAddr()), packet[:n], false); answer != nil {
 			_, _ = dns.WriteToSessionUDP(conn, answer, session) // The client asks again.
 		}

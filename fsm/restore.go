@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
@@ -163,7 +163,7 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Propose, log *slog.Logger) {
 	var last store.RestoreStaging
 	var since time.Time // when last was seen first
-	for pause.For(ctx, stallCheckInterval) {
+	for concurrent.Sleep(ctx, stallCheckInterval) {
 		staging := m.current.Load().Restore()
 		if staging.ID() == "" || staging.Hash() != last.Hash() {
 			last, since = staging, time.Now()

@@ -15,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -63,7 +63,7 @@ func (c *Checker) Start(ctx context.Context) error {
 	updating.Go(func() {
 		for instances := range c.registry.WatchAll(ctx) {
 			scheduler.SetInstances(slices.Values(instances))
-			pause.For(ctx, updateInterval)
+			concurrent.Sleep(ctx, updateInterval)
 		}
 	})
 	scheduler.Run(ctx)

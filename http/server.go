@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/http/consul"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node"
 )
@@ -115,7 +115,7 @@ func (s *Server) serve(l net.Listener) error {
 // answered. If ctx ends first, Shutdown closes the connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
-	pause.For(ctx, shutdownDelay)
+	concurrent.Sleep(ctx, shutdownDelay)
 	if err := s.http.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http.Close())
 	}

@@ -16,9 +16,9 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -195,7 +195,7 @@ func (n *testNode) delayNextWrite(d time.Duration) <-chan error {
 	ended := make(chan error, 1)
 	n.submit = func(ctx context.Context) error {
 		n.submit = nil
-		pause.For(ctx, d)
+		concurrent.Sleep(ctx, d)
 		ended <- context.Cause(ctx)
 		return context.Cause(ctx)
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -151,7 +150,7 @@ func (s *Service) follow(se *session) {
 		for snapshot, err := range Watch(se.ctx, s.balancer.source, s.name) {
 			s.apply(se, snapshot.Instances, err)
 		}
-		pause.For(se.ctx, pollInterval)
+		concurrent.Sleep(se.ctx, pollInterval)
 	}
 }
 

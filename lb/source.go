@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -78,7 +78,7 @@ func poll(ctx context.Context, source Source, service string) iter.Seq2[registry
 			for _, i := range instances {
 				snapshot.Instances = append(snapshot.Instances, asHealthy(i))
 			}
-			if !yield(snapshot, err) || !pause.For(ctx, pollInterval) {
+			if !yield(snapshot, err) || !concurrent.Sleep(ctx, pollInterval) {
 				return
 			}
 		}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/connqueue"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/lb"
 )
@@ -74,8 +74,8 @@ type Proxy struct {
 	dialer       *mesh.Dialer
 
 	server      *http.Server
-	listeners   []net.Listener   // those that the server does not close
-	tunnels     *connqueue.Queue // passes the tunnels that carry HTTP back to the server
+	listeners   []net.Listener        // those that the server does not close
+	tunnels     *concurrent.ConnQueue // passes the tunnels that carry HTTP back to the server
 	connections *connections
 
 	abort   context.CancelFunc // ends all calls and connections
@@ -89,7 +89,7 @@ func Start(c Config) (*Proxy, error) {
 	p := &Proxy{
 		client: c.Client, address: c.HTTP.Addr().(*net.TCPAddr), services: services{client: c.Client},
 		log:     ratelog.New(cmp.Or(c.Logger, slog.New(slog.DiscardHandler))),
-		tunnels: connqueue.New(c.HTTP.Addr()), connections: newConnections(), abort: abort,
+		tunnels: concurrent.NewConnQueue(c.HTTP.Addr()), connections: newConnections(), abort: abort,
 	}
 	p.metrics = newMetrics(p.connections.count, p.services.cacheAge)
 	if err := p.openMesh(c); err != nil {

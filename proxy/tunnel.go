@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 )
 
@@ -34,7 +34,7 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 			return
 		} else if err != nil {
 			p.log.WarnContext(ctx, "can't accept a connection", "service", service, "error", err)
-			pause.For(ctx, acceptPause)
+			concurrent.Sleep(ctx, acceptPause)
 			continue
 		}
 		p.running.Go(func() {

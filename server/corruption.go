@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -69,7 +69,7 @@ func (s *Server) awaitHandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	for s.member.IsLeader() && ctx.Err() == nil {
-		pause.For(ctx, 20*time.Millisecond)
+		concurrent.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -56,7 +56,7 @@ func (s *Server) recordRun(ctx context.Context) {
 	path := filepath.Join(s.config.DataDir, runName)
 	record := runRecord{StartedAt: s.run.StartedAt, Version: s.run.Version}
 	s.writeRun(path, record)
-	for pause.For(ctx, runInterval) {
+	for concurrent.Sleep(ctx, runInterval) {
 		if err := os.Chtimes(path, time.Time{}, time.Now()); err != nil {
 			s.config.Logger.Debug("can't record that the node is running", "error", err)
 		}

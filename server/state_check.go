@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -57,7 +56,7 @@ type stateChecker struct {
 // run checks the state until ctx ends, and then returns nil. If the state is corrupted, it returns the result of that check.
 func (c *stateChecker) run(ctx context.Context) *stateCheck {
 	delay := firstStateCheck
-	for pause.For(ctx, delay) {
+	for concurrent.Sleep(ctx, delay) {
 		if check := c.check(ctx); check != nil {
 			if check.corrupted() {
 				return check

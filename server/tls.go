@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/metric"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"
 )
 
@@ -85,7 +85,7 @@ func (s *Server) URL() string {
 
 // reloadTLS follows the files of a closed node until ctx ends.
 func (s *Server) reloadTLS(ctx context.Context) {
-	for s.tls != nil && pause.For(ctx, auth.ReloadInterval) {
+	for s.tls != nil && concurrent.Sleep(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {
 			s.fail("use the new gossip keys", s.member.UpdateGossipKeys())
 		}

@@ -22,7 +22,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/grpcresolver"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -130,7 +130,7 @@ func openBreaker(t *testing.T, reg *registry.Registry) healthpb.HealthClient {
 	t.Helper()
 	startServers(t, reg, "broken")[0].handle(fail(codes.Unavailable))
 	slow := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		pause.For(ctx, time.Second)
+		concurrent.Sleep(ctx, time.Second)
 		return network.DialContext(ctx, "tcp", address)
 	})
 	client := dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{slow},

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/grpcresolver"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -72,7 +72,7 @@ func (s *server) handle(handler func(context.Context) error) { s.handler.Store(&
 func succeed(context.Context) error { return nil }
 
 func sleep(d time.Duration) func(context.Context) error {
-	return func(ctx context.Context) error { pause.For(ctx, d); return ctx.Err() }
+	return func(ctx context.Context) error { concurrent.Sleep(ctx, d); return ctx.Err() }
 }
 
 func fail(code codes.Code) func(context.Context) error {

@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/client/grpcresolver"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -99,7 +99,7 @@ func serveMethods(methods map[string]method, repeated *atomic.Int64) grpc.Stream
 			return status.Error(codes.ResourceExhausted, "over quota")
 		}
 		name, _ := grpc.MethodFromServerStream(stream)
-		pause.For(stream.Context(), methods[name].Latency)
+		concurrent.Sleep(stream.Context(), methods[name].Latency)
 		if err := stream.Context().Err(); err != nil {
 			return status.FromContextError(err).Err()
 		}

@@ -21,7 +21,6 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -211,7 +210,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 				r.cc.ReportError(fmt.Errorf("the instances of service %q are not known yet: %w", r.service, err))
 			}
 		}
-		pause.For(ctx, restartDelay)
+		concurrent.Sleep(ctx, restartDelay)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -212,7 +212,7 @@ func TestSlowDialContinues(t *testing.T) {
 		s.register(second.Addr().String())
 		d := s.dialer()
 		d.dialer.ControlContext = func(ctx context.Context, _, _ string, _ syscall.RawConn) error {
-			pause.For(ctx, 900*time.Millisecond)
+			concurrent.Sleep(ctx, 900*time.Millisecond)
 			return ctx.Err()
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

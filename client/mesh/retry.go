@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -195,7 +195,7 @@ func (c *call) pick() (lb.Call, error) {
 	if c.lastRound || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
-	if !pause.For(c.ctx, roundPause/2+rand.N(roundPause)) {
+	if !concurrent.Sleep(c.ctx, roundPause/2+rand.N(roundPause)) {
 		return picked, err
 	}
 	c.tried.Reset()

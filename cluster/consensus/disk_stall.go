@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -64,7 +63,7 @@ type StallGuard struct {
 // Run returns a [diskstall.ErrStalled] when the node must end, or nil when ctx ends.
 func (g *StallGuard) Run(ctx context.Context) error {
 	confirmations := 0
-	for pause.For(ctx, stallCheckInterval) {
+	for concurrent.Sleep(ctx, stallCheckInterval) {
 		if g.Disk.Err() == nil || !g.othersCanContinue(ctx) {
 			confirmations = 0
 			continue

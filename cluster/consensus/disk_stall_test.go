@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -35,7 +35,7 @@ func (v testVoters) Call(ctx context.Context, id, name string, request []byte) (
 	v.self = id
 	receiver := &StallGuard{Cluster: v, Disk: diskstall.NewMonitor(1, slog.New(slog.DiscardHandler)), Sync: func() error {
 		if strings.Contains(v.hanging, id) {
-			pause.For(ctx, time.Until(v.until))
+			concurrent.Sleep(ctx, time.Until(v.until))
 		}
 		return ctx.Err()
 	}}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // retryInterval is the pause between two tries to send entries.
@@ -50,7 +50,7 @@ func (t *Transport) retry(
 ) error {
 	for {
 		err := t.NetworkTransport.AppendEntries(id, address, request, response)
-		if err == nil || !pause.For(t.ctx, retryInterval) || !t.leads(request.Term) || !t.hasServer(id, address) {
+		if err == nil || !concurrent.Sleep(t.ctx, retryInterval) || !t.leads(request.Term) || !t.hasServer(id, address) {
 			return err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // catchUpInterval is the pause between two checks whether the next leader has the whole log.
@@ -50,7 +50,7 @@ func (t *Transport) transfer(ctx context.Context, header raft.RPCHeader, to raft
 		if response.Success && ctx.Err() == nil {
 			return t.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: header}, new(raft.TimeoutNowResponse))
 		}
-		if !pause.For(ctx, catchUpInterval) {
+		if !concurrent.Sleep(ctx, catchUpInterval) {
 			return ErrTransferTimeout
 		}
 	}

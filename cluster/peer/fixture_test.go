@@ -11,16 +11,18 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/connqueue"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // pipeNetwork is a [Network] without sockets, for tests with synctest.
 type pipeNetwork struct {
 	mu        sync.Mutex
-	listeners map[string]*connqueue.Queue
+	listeners map[string]*concurrent.ConnQueue
 }
 
-func newPipeNetwork() *pipeNetwork { return &pipeNetwork{listeners: map[string]*connqueue.Queue{}} }
+func newPipeNetwork() *pipeNetwork {
+	return &pipeNetwork{listeners: map[string]*concurrent.ConnQueue{}}
+}
 
 type pipeAddress string
 
@@ -31,7 +33,7 @@ func (a pipeAddress) String() string { return string(a) }
 func (p *pipeNetwork) Listen(_ context.Context, address string) (net.Listener, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.listeners[address] = connqueue.New(pipeAddress(address))
+	p.listeners[address] = concurrent.NewConnQueue(pipeAddress(address))
 	return p.listeners[address], nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/connqueue"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
@@ -76,7 +76,7 @@ type Port struct {
 	self        Process
 	connections *connections
 	listener    net.Listener
-	raft, calls *connqueue.Queue // accepted connections
+	raft, calls *concurrent.ConnQueue // accepted connections
 	accepting   sync.WaitGroup
 	senders     raftSenders
 	refusals    *slog.Logger
@@ -105,7 +105,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	p := &Port{
 		config: c, connections: newConnections(c.Network, c.TLS), listener: listener, refusals: ratelog.New(c.Log),
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
-		raft: connqueue.New(listener.Addr()), calls: connqueue.New(listener.Addr()),
+		raft: concurrent.NewConnQueue(listener.Addr()), calls: concurrent.NewConnQueue(listener.Addr()),
 		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
 		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
 		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),

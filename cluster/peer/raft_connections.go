@@ -12,7 +12,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/connqueue"
 )
 
 const (
@@ -155,7 +154,7 @@ func (p *Port) RaftLayer(parse func(raft.ServerAddress) Address) raft.StreamLaye
 }
 
 type raftStreamLayer struct {
-	*connqueue.Queue
+	*concurrent.ConnQueue
 	port  *Port
 	parse func(raft.ServerAddress) Address
 }

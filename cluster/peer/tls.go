@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // tlsConn is a connection between nodes with mutual TLS.
@@ -75,7 +75,7 @@ const trustInterval = time.Second
 // Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
 // random, so that a leader does not lose all Raft connections at the same moment.
 func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
-	for pause.For(ctx, trustInterval+rand.N(trustInterval)) {
+	for concurrent.Sleep(ctx, trustInterval+rand.N(trustInterval)) {
 		if c.untrusted.Load() {
 			_ = c.Close()
 			return

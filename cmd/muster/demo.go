@@ -19,7 +19,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/musterhq/muster/cmd/muster/demo"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/tracing"
 )
 
@@ -152,7 +152,7 @@ type leaderKillResult struct {
 func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	pause.For(ctx, time.Second)
+	concurrent.Sleep(ctx, time.Second)
 	var killed, leader *demo.Node
 	if err := cluster.Wait(ctx, func() bool {
 		killed = cluster.KillLeader(ctx)
@@ -168,7 +168,7 @@ func (p *program) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samp
 		return fmt.Errorf("wait for a new leader: %w", err)
 	}
 	election := time.Since(killedAt).Round(time.Millisecond)
-	pause.For(ctx, time.Second)
+	concurrent.Sleep(ctx, time.Second)
 	if err := cluster.StartNode(killed); err != nil {
 		return err
 	}

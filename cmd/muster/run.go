@@ -22,7 +22,6 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
@@ -264,7 +263,7 @@ func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step
 			fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s\n", err)
 			printed = true
 		}
-		if !pause.For(ctx, interval) {
+		if !concurrent.Sleep(ctx, interval) {
 			return false
 		}
 	}
@@ -275,7 +274,7 @@ func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step
 // would take all instances of an overloaded service out of discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
 	const closed = "the port refuses connections"
-	for open, reported := true, false; pause.For(ctx, portInterval); {
+	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
 		if !reported && r.Instance().Reported.Output == closed {
 			open = false // An earlier process has reported it, and has ended without a deregistration.
 		}

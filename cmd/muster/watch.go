@@ -17,7 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -107,7 +106,7 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 	}
 	return closed, concurrent.Start(closed, func(ctx context.Context) {
 		defer cancel()
-		for pause.For(ctx, 500*time.Millisecond) {
+		for concurrent.Sleep(ctx, 500*time.Millisecond) {
 			// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
 			files := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
 			if _, err := unix.Poll(files, 0); err == nil && files[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/rendezvous"
 )
 
@@ -79,7 +79,7 @@ func (c *Checker) watchPeers(ctx context.Context) {
 		if c.assignment.setPeers(alive) {
 			c.Reassign()
 		}
-		if !pause.For(ctx, pingInterval) {
+		if !concurrent.Sleep(ctx, pingInterval) {
 			return
 		}
 	}

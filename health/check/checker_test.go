@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -280,7 +280,7 @@ func (n *testNode) CallLeaderIdempotent(ctx context.Context, name string, reques
 				return response, nil
 			}
 		}
-		if !pause.For(ctx, 20*time.Millisecond) {
+		if !concurrent.Sleep(ctx, 20*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}
@@ -299,7 +299,7 @@ func (n *testNode) Probe(ctx context.Context, t probe.Target) probe.Result {
 	if r.Outcome == probe.Timeout {
 		took = time.Duration(t.Check.Timeout)
 	}
-	if !pause.For(ctx, took) {
+	if !concurrent.Sleep(ctx, took) {
 		return probe.Result{Outcome: probe.Error, Output: "canceled"}
 	}
 	return r

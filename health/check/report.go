@@ -7,7 +7,6 @@ import (
 
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -112,7 +111,7 @@ func (c *Checker) sendReports(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		pause.For(ctx, batchDelay)
+		concurrent.Sleep(ctx, batchDelay)
 		for batch := c.nextBatch(); len(batch) > 0; batch = c.nextBatch() {
 			if request, err := json.Marshal(batch); err == nil {
 				callCtx, cancel := context.WithTimeout(ctx, reportTimeout)

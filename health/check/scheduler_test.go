@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -88,7 +88,7 @@ func (s *schedulerTest) Probe(ctx context.Context, t probe.Target) probe.Result 
 		result = probe.Result{Outcome: probe.Passed, Output: "200 OK"}
 	}
 	if delay > 0 {
-		pause.For(ctx, delay)
+		concurrent.Sleep(ctx, delay)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

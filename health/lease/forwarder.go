@@ -13,9 +13,9 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -134,7 +134,7 @@ func (f *Forwarder) send(ctx context.Context, all []sentHeartbeat) error {
 		if len(open) == 0 {
 			return nil
 		}
-		if !pause.For(ctx, delay) {
+		if !concurrent.Sleep(ctx, delay) {
 			return context.Cause(ctx)
 		}
 	}

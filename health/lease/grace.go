@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -70,7 +70,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	answered := false
 	for m.ping(ctx, node) {
 		answered = true
-		if !pause.For(ctx, pingInterval) {
+		if !concurrent.Sleep(ctx, pingInterval) {
 			return
 		}
 	}
@@ -92,7 +92,7 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 		start := time.Now()
 		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 		_, err := m.cluster.Call(tryCtx, node, CallPing, nil)
-		for err != nil && pause.For(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
+		for err != nil && concurrent.Sleep(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
 			_, err = m.cluster.Call(tryCtx, node, CallPing, nil)
 		}
 		cancel()

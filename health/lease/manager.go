@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -92,7 +92,7 @@ func (m *Manager) Run(ctx context.Context) {
 		if term := m.cluster.ReadyTerm(); term != 0 {
 			m.lead(ctx, term)
 		}
-		if !pause.For(ctx, Tick) {
+		if !concurrent.Sleep(ctx, Tick) {
 			return
 		}
 	}

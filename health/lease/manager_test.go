@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -238,7 +238,7 @@ func (n *testNode) CallLeaderIdempotent(ctx context.Context, name string, reques
 				return answer, nil
 			}
 		}
-		if !pause.For(ctx, 20*time.Millisecond) {
+		if !concurrent.Sleep(ctx, 20*time.Millisecond) {
 			return nil, fault.ErrTimeout
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 // A node that failed is asked after the others for a random time, which doubles with each failure. Without the
@@ -214,7 +213,7 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 // ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
-	for refreshed := false; pause.For(ctx, delay); {
+	for refreshed := false; concurrent.Sleep(ctx, delay); {
 		select {
 		case <-c.refresher.used:
 		case <-ctx.Done():

@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -305,7 +304,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 			call = call.linearizable()
 		}
 		wait := delay/2 + rand.N(delay)
-		if time.Until(deadline) <= wait || !pause.For(ctx, wait) {
+		if time.Until(deadline) <= wait || !concurrent.Sleep(ctx, wait) {
 			return response, err
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
@@ -290,7 +290,7 @@ func TestRetryStopsAtTheDeadline(t *testing.T) {
 func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			pause.For(r.Context(), 2*time.Second)
+			concurrent.Sleep(r.Context(), 2*time.Second)
 			failing(CodeNoLeader, "")(w, r)
 		})
 		if _, err := Retry(t.Context(), client(t, node.url), ListServices(Query{Linearizable: true})); !errors.Is(err, fault.ErrNoLeader) {

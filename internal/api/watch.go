@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -206,7 +205,7 @@ func (w *Watcher) readPastSilentNode(ctx context.Context, handle func(Event) err
 	defer leave()
 	var faster *endpoint
 	stopSearch := concurrent.Start(ctx, func(ctx context.Context) {
-		if pause.For(ctx, localPatience) {
+		if concurrent.Sleep(ctx, localPatience) {
 			if faster = w.otherNode(ctx); faster != nil {
 				leave()
 			}
@@ -359,7 +358,7 @@ func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), h
 			continue
 		}
 		interrupted(Interruption{Err: err, Next: w.nextNode().url.String()})
-		if !pause.For(ctx, w.Delay()) {
+		if !concurrent.Sleep(ctx, w.Delay()) {
 			return ctx.Err()
 		}
 	}

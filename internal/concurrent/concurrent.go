@@ -1,9 +1,10 @@
-// Package concurrent runs functions at the same time, so that none outlives its owner.
+// Package concurrent has small helpers to start, stop and coordinate goroutines.
 package concurrent
 
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // Start runs each task on a goroutine of its own. The function stop ends their context and waits until all have returned.
@@ -43,5 +44,20 @@ func Notify(signal chan<- struct{}) {
 	select {
 	case signal <- struct{}{}:
 	default:
+	}
+}
+
+// Sleep waits for d and returns true. If ctx ends first, Sleep returns false at once.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	if d <= 0 { // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
+		return ctx.Err() == nil
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +37,37 @@ func TestAskAllAsksAtTheSameTimeAndOmitsErrors(t *testing.T) {
 		})
 		if want := map[int]int{1: 10, 3: 30}; !maps.Equal(got, want) || time.Since(began) != time.Second {
 			t.Errorf("the answers are %v after %s, want %v after 1s", got, time.Since(began), want)
+		}
+	})
+}
+
+// If Sleep used timers here, the race detector of Go 1.26 would crash.
+func TestManyGoroutinesSleepForNoTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running sync.WaitGroup
+		for range 8 {
+			running.Go(func() {
+				for range 20_000 {
+					if !Sleep(t.Context(), 0) {
+						t.Error("Sleep returned false, but the context has not ended")
+						return
+					}
+				}
+			})
+		}
+		running.Wait()
+	})
+}
+
+func TestSleepEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		start := time.Now()
+		for _, d := range []time.Duration{time.Hour, 0} {
+			if completed := Sleep(ctx, d); completed || time.Since(start) != time.Second {
+				t.Errorf("Sleep(%v) returned %t after %v, want false after 1s", d, completed, time.Since(start))
+			}
 		}
 	})
 }

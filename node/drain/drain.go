@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // CallProgress is the call that [Drainer.HandleProgress] answers.
@@ -103,7 +103,7 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 			missing = append(missing, s.progress.Lost...)
 			complete = complete && s.complete()
 		}
-		if complete || left == 0 || !pause.For(ctx, min(delay, time.Until(deadline))) {
+		if complete || left == 0 || !concurrent.Sleep(ctx, min(delay, time.Until(deadline))) {
 			return result(nodes)
 		}
 	}

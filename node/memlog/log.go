@@ -23,7 +23,6 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store"
 )
@@ -302,7 +301,7 @@ func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request 
 		if answer, err := m.Call(ctx, leader.name, name, request); !errors.Is(err, fault.ErrNotLeader) {
 			return answer, err
 		}
-		if !pause.For(ctx, time.Millisecond) {
+		if !concurrent.Sleep(ctx, time.Millisecond) {
 			return nil, errNoLeader
 		}
 	}

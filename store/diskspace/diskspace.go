@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/pause"
 )
 
 const (
@@ -65,7 +65,7 @@ func newMonitor(
 // Run measures every second until ctx is done. If a measurement fails, the previous one stays valid.
 func (m *Monitor) Run(ctx context.Context) {
 	failing := false
-	for pause.For(ctx, interval) {
+	for concurrent.Sleep(ctx, interval) {
 		err := m.update()
 		if err != nil && !failing {
 			m.logger.Error("can't measure the free disk space", "error", err)

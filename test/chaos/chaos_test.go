@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/testcluster"
@@ -132,7 +132,7 @@ func (r *run) observeLeaders() {
 				r.elections.Add(1)
 			}
 			leading = isLeader
-			pause.For(r.t.Context(), 50*time.Millisecond)
+			concurrent.Sleep(r.t.Context(), 50*time.Millisecond)
 		})
 	}
 }

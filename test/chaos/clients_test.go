@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/testcluster"
@@ -51,7 +51,7 @@ func (r *run) startClients(services []string, writers, readers int) *clients {
 			client := r.newClient()
 			defer client.Close()
 			random := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())) //nolint:gosec // no secrets
-			for pause.For(ctx, time.Duration(20+random.IntN(160))*time.Millisecond) {
+			for concurrent.Sleep(ctx, time.Duration(20+random.IntN(160))*time.Millisecond) {
 				// A call that has started must finish, so that its result is known.
 				call(context.WithoutCancel(ctx), client, random, n)
 			}
@@ -219,7 +219,7 @@ func (r *run) startWatchers(n int) {
 					r.t.Error(err)
 				}
 			}
-			pause.For(r.t.Context(), 100*time.Millisecond)
+			concurrent.Sleep(r.t.Context(), 100*time.Millisecond)
 		})
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -175,9 +174,9 @@ func (k *kubelet) runPod(ctx context.Context, p *pod) error {
 	if p.running() {
 		// On a busy machine, the controller may need longer than the sleep to update the endpoints.
 		for slices.Contains(k.endpoints(ctx, p.Metadata.Namespace, "muster", "api"), p.address("api")) {
-			pause.For(ctx, pollInterval)
+			concurrent.Sleep(ctx, pollInterval)
 		}
-		pause.For(ctx, seconds(p.Lifecycle.PreStop.Sleep.Seconds))
+		concurrent.Sleep(ctx, seconds(p.Lifecycle.PreStop.Sleep.Seconds))
 		k.report(ctx, p.stop(seconds(p.Spec.TerminationGracePeriodSeconds-p.Lifecycle.PreStop.Sleep.Seconds)))
 	}
 	return k.api.do(ctx, http.MethodDelete, p.url(), `{"gracePeriodSeconds": 0}`, nil)

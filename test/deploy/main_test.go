@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -80,7 +79,7 @@ func await(t *testing.T, check func() error) {
 
 // repeat calls f with pauses until ctx ends.
 func repeat(ctx context.Context, f func()) {
-	for f(); pause.For(ctx, pollInterval); {
+	for f(); concurrent.Sleep(ctx, pollInterval); {
 		f()
 	}
 }

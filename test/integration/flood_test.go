@@ -23,7 +23,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -137,7 +137,7 @@ func benchmarkFlood(b *testing.B, kinds []string, flags ...string) {
 		f.runInOwnProcess(b)
 	}()
 	memory := map[*testcluster.Process]int{}
-	for pause.For(ctx, 50*time.Millisecond) {
+	for concurrent.Sleep(ctx, 50*time.Millisecond) {
 		for _, p := range c.Nodes {
 			memory[p] = max(memory[p], memoryOf(b, p, "RssAnon")) // The kernel can remove pages of files.
 		}
@@ -310,7 +310,7 @@ func startOtherClient(ctx context.Context, b *testing.B, node access) *otherClie
 		c.running.Go(func() {
 			client := &http.Client{Transport: &http.Transport{TLSClientConfig: node.tlsConfig()}, Timeout: 20 * time.Second}
 			defer client.CloseIdleConnections()
-			for n := 0; pause.For(ctx, 20*time.Millisecond); n++ {
+			for n := 0; concurrent.Sleep(ctx, 20*time.Millisecond); n++ {
 				method, target, body := next(n)
 				c.call(client, kind, method, target, body)
 			}

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -166,7 +166,7 @@ func (r *rotation) startLoad() (stop func()) {
 	repeat := func(name string, interval time.Duration, call func(id string) error) {
 		running.Go(func() {
 			n := 0
-			for ; pause.For(ctx, interval); n++ {
+			for ; concurrent.Sleep(ctx, interval); n++ {
 				if err := call(fmt.Sprintf("%s-%05d", name, n)); err != nil {
 					t.Errorf("%s: call %d of %s has failed: %v", time.Now().Format(time.StampMilli), n, name, err)
 					return

@@ -11,9 +11,9 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/consistency"
@@ -43,7 +43,7 @@ func (s *simulation) startClients(services []string) *clients {
 			call = c.writeTwice
 		}
 		c.running.Go(func() {
-			for pause.For(ctx, randomDuration(random, s.mix.clientPause)) {
+			for concurrent.Sleep(ctx, randomDuration(random, s.mix.clientPause)) {
 				if p := s.randomProcess(random); p != nil {
 					call(p, random, number)
 				}
@@ -102,7 +102,7 @@ func (c *clients) writeTwice(p *process, random *rand.Rand, number int) {
 	if !c.record(number, start, call, err) {
 		return
 	}
-	pause.For(ctx, randomDuration(random, 5*time.Second)) // Other clients change the instance.
+	concurrent.Sleep(ctx, randomDuration(random, 5*time.Second)) // Other clients change the instance.
 	if second, err := c.retry(ctx, p, random, write); err == nil && second.Index != first.Index {
 		c.failf("the write with key %s was applied at index %d, and again at %d", write.Key, first.Index, second.Index)
 	}
@@ -122,7 +122,7 @@ func (c *clients) retry(
 			}
 			unknown = unknown || fault.IsUnknown(err)
 		}
-		if !pause.For(ctx, 500*time.Millisecond) {
+		if !concurrent.Sleep(ctx, 500*time.Millisecond) {
 			if unknown {
 				err = fault.Unknown(ctx.Err())
 			}
@@ -198,7 +198,7 @@ type watcher struct {
 func (s *simulation) watch(ctx context.Context, name string) *consistency.Replica {
 	w := &watcher{simulation: s, random: newRandom(s.random.Uint64()), replica: consistency.NewReplica(name, s.versions)}
 	s.running.Go(func() {
-		for pause.For(ctx, 100*time.Millisecond) {
+		for concurrent.Sleep(ctx, 100*time.Millisecond) {
 			w.follow(ctx)
 		}
 	})

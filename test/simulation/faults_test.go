@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
@@ -201,15 +201,15 @@ func (s *simulation) transferRepeatedly(favorite *node) (end func()) {
 			_, _ = p.member.TransferLeadership(ctx, oneOf(random, "", favorite.config.Name))
 			cancel()
 		}
-		pause.For(ctx, randomDuration(random, 3*time.Second))
+		concurrent.Sleep(ctx, randomDuration(random, 3*time.Second))
 	})
 }
 
 func (s *simulation) restartRepeatedly(n *node) (end func()) {
 	return s.repeat(func(ctx context.Context, random *rand.Rand) {
 		n.kill(random.IntN(2) == 0)
-		pause.For(ctx, randomDuration(random, time.Second))
+		concurrent.Sleep(ctx, randomDuration(random, time.Second))
 		n.start()
-		pause.For(ctx, randomDuration(random, 5*time.Second))
+		concurrent.Sleep(ctx, randomDuration(random, 5*time.Second))
 	})
 }

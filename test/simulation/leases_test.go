@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/pause"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -45,13 +45,13 @@ func (l *leases) run(ctx context.Context, clients int) {
 	for n := range clients {
 		random := newRandom(l.random.Uint64())
 		l.running.Go(func() {
-			for i := 0; pause.For(ctx, randomDuration(random, 20*time.Second)); i++ {
+			for i := 0; concurrent.Sleep(ctx, randomDuration(random, 20*time.Second)); i++ {
 				l.holdLease(ctx, random, fmt.Sprintf("l%d-%d", n, i))
 			}
 		})
 	}
 	l.running.Go(func() {
-		for pause.For(ctx, time.Second) {
+		for concurrent.Sleep(ctx, time.Second) {
 			l.checkExpired()
 		}
 	})
@@ -79,7 +79,7 @@ func (l *leases) holdLease(ctx context.Context, random *rand.Rand, id string) {
 	}
 	l.renewed(state, start)
 	end := start.Add(randomDuration(random, 10*time.Minute))
-	for time.Now().Before(end) && pause.For(ctx, state.ttl/3) {
+	for time.Now().Before(end) && concurrent.Sleep(ctx, state.ttl/3) {
 		if random.IntN(10) == 0 || n.process() == nil {
 			n = oneOf(random, l.members()...)
 		}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // askTimeout limits a request about the state of a node.
@@ -167,7 +167,7 @@ func (c *Cluster) logPath(n *Node) string { return filepath.Join(c.Dir, n.Name+"
 func (c *Cluster) Wait(ctx context.Context, done func() bool) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Running() })
 	for !done() {
-		if !pause.For(ctx, pollInterval) {
+		if !concurrent.Sleep(ctx, pollInterval) {
 			return ctx.Err()
 		}
 		for _, n := range running {

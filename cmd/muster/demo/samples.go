@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registry"
@@ -113,7 +113,7 @@ func (s *Samples) startInstances(ctx context.Context, nodes Registry, exporter *
 			if found, _ := i.client.Discover(ctx, i.service.calls); len(found) >= len(s.instancesOf(i.service.calls)) {
 				break
 			}
-			if !pause.For(ctx, pollInterval) {
+			if !concurrent.Sleep(ctx, pollInterval) {
 				return fmt.Errorf("not all instances of %s are healthy: %w", i.service.calls, ctx.Err())
 			}
 		}
@@ -326,7 +326,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	i.waitWhilePaused(r.Context())
 	if r.URL.Path != "/health" {
 		i.lastCall.Store(time.Now().UnixNano())
-		pause.For(r.Context(), i.service.work)
+		concurrent.Sleep(r.Context(), i.service.work)
 		if err := i.callNext(r.Context(), r.Header.Get("Idempotency-Key")); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -40,7 +40,7 @@ func Run(ctx context.Context, client *api.Client, addresses []string) (Report, e
 	if report := s.report(); report.Status != Failed {
 		return report, nil
 	}
-	pause.For(ctx, confirmDelay)
+	concurrent.Sleep(ctx, confirmDelay)
 	if s, err = takeSurvey(ctx, client, addresses); err != nil {
 		return Report{}, err
 	}
@@ -188,7 +188,7 @@ func (n *node) ask(ctx context.Context, user *api.Client, address, forward strin
 	}
 	n.diagnosis, n.diagnosisErr = get(ctx, client, api.GetDiagnosis(forward))
 	for late := false; n.self.AppliedIndex < commitIndex && !late; {
-		pause.For(ctx, lagPollInterval)
+		concurrent.Sleep(ctx, lagPollInterval)
 		late = time.Since(start) >= maxLag
 		if err := n.readSelf(ctx, client, forward); err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/musterhq/muster/internal/pause"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // The ports of a node.
@@ -141,7 +141,7 @@ func (n *Network) pass(ctx context.Context, from, to string) bool {
 		cut, healing, delay := l.cuts > 0, l.healing, n.segment(l)
 		n.mu.Unlock()
 		if !cut {
-			return pause.For(ctx, delay)
+			return concurrent.Sleep(ctx, delay)
 		}
 		select {
 		case <-healing:

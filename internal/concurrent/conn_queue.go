@@ -1,26 +1,26 @@
-// Package connqueue passes connections that are already open to a server that expects a listener.
-package connqueue
+package concurrent
 
 import (
 	"net"
 	"sync"
 )
 
-// Queue is a [net.Listener] that accepts the connections of [Queue.Put]. It has no buffer, and is safe for concurrent use.
-type Queue struct {
+// ConnQueue passes connections that are already open to a server that expects a [net.Listener].
+// It has no buffer, and is safe for concurrent use.
+type ConnQueue struct {
 	address net.Addr
 	conns   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
 }
 
-// New returns a queue whose Addr is address.
-func New(address net.Addr) *Queue {
-	return &Queue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+// NewConnQueue returns a queue whose Addr is address.
+func NewConnQueue(address net.Addr) *ConnQueue {
+	return &ConnQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
 // Put waits until conn is accepted. It closes conn if the queue is closed.
-func (q *Queue) Put(conn net.Conn) {
+func (q *ConnQueue) Put(conn net.Conn) {
 	select {
 	case q.conns <- conn:
 	case <-q.closed:
@@ -29,7 +29,7 @@ func (q *Queue) Put(conn net.Conn) {
 }
 
 // Accept returns the next connection, or [net.ErrClosed] after Close.
-func (q *Queue) Accept() (net.Conn, error) {
+func (q *ConnQueue) Accept() (net.Conn, error) {
 	select {
 	case conn := <-q.conns:
 		return conn, nil
@@ -39,10 +39,10 @@ func (q *Queue) Accept() (net.Conn, error) {
 }
 
 // Close closes the queue. Accepted connections stay open. The error is always nil.
-func (q *Queue) Close() error {
+func (q *ConnQueue) Close() error {
 	q.once.Do(func() { close(q.closed) })
 	return nil
 }
 
 // Addr implements [net.Listener].
-func (q *Queue) Addr() net.Addr { return q.address }
+func (q *ConnQueue) Addr() net.Addr { return q.address }
