@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/crc32c"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -73,7 +73,7 @@ func readCacheFile(path string) ([]savedService, error) {
 	if file.Format != cacheFileFormat {
 		return nil, fmt.Errorf("unsupported format %d; this version reads format %d", file.Format, cacheFileFormat)
 	}
-	if sum := crc32c.Sum(file.Services); sum != file.Checksum {
+	if sum := checksum(file.Services); sum != file.Checksum {
 		return nil, fmt.Errorf("damaged file: checksum %d instead of %d", sum, file.Checksum)
 	}
 	var services []savedService
@@ -151,7 +151,7 @@ func writeCacheFile(path string, services []savedService) error {
 	if err != nil {
 		return err
 	}
-	b, err := json.Marshal(cacheFile{Format: cacheFileFormat, Checksum: crc32c.Sum(body), Services: body})
+	b, err := json.Marshal(cacheFile{Format: cacheFileFormat, Checksum: checksum(body), Services: body})
 	if err != nil {
 		return err
 	}
@@ -169,3 +169,5 @@ func writeCacheFile(path string, services []savedService) error {
 	}
 	return nil
 }
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }

@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/crc32c"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -149,7 +148,7 @@ func TestDamagedCacheFileIsIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 		nobody := json.RawMessage(`[{"service":"payments","index":2,"instances":[null],"cluster":"C1","at":2}]`)
-		null, err := json.Marshal(cacheFile{Format: cacheFileFormat, Checksum: crc32c.Sum(nobody), Services: nobody})
+		null, err := json.Marshal(cacheFile{Format: cacheFileFormat, Checksum: checksum(nobody), Services: nobody})
 		if err != nil {
 			t.Fatal(err)
 		}

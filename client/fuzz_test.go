@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/crc32c"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -29,7 +28,7 @@ func FuzzInput(f *testing.F) {
 	const instance = `{"service": "web", "id": "a", "address": "127.0.0.1", "port": 80, "status": "healthy", "lease": {"ttl": "1s"}}`
 	const services = `[{"service": "web", "index": 1, "instances": [` + instance + `], "cluster": "c", "state_index": 1}]`
 	withChecksum := func(b []byte) []byte {
-		return fmt.Appendf(nil, `{"format": %d, "checksum": %d, "services":%s}`, cacheFileFormat, crc32c.Sum(b), b)
+		return fmt.Appendf(nil, `{"format": %d, "checksum": %d, "services":%s}`, cacheFileFormat, checksum(b), b)
 	}
 	f.Add(uint8(asResponse), []byte(`{"event": "hello", "data": {"watch": "w"}}
 {"event": "snapshot", "id": 1, "data": {"service": "web", "index": 1, "instances": [`+instance+`]}}

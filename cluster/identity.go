@@ -13,7 +13,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/musterhq/muster/internal/crc32c"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )
@@ -219,7 +219,7 @@ func checksumOf(node []byte) (string, error) {
 	if err := json.Compact(&compact, node); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%08x", crc32c.Sum(compact.Bytes())), nil
+	return fmt.Sprintf("%08x", codec.Checksum(compact.Bytes())), nil
 }
 
 func encodeIdentity(rec identityRecord) ([]byte, error) {

@@ -6,25 +6,33 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
-
-	"github.com/musterhq/muster/internal/crc32c"
 )
+
+// Checksum returns the CRC32C (Castagnoli) of the concatenated parts. It protects everything that a node stores.
+func Checksum(parts ...[]byte) (sum uint32) {
+	table := crc32.MakeTable(crc32.Castagnoli) // returns a shared table
+	for _, part := range parts {
+		sum = crc32.Update(sum, table, part)
+	}
+	return sum
+}
 
 // AppendChecksummed appends the CRC32C of a payload and the payload to b. Use it where the length is stored elsewhere, as in
 // a database. For a stream, use a [Writer].
 func AppendChecksummed(b, payload []byte) []byte {
-	b = binary.LittleEndian.AppendUint32(b, crc32c.Sum(payload))
+	b = binary.LittleEndian.AppendUint32(b, Checksum(payload))
 	return append(b, payload...)
 }
 
 // VerifyChecksum verifies what [AppendChecksummed] has appended, and returns the payload, which is a part of b.
 func VerifyChecksum(b []byte) ([]byte, error) {
-	if len(b) < crc32c.Size {
+	if len(b) < crc32.Size {
 		return nil, fmt.Errorf("%w: %d bytes are too few for a checksum", ErrCorrupt, len(b))
 	}
-	payload := b[crc32c.Size:]
-	if want, got := binary.LittleEndian.Uint32(b), crc32c.Sum(payload); got != want {
+	payload := b[crc32.Size:]
+	if want, got := binary.LittleEndian.Uint32(b), Checksum(payload); got != want {
 		return nil, fmt.Errorf("%w: the checksum is %08x, but the payload has %08x", ErrCorrupt, want, got)
 	}
 	return payload, nil
@@ -49,7 +57,7 @@ func DecodeJSON(b []byte, v any) error {
 // would be valid empty records.
 const (
 	lengthSize = 4
-	headerSize = lengthSize + crc32c.Size
+	headerSize = lengthSize + crc32.Size
 )
 
 // ErrTooLarge is the error for a record that exceeds the limit of a [Writer].
@@ -72,7 +80,7 @@ func (w *Writer) Append(payload []byte) error {
 		return fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, len(payload), w.limit)
 	}
 	length := binary.LittleEndian.AppendUint32(w.frame[:0], uint32(len(payload)))
-	w.frame = binary.LittleEndian.AppendUint32(length, crc32c.Sum(length, payload))
+	w.frame = binary.LittleEndian.AppendUint32(length, Checksum(length, payload))
 	w.frame = append(w.frame, payload...)
 	_, err := w.w.Write(w.frame)
 	return err
@@ -112,7 +120,7 @@ func (r *Reader) Next() ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	if got := crc32c.Sum(header[:lengthSize], r.payload.Bytes()); got != want {
+	if got := Checksum(header[:lengthSize], r.payload.Bytes()); got != want {
 		return nil, fmt.Errorf("%w: the record at byte %d has checksum %08x instead of %08x", ErrCorrupt, r.offset, got, want)
 	}
 	r.offset += headerSize + int64(length)

@@ -187,3 +187,13 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+func TestChecksumOfKnownText(t *testing.T) {
+	const want = 0xe3069283 // the test value of RFC 3720
+	if sum := codec.Checksum([]byte("123456789")); sum != want {
+		t.Errorf("got %08x, want %08x", sum, want)
+	}
+	if sum := codec.Checksum([]byte("1234"), nil, []byte("56789")); sum != want {
+		t.Errorf("got %08x for the parts, want %08x", sum, want)
+	}
+}

@@ -4,11 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"runtime"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/crc32c"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/boltfile"
 )
 
@@ -31,20 +32,20 @@ func checksum(entry *raft.Log) uint32 {
 	head = binary.BigEndian.AppendUint64(head, uint64(entry.AppendedAt.Unix()))
 	head = binary.BigEndian.AppendUint32(head, uint32(entry.AppendedAt.Nanosecond()))
 	head = binary.BigEndian.AppendUint64(head, uint64(len(entry.Data)))
-	return crc32c.Sum(head, entry.Data, entry.Extensions)
+	return codec.Checksum(head, entry.Data, entry.Extensions)
 }
 
 // withChecksum returns a copy of entry, because Raft still uses the original.
 func withChecksum(entry *raft.Log) *raft.Log {
 	c := *entry
-	c.Extensions = append(make([]byte, 0, len(entry.Extensions)+crc32c.Size), entry.Extensions...)
+	c.Extensions = append(make([]byte, 0, len(entry.Extensions)+crc32.Size), entry.Extensions...)
 	c.Extensions = binary.LittleEndian.AppendUint32(c.Extensions, checksum(entry))
 	return &c
 }
 
 // verify checks an entry that was read at index, and removes its checksum.
 func verify(index uint64, entry *raft.Log) error {
-	end := len(entry.Extensions) - crc32c.Size
+	end := len(entry.Extensions) - crc32.Size
 	if end < 0 {
 		return errors.New("the checksum is missing")
 	}

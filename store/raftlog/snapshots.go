@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/crc32c"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskspace"
@@ -148,7 +147,7 @@ func (s *snapshotStore) verifyMeta(id string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the Raft snapshots: %w", err)
 	}
-	if err != nil || crc32c.Sum(meta) != c.Meta {
+	if err != nil || codec.Checksum(meta) != c.Meta {
 		return snapshotCorruption("the checksum of meta.json does not match")
 	}
 	return nil
@@ -161,7 +160,7 @@ func (s *snapshotStore) writeChecksum(id string) error {
 	if err != nil {
 		return err
 	}
-	b, err := codec.EncodeJSON(checksumFile{Format: fileFormat, RaftID: s.config.RaftID, Meta: crc32c.Sum(meta)})
+	b, err := codec.EncodeJSON(checksumFile{Format: fileFormat, RaftID: s.config.RaftID, Meta: codec.Checksum(meta)})
 	if err != nil {
 		return err
 	}

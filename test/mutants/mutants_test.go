@@ -171,18 +171,18 @@ func TestOutcomes(t *testing.T) {
 		name, replacement, test string
 		want                    outcome
 	}{
-		{"unchanged", "crc32.Castagnoli)", "TestSumOfKnownText", passed},
-		{"wrong checksum", "crc32.IEEE)", "TestSumOfKnownText", failed},
-		{"syntax error", "crc32.Castagnoli))", "TestSumOfKnownText", broken},
-		{"endless", "crc32.Castagnoli); select {}", "TestSumOfKnownText", broken},
+		{"unchanged", "crc32.Castagnoli)", "TestChecksumOfKnownText", passed},
+		{"wrong checksum", "crc32.IEEE)", "TestChecksumOfKnownText", failed},
+		{"syntax error", "crc32.Castagnoli))", "TestChecksumOfKnownText", broken},
+		{"endless", "crc32.Castagnoli); select {}", "TestChecksumOfKnownText", broken},
 		{"missing test", "crc32.IEEE)", "TestMissing", broken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			overlay := patch.WriteOverlay(t, root, []patch.SourceChange{
-				{File: "internal/crc32c/crc32c.go", Old: "crc32.Castagnoli)", New: test.replacement},
+				{File: "internal/codec/stream.go", Old: "crc32.Castagnoli)", New: test.replacement},
 			})
-			p := productTest{folder: "internal/crc32c", name: test.test}
+			p := productTest{folder: "internal/codec", name: test.test}
 			if r := p.run(t.Context(), overlay, 2*time.Second); r.outcome != test.want {
 				t.Errorf("the test %s, want that it %s:\n%s", r.outcome, test.want, r.output)
 			}
