@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -35,7 +36,7 @@ func (c *Client) acknowledge(ctx context.Context) {
 		if id == "" || index <= acknowledged {
 			continue
 		}
-		err := api.Acknowledge(ctx, c.calls, node, id, index)
+		err := apiclient.Acknowledge(ctx, c.calls, node, id, index)
 		switch {
 		case err == nil:
 			acknowledged, failures = index, 0
@@ -71,7 +72,7 @@ func (c *Client) endWatch() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), endWatchTimeout)
 	defer cancel()
-	if err := api.EndWatch(ctx, c.calls, node, watch); err != nil {
+	if err := apiclient.EndWatch(ctx, c.calls, node, watch); err != nil {
 		c.config.Logger.Debug("could not end the watch", "node", node, "error", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
@@ -61,7 +61,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 			}
 		case <-due:
 			for reports := range slices.Chunk(c.callCounter.TakeReports(c.caller()), maxCallReports) {
-				response, err := api.Do(ctx, c.calls, api.ReportCalls(reports...))
+				response, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...))
 				maxInterval = traffic.ReportInterval
 				if err != nil {
 					c.config.Logger.Debug("call report lost", "error", err)

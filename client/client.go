@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/traffic"
@@ -58,7 +59,7 @@ var (
 
 	// ErrOtherCluster is returned if only nodes of another cluster answer. If that continues for 30 s at an address in
 	// [Config.Addrs], the client switches to that cluster. It does not wait for one that was recovered from its own.
-	ErrOtherCluster = api.ErrClusterMismatch
+	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
 // Defaults of a [Config].
@@ -134,7 +135,7 @@ func (c Config) Validate() error {
 		fail("Addrs is empty: give the address of a node, such as http://127.0.0.1:7300")
 	}
 	for n, address := range c.Addrs {
-		if _, err := api.ParseAddress(address); err != nil {
+		if _, err := apiclient.ParseAddress(address); err != nil {
 			fail("Addrs[%d]: %w", n, err)
 		}
 	}
@@ -165,10 +166,10 @@ func (c Config) Validate() error {
 func (c Config) withDefaults() Config {
 	c.Name = cmp.Or(c.Name, defaultName())
 	if c.Token == "" && c.TokenFile == "" && c.TLSDir == "" {
-		c.Token, c.TokenFile = os.Getenv(api.EnvToken), os.Getenv(api.EnvTokenFile)
+		c.Token, c.TokenFile = os.Getenv(apiclient.EnvToken), os.Getenv(apiclient.EnvTokenFile)
 	}
 	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {
-		c.CAFile, c.TLSDir = os.Getenv(api.EnvCAFile), os.Getenv(api.EnvTLSDir)
+		c.CAFile, c.TLSDir = os.Getenv(apiclient.EnvCAFile), os.Getenv(apiclient.EnvTLSDir)
 	}
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.Linger = cmp.Or(c.Linger, DefaultLinger)
@@ -191,7 +192,7 @@ func defaultName() string {
 // Client is a client of one cluster. It is safe for concurrent use. A program needs only one.
 type Client struct {
 	config        Config
-	calls         *api.Client
+	calls         *apiclient.Client
 	tracer        callTracer
 	cache         *cache
 	cacheIsOld    atomic.Bool // according to the log
@@ -210,10 +211,10 @@ func New(config Config) (*Client, error) {
 		return nil, err
 	}
 	config = config.withDefaults()
-	calls, err := api.NewWith(api.Options{
+	calls, err := apiclient.NewWith(apiclient.Options{
 		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Overlap: true,
 		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
-		Credentials: api.Credentials{
+		Credentials: apiclient.Credentials{
 			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,
 		},
 	})
@@ -233,7 +234,7 @@ func New(config Config) (*Client, error) {
 		c.loadCacheFile()
 		c.running.Go(func() { c.saveCacheFile(ctx) })
 	}
-	c.running.Go(func() { api.KeepEndpointsFresh(ctx, calls) })
+	c.running.Go(func() { apiclient.KeepEndpointsFresh(ctx, calls) })
 	c.running.Go(func() { c.manageSubscriptions(ctx) })
 	c.running.Go(func() { c.stream(ctx) })
 	c.running.Go(func() { c.acknowledge(ctx) })

@@ -16,7 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -159,7 +159,7 @@ func TestClosedClientKeepsNoConnections(t *testing.T) {
 		}
 		c := newClient(t, func(c *Config) { c.Transport = transport }, n)
 		_ = c.Close()
-		if _, err := api.Do(t.Context(), c.calls, api.Discover("payments", api.Query{})); err != nil {
+		if _, err := apiclient.Do(t.Context(), c.calls, apiclient.Discover("payments", apiclient.Query{})); err != nil {
 			t.Error(err)
 		}
 		synctest.Wait()

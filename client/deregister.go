@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 // closeTimeout limits a deregistration with all its retries.
@@ -112,12 +113,12 @@ func (r *Registration) decideUncertain(ctx context.Context) error {
 // sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
 // and always answered with the same index.
 func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
-	call := api.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain)
+	call := apiclient.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain)
 	r.group.mu.Lock()
 	r.deregisterKey = cmp.Or(r.deregisterKey, call.Key())
 	key := r.deregisterKey
 	r.group.mu.Unlock()
-	answer, err := api.Do(ctx, r.group.calls, call.WithKey(key))
+	answer, err := apiclient.Do(ctx, r.group.calls, call.WithKey(key))
 	if isSuperseded(err) {
 		r.group.mu.Lock()
 		defer r.group.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -56,7 +57,7 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 // fetch asks a node for all instances of a service. If the service does not exist, the result has no instances.
 func (c *Client) fetch(ctx context.Context, service string) (*serviceData, version, error) {
 	start := time.Now()
-	answer, err := c.askNode(ctx, service, api.Query{Status: api.StatusAny})
+	answer, err := c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
 	v := version{cluster: answer.Cluster, index: answer.Index, verifiedAt: start.Add(-answer.Age)}
 	switch {
 	case err == nil:
@@ -68,10 +69,10 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	}
 }
 
-func (c *Client) askNode(ctx context.Context, service string, q api.Query) (_ api.Response[api.DiscoverResponse], err error) {
+func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) (_ apiclient.Response[api.DiscoverResponse], err error) {
 	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
 	defer end(&err)
-	return api.Retry(ctx, c.calls, api.Discover(service, q))
+	return apiclient.Retry(ctx, c.calls, apiclient.Discover(service, q))
 }
 
 // Age returns the time since the cached data of a service was last verified. While nodes answer, it is a few seconds.
@@ -81,7 +82,7 @@ func (c *Client) Age(service string) (time.Duration, bool) { return c.cache.age(
 // ReadOption selects instances or the consistency of [Client.DiscoverWith].
 type ReadOption func(*readOptions)
 
-type readOptions api.Query
+type readOptions apiclient.Query
 
 // Linearizable requires a result that includes all writes which were acknowledged before the call, by any client. The
 // node has to ask the leader, which needs a majority.
@@ -110,7 +111,7 @@ func Metadata(key, value string) ReadOption {
 func Filter(expression string) ReadOption { return func(q *readOptions) { q.Filter = expression } }
 
 // Any selects instances of every status, including those in maintenance. The result may be empty without an error.
-func Any() ReadOption { return func(q *readOptions) { q.Status = api.StatusAny } }
+func Any() ReadOption { return func(q *readOptions) { q.Status = registry.StatusAny } }
 
 // DiscoverWith returns the instances that the options select, by default those of [Client.Discover]. It always asks a
 // node. The result is never older than what the client has already seen.
@@ -122,7 +123,7 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	for _, option := range options {
 		option(&q)
 	}
-	answer, err := c.askNode(ctx, service, api.Query(q))
+	answer, err := c.askNode(ctx, service, apiclient.Query(q))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
 		c.cache.directRead(service, answer.Cluster, answer.Index, answer.Body.Index)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -122,7 +123,7 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	l.group.mu.Unlock()
 	for len(due) > 0 {
 		batch := due[:min(len(due), maxHeartbeats)]
-		answer, err := api.Do(ctx, l.group.calls, api.SendHeartbeats(l.timeout(), batch...))
+		answer, err := apiclient.Do(ctx, l.group.calls, apiclient.SendHeartbeats(l.timeout(), batch...))
 		if n, ok := failedItem(err, len(batch)); ok && errors.Is(err, ErrForbidden) { // The leases of the other services must not expire.
 			service := batch[n].Service
 			refused := slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service })

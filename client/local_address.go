@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 // LocalAddress returns the IP address under which a program on this machine should register: the one from which the machine
@@ -25,7 +25,7 @@ func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	if !local.IsLoopback() {
 		return local.String(), nil
 	}
-	answer, err := api.Do(ctx, c.calls, api.GetCluster().WithTimeout(c.config.Timeout))
+	answer, err := apiclient.Do(ctx, c.calls, apiclient.GetCluster().WithTimeout(c.config.Timeout))
 	if err != nil {
 		return "", fmt.Errorf("ask for the addresses of the nodes: %w", err)
 	}
@@ -63,7 +63,7 @@ func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, fa
 
 // routeTo asks the kernel for the source address of packets to a node. It sends nothing to the node.
 func routeTo(ctx context.Context, node string) (netip.Addr, error) {
-	u, err := api.ParseAddress(node)
+	u, err := apiclient.ParseAddress(node)
 	if err != nil {
 		return netip.Addr{}, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -92,7 +93,7 @@ func (c *Client) Register(ctx context.Context, instance registry.Instance, opts 
 
 // registrations holds all registrations of a client. Those with the same TTL share a [heartbeatLoop].
 type registrations struct {
-	calls  *api.Client
+	calls  *apiclient.Client
 	id     string // the registration ID of all instances
 	logger *slog.Logger
 	tracer callTracer
@@ -109,7 +110,7 @@ type registrations struct {
 	closed       bool
 }
 
-func newRegistrations(calls *api.Client, id string, logger *slog.Logger, tracer callTracer) *registrations {
+func newRegistrations(calls *apiclient.Client, id string, logger *slog.Logger, tracer callTracer) *registrations {
 	g := &registrations{
 		calls: calls, id: id, logger: logger, tracer: tracer,
 		byName: map[api.InstanceName]*Registration{}, loops: map[time.Duration]*heartbeatLoop{},
@@ -320,12 +321,12 @@ type attempt struct {
 
 // newAttempt returns an attempt for targets of which all or none were registered before. The caller must hold the lock of
 // the registrations.
-func newAttempt(calls *api.Client, targets ...target) *attempt {
+func newAttempt(calls *apiclient.Client, targets ...target) *attempt {
 	a, again := &attempt{targets: targets}, targets[0].wasRegistered()
 	if len(targets) == 1 {
-		call := api.Register(targets[0].document).Again(again)
+		call := apiclient.Register(targets[0].document).Again(again)
 		a.send = func(ctx context.Context) ([]registered, error) {
-			answer, err := api.Do(ctx, calls, call)
+			answer, err := apiclient.Do(ctx, calls, call)
 			return []registered{{answer.Body, answer.Digest, answer.Created, answer.Index}}, err
 		}
 		return a
@@ -334,9 +335,9 @@ func newAttempt(calls *api.Client, targets ...target) *attempt {
 	for n, t := range targets {
 		documents[n] = t.document
 	}
-	call := api.RegisterAll(documents...).Again(again)
+	call := apiclient.RegisterAll(documents...).Again(again)
 	a.send = func(ctx context.Context) ([]registered, error) {
-		answer, err := api.Do(ctx, calls, call)
+		answer, err := apiclient.Do(ctx, calls, call)
 		if err != nil {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -140,7 +141,7 @@ func (r *Registration) Report(ctx context.Context, status registry.Status, outpu
 
 // sendReport sends the last report. If the registry refuses its content, fallback takes its place. The caller must have locked r.
 func (r *Registration) sendReport(ctx context.Context, fallback *api.HealthReport) error {
-	_, err := api.Do(ctx, r.group.calls, api.ReportHealth(r.name.Service, r.name.ID, *r.report))
+	_, err := apiclient.Do(ctx, r.group.calls, apiclient.ReportHealth(r.name.Service, r.name.ID, *r.report))
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
 	r.reportPending = err != nil

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -30,7 +30,7 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 	for ctx.Err() == nil {
 		c.logCacheState(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
-		answer, err := api.Do(ctx, c.calls, api.ListServices(api.Query{}))
+		answer, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
 		missing := c.cache.healthyCounts(sub)
 		for _, s := range answer.Body.Services {
 			missing[s.Name] -= s.Healthy

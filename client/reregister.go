@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -164,7 +164,7 @@ func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 // outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A process that still
 // runs registers again within this time. The time starts again after a failed call, at failedAt.
 func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
-	answer, err := api.Do(ctx, r.group.calls, api.GetInstance(r.name.Service, r.name.ID))
+	answer, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
 	if err != nil && !isNotFound(err) {
 		return err
 	}
@@ -184,7 +184,7 @@ func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time)
 	}
 	r.successorGone = time.Time{}
 	if exists {
-		if _, err := api.Do(ctx, r.group.calls, api.DeregisterUnchanged(newer)); err != nil {
+		if _, err := apiclient.Do(ctx, r.group.calls, apiclient.DeregisterUnchanged(newer)); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -19,7 +20,7 @@ var errReplaced = errors.New("the subscription was replaced")
 
 // stream keeps the event stream of the current subscription open until ctx ends.
 func (c *Client) stream(ctx context.Context) {
-	w := api.NewWatcher(c.calls, api.WatchRequest{Ack: c.config.Name})
+	w := apiclient.NewWatcher(c.calls, apiclient.WatchRequest{Ack: c.config.Name})
 	for ctx.Err() == nil {
 		sub := c.cache.currentSubscription()
 		if sub == nil || len(sub.names) == 0 {
@@ -72,8 +73,8 @@ func (c *Client) logCacheState(reason error) {
 // majority has not reached it either, the cluster was restored from older data. Then the client discards the versions
 // in its cache; otherwise it would wait for that index forever.
 func (c *Client) checkHistory(sub *subscription) {
-	call := api.Discover(sub.names[0], api.Query{Status: api.StatusAny, Linearizable: true})
-	answer, err := api.Do(sub.ctx, c.calls, call)
+	call := apiclient.Discover(sub.names[0], apiclient.Query{Status: registry.StatusAny, Linearizable: true})
+	answer, err := apiclient.Do(sub.ctx, c.calls, call)
 	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 		return
 	}
@@ -88,7 +89,7 @@ func (c *Client) checkHistory(sub *subscription) {
 }
 
 // handleEvent collects the events of an index and applies them when all have arrived.
-func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) error {
+func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Event) error {
 	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster() {
 		return errReplaced // The client has switched to another cluster while the stream was being opened.
 	}
@@ -117,7 +118,7 @@ func (c *Client) handleEvent(w *api.Watcher, sub *subscription, e api.Event) err
 		c.calls.Reset(*e.ID)
 	}
 	c.calls.Observe(w.Cluster(), *e.ID)
-	if time.Duration(decoded.Age) > api.MaxWatchAge {
+	if time.Duration(decoded.Age) > apiclient.MaxWatchAge {
 		err = fmt.Errorf("%s has not heard from a leader for %s", w.Node(), decoded.Age)
 	}
 	c.logCacheState(err)

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -34,8 +34,8 @@ const (
 type subscription struct {
 	names    []string
 	services map[string]*cachedService
-	after    api.Position // where the stream continues
-	minIndex uint64       // minimum index of the first events
+	after    apiclient.Position // where the stream continues
+	minIndex uint64             // minimum index of the first events
 
 	ctx    context.Context // ends when the subscription is replaced
 	cancel context.CancelFunc
@@ -198,7 +198,7 @@ func (c *cache) start(sub *subscription, cluster string, seen uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	sub.pending, sub.node, sub.watch, sub.received = nil, "", "", 0
-	sub.after, sub.minIndex = api.Position{}, 0
+	sub.after, sub.minIndex = apiclient.Position{}, 0
 	complete := true
 	for _, s := range sub.services {
 		if cluster != "" && s.version.cluster != "" && s.version.cluster != cluster {
@@ -211,11 +211,11 @@ func (c *cache) start(sub *subscription, cluster string, seen uint64) {
 			continue
 		}
 		if !sub.after.Known || v.index < sub.after.Index {
-			sub.after = api.Position{Known: true, Index: v.index, Cluster: v.cluster}
+			sub.after = apiclient.Position{Known: true, Index: v.index, Cluster: v.cluster}
 		}
 		sub.minIndex = max(sub.minIndex, v.index)
 	}
 	if !complete {
-		sub.after, sub.minIndex = api.Position{Cluster: cluster}, seen
+		sub.after, sub.minIndex = apiclient.Position{Cluster: cluster}, seen
 	}
 }

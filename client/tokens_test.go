@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
@@ -158,18 +158,18 @@ func TestForbiddenServiceDoesNotAffectOthers(t *testing.T) {
 }
 
 func TestCredentialsFromTheEnvironment(t *testing.T) {
-	t.Setenv(api.EnvToken, "secret")
+	t.Setenv(apiclient.EnvToken, "secret")
 	remote := Config{Addrs: []string{"10.0.0.1:7300"}}
 	if _, err := New(remote); err == nil || !strings.Contains(err.Error(), "without encryption") {
 		t.Errorf("a token for plain HTTP: %v, want a refusal", err)
 	}
-	t.Setenv(api.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.AuthorityFile))
+	t.Setenv(apiclient.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.AuthorityFile))
 	c, err := New(remote)
 	if err != nil {
 		t.Fatalf("with an authority, the address should be for HTTPS: %v", err)
 	}
 	_ = c.Close()
-	t.Setenv(api.EnvTokenFile, "missing")
+	t.Setenv(apiclient.EnvTokenFile, "missing")
 	if _, err := New(remote); err == nil || !strings.Contains(err.Error(), "open missing") {
 		t.Errorf("got %v, want the error of the token file", err)
 	}

@@ -5,7 +5,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/span"
 )
 
@@ -22,5 +22,5 @@ func (t callTracer) start(ctx context.Context, call, service, id string) (_ cont
 			s.SetAttributes(span.Instance.String(id))
 		}
 	}
-	return ctx, func(err *error) { span.End(s, api.Failure(*err)) }
+	return ctx, func(err *error) { span.End(s, apiclient.Failure(*err)) }
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
@@ -157,13 +158,13 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 		nodes[0].register("p1")
 		startWatchers(t, nodes[:2], 2)
 		for i, n := range nodes[:2] {
-			c, err := api.NewWith(api.Options{Addresses: []string{n.HTTPAddr()}, Transport: network.client.Transport})
+			c, err := apiclient.NewWith(apiclient.Options{Addresses: []string{n.HTTPAddr()}, Transport: network.client.Transport})
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(c.Close)
 			report := api.CallReport{From: "web", To: "payments", Period: registry.Duration(time.Minute), Count: 2, Failed: uint64(i)}
-			if _, err := api.Do(t.Context(), c, api.ReportCalls(report)); err != nil {
+			if _, err := apiclient.Do(t.Context(), c, apiclient.ReportCalls(report)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 func (p *program) cluster() *cobra.Command {
@@ -18,14 +19,14 @@ func (p *program) cluster() *cobra.Command {
 		Short: "Show the nodes of the cluster and the state of Raft",
 		Args:  exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(cmd.Context(), p, api.GetCluster(), showCluster)
+			return send(cmd.Context(), p, apiclient.GetCluster(), showCluster)
 		},
 	}
 	cmd.AddCommand(p.clusterEvents(), p.clusterInit(), p.clusterTransfer(), p.clusterRemove())
 	return cmd
 }
 
-func showCluster(response api.Response[api.Cluster]) string {
+func showCluster(response apiclient.Response[api.Cluster]) string {
 	c := response.Body
 	if c.ID == "" {
 		return c.Writes.Reason + "\n" // It says what the node waits for.
@@ -68,14 +69,14 @@ instead, or use 'muster recover' if most of them are lost. Use --force only if a
 		Example: `  muster cluster init --addr http://10.0.0.1:7300`,
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(cmd.Context(), p, api.InitCluster(force), showInit)
+			return send(cmd.Context(), p, apiclient.InitCluster(force), showInit)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "form a new cluster even if the nodes have heard of another one")
 	return cmd
 }
 
-func showInit(response api.Response[api.InitClusterResponse]) string {
+func showInit(response apiclient.Response[api.InitClusterResponse]) string {
 	return fmt.Sprintf("%s formed the new cluster %s\n", strings.Join(response.Body.Voters, ", "), response.Body.ID)
 }
 
@@ -107,12 +108,12 @@ func (p *program) clusterTransfer() *cobra.Command {
 			if len(args) > 0 {
 				to = args[0]
 			}
-			return send(cmd.Context(), p, api.TransferLeadership(to), showTransfer)
+			return send(cmd.Context(), p, apiclient.TransferLeadership(to), showTransfer)
 		},
 	}
 }
 
-func showTransfer(response api.Response[api.TransferResponse]) string {
+func showTransfer(response apiclient.Response[api.TransferResponse]) string {
 	return fmt.Sprintf("%s is now the leader\n", response.Body.Leader)
 }
 
@@ -129,7 +130,7 @@ would lose its quorum.`,
 		Args:              exactArgs("NODE"),
 		ValidArgsFunction: p.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return send(cmd.Context(), p, api.RemoveNode(args[0], force), showRemoval)
+			return send(cmd.Context(), p, apiclient.RemoveNode(args[0], force), showRemoval)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false,
@@ -137,7 +138,7 @@ would lose its quorum.`,
 	return cmd
 }
 
-func showRemoval(response api.Response[api.RemoveNodeResponse]) string {
+func showRemoval(response apiclient.Response[api.RemoveNodeResponse]) string {
 	return fmt.Sprintf("removed %s (%s)\n", response.Body.ID, response.Body.RaftID)
 }
 

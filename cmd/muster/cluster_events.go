@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/store"
 )
 
@@ -25,7 +26,7 @@ The times are local.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			from, to := timeRange(since, until, time.Now())
-			return send(cmd.Context(), p, api.GetClusterEvents(from, to, limit), showClusterEvents)
+			return send(cmd.Context(), p, apiclient.GetClusterEvents(from, to, limit), showClusterEvents)
 		},
 	}
 	cmd.Flags().StringVar(&since, "since", "", "only events after this time; see 'muster why --help' for its forms")
@@ -34,7 +35,7 @@ The times are local.`,
 	return cmd
 }
 
-func showClusterEvents(response api.Response[api.ClusterEventList]) string {
+func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string {
 	elections, starts, crashes := 0, 0, 0
 	var rows [][]string
 	for _, e := range response.Body.Events {

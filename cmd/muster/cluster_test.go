@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
@@ -80,7 +81,7 @@ func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "n1", RaftID: "R2"}}, true},
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "R1", RaftID: "R2"}}, true},
 	} {
-		table := showCluster(api.Response[api.Cluster]{Body: api.Cluster{ID: "C1", Nodes: test.nodes}})
+		table := showCluster(apiclient.Response[api.Cluster]{Body: api.Cluster{ID: "C1", Nodes: test.nodes}})
 		if got := strings.Contains(table, "RAFT ID") && strings.Contains(table, "R2"); got != test.want {
 			t.Errorf("the table shows Raft ids: %t, want %t\n%s", got, test.want, table)
 		}
@@ -95,7 +96,7 @@ func TestClusterInit(t *testing.T) {
 
 // A node without a cluster has no leader and no other nodes to show.
 func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
-	response := api.Response[api.Cluster]{Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}}}
+	response := apiclient.Response[api.Cluster]{Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}}}
 	if got := showCluster(response); got != response.Body.Writes.Reason+"\n" {
 		t.Errorf("got %q, want only the reason", got)
 	}

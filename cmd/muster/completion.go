@@ -6,7 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/registry"
 )
 
 // completionTimeout limits how long shell completion waits for the cluster.
@@ -29,8 +30,8 @@ func (p *program) completeInstance(words ...string) cobra.CompletionFunc {
 		case 0:
 			return p.completeService(cmd, args, prefix)
 		case 1:
-			return p.complete(cmd, func(ctx context.Context, client *api.Client) (ids []string) {
-				response, _ := api.Do(ctx, client, api.Discover(args[0], api.Query{Status: api.StatusAny}))
+			return p.complete(cmd, func(ctx context.Context, client *apiclient.Client) (ids []string) {
+				response, _ := apiclient.Do(ctx, client, apiclient.Discover(args[0], apiclient.Query{Status: registry.StatusAny}))
 				for _, i := range response.Body.Instances {
 					ids = append(ids, i.ID)
 				}
@@ -49,8 +50,8 @@ func (p *program) completeNode(cmd *cobra.Command, args []string, _ string) ([]s
 	if len(args) > 0 {
 		return nil, noFileCompletion
 	}
-	return p.complete(cmd, func(ctx context.Context, client *api.Client) (names []string) {
-		response, _ := api.Do(ctx, client, api.GetCluster())
+	return p.complete(cmd, func(ctx context.Context, client *apiclient.Client) (names []string) {
+		response, _ := apiclient.Do(ctx, client, apiclient.GetCluster())
 		ambiguous := ambiguousNames(response.Body.Nodes)
 		for _, n := range response.Body.Nodes {
 			if ambiguous[n.ID] {
@@ -64,7 +65,7 @@ func (p *program) completeNode(cmd *cobra.Command, args []string, _ string) ([]s
 }
 
 // complete requests names from the cluster. It returns none after an error, because shells can't show errors.
-func (p *program) complete(cmd *cobra.Command, find func(context.Context, *api.Client) []string) []string {
+func (p *program) complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
 	if p.loadSettings(cmd) != nil { // Completion does not run PersistentPreRunE.
 		return nil
 	}
@@ -78,8 +79,8 @@ func (p *program) complete(cmd *cobra.Command, find func(context.Context, *api.C
 	return find(ctx, client)
 }
 
-func serviceNames(ctx context.Context, client *api.Client) (names []string) {
-	response, _ := api.Do(ctx, client, api.ListServices(api.Query{}))
+func serviceNames(ctx context.Context, client *apiclient.Client) (names []string) {
+	response, _ := apiclient.Do(ctx, client, apiclient.ListServices(apiclient.Query{}))
 	for _, s := range response.Body.Services {
 		names = append(names, s.Name)
 	}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 func TestCompletion(t *testing.T) {
@@ -52,7 +52,7 @@ func TestCompletionTimesOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		start := time.Now()
-		p.complete(cmd, func(ctx context.Context, _ *api.Client) []string {
+		p.complete(cmd, func(ctx context.Context, _ *apiclient.Client) []string {
 			<-ctx.Done()
 			return nil
 		})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 // connectionFlags are the flags of all commands that use a cluster.
@@ -21,7 +21,7 @@ type connectionFlags struct {
 	curl    bool
 	timeout time.Duration
 
-	credentials api.Credentials
+	credentials apiclient.Credentials
 }
 
 var connectionFlagNames = []string{"addr", "format", "curl", "timeout", "token-file", "ca-file", "tls-dir"}
@@ -35,7 +35,7 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.VarP(&c.format, "format", "o", "output format")
 	flags.BoolVar(&c.curl, "curl", false, "print the equivalent curl command instead of sending the request")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
-	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a closed cluster; or set "+api.EnvToken)
+	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a closed cluster; or set "+apiclient.EnvToken)
 	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "certificate of the authority of a closed cluster (ca.crt)")
 	flags.StringVar(&c.credentials.TLSDir, "tls-dir", "", "folder with the certificate of an operator, and ca.crt")
 }
@@ -64,8 +64,8 @@ func (p *program) disableConnectionFlags(cmd *cobra.Command, except ...string) {
 }
 
 // client returns a client for single requests.
-func (c *connectionFlags) client() (*api.Client, error) {
-	client, err := api.NewWith(api.Options{Addresses: c.addr, Credentials: c.credentials})
+func (c *connectionFlags) client() (*apiclient.Client, error) {
+	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.addr, Credentials: c.credentials})
 	if err != nil {
 		return nil, c.explain(err)
 	}
@@ -87,7 +87,7 @@ func (c *connectionFlags) sdkClient(config client.Config) (*client.Client, error
 // explain returns the error for settings that a client has refused.
 func (c *connectionFlags) explain(err error) error {
 	for _, address := range c.addr {
-		if _, err := api.ParseAddress(address); err != nil {
+		if _, err := apiclient.ParseAddress(address); err != nil {
 			return usagef("--addr: %w", err)
 		}
 	}
@@ -101,12 +101,12 @@ func (p *program) loadToken(onlyCertificateGiven bool) {
 	case onlyCertificateGiven:
 		c.TokenFile = ""
 	case c.TokenFile == "":
-		c.Token = auth.Secret(p.getenv(api.EnvToken))
+		c.Token = auth.Secret(p.getenv(apiclient.EnvToken))
 	}
 }
 
 // withClient calls use with a client. With --curl, it prints the command that curl returns instead.
-func (p *program) withClient(curl func(*api.Client) string, use func(*api.Client) error) error {
+func (p *program) withClient(curl func(*apiclient.Client) string, use func(*apiclient.Client) error) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
@@ -120,17 +120,17 @@ func (p *program) withClient(curl func(*api.Client) string, use func(*api.Client
 }
 
 // showFunc formats a response for people, as text or as a table.
-type showFunc[T any] func(response api.Response[T]) string
+type showFunc[T any] func(response apiclient.Response[T]) string
 
 // send sends a request and prints the response. With --curl, it prints the command instead.
-func send[T any](ctx context.Context, p *program, call api.Call[T], show showFunc[T]) error {
+func send[T any](ctx context.Context, p *program, call apiclient.Call[T], show showFunc[T]) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	if p.connection.curl {
-		command, err := api.Curl(client, call)
+		command, err := apiclient.Curl(client, call)
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func send[T any](ctx context.Context, p *program, call api.Call[T], show showFun
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
 	defer cancel()
-	response, err := api.Do(ctx, client, call)
+	response, err := apiclient.Do(ctx, client, call)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 // devTLSDir is the folder of the authority of 'muster dev --secure'. It has what 'muster tls init' writes.
@@ -40,13 +41,13 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	if _, err := os.Stat(d.tokenFile()); err == nil {
 		return nil
 	}
-	client, err := api.NewWith(api.Options{Addresses: []string{node}, Credentials: api.Credentials{TLSDir: d.operator()}})
+	client, err := apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Credentials: apiclient.Credentials{TLSDir: d.operator()}})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	rights := auth.Rights{Write: auth.Patterns{auth.AllServices}, Checks: true, Metrics: true}
-	created, err := api.Retry(ctx, client, api.CreateToken(api.CreateTokenRequest{Name: "dev", Rights: rights}))
+	created, err := apiclient.Retry(ctx, client, apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Rights: rights}))
 	if err != nil {
 		return fmt.Errorf("create a token: %w", err)
 	}

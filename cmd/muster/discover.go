@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -23,7 +24,7 @@ type queryFlags struct {
 }
 
 func newQueryFlags() queryFlags {
-	statuses := append(slices.Clone(reportableStatuses), string(api.StatusAny))
+	statuses := append(slices.Clone(reportableStatuses), string(registry.StatusAny))
 	return queryFlags{metadata: keyValues{}, status: choice{allowed: statuses}}
 }
 
@@ -40,8 +41,8 @@ func addConsistentFlag(flags *pflag.FlagSet, value *bool) {
 	flags.BoolVar(value, "consistent", false, "include every write that was acknowledged before (linearizable read)")
 }
 
-func (q *queryFlags) query() api.Query {
-	return api.Query{
+func (q *queryFlags) query() apiclient.Query {
+	return apiclient.Query{
 		Tags: q.tags, Zone: q.zone, Metadata: q.metadata, Filter: q.filter,
 		Status: registry.Status(q.status.value), Linearizable: q.consistent,
 	}
@@ -55,7 +56,7 @@ func (p *program) services() *cobra.Command {
 		Long:  "List all services with the numbers of their instances. With a filter, only the instances that match are counted.",
 		Args:  exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(cmd.Context(), p, api.ListServices(q.query()), showServices)
+			return send(cmd.Context(), p, apiclient.ListServices(q.query()), showServices)
 		},
 	}
 	q.addTo(cmd.Flags())
@@ -63,7 +64,7 @@ func (p *program) services() *cobra.Command {
 	return cmd
 }
 
-func showServices(response api.Response[api.ServiceList]) string {
+func showServices(response apiclient.Response[api.ServiceList]) string {
 	var rows [][]string
 	for _, s := range response.Body.Services {
 		rows = append(rows, []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy), strings.Join(s.Tags, ",")})
@@ -84,7 +85,7 @@ func (p *program) discover() *cobra.Command {
 		Args:              exactArgs("SERVICE"),
 		ValidArgsFunction: p.completeService,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return send(cmd.Context(), p, api.Discover(args[0], q.query()), p.showInstances)
+			return send(cmd.Context(), p, apiclient.Discover(args[0], q.query()), p.showInstances)
 		},
 	}
 	cmd.Flags().Var(&q.status, "status", "status of the instances (default healthy and not in maintenance)")
@@ -93,7 +94,7 @@ func (p *program) discover() *cobra.Command {
 	return cmd
 }
 
-func (p *program) showInstances(response api.Response[api.DiscoverResponse]) string {
+func (p *program) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
 	var rows [][]string
 	for _, i := range response.Body.Instances {
 		rows = append(rows, []string{

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -37,7 +38,7 @@ func exitStatus(err error) int {
 	if _, ok := errors.AsType[*usageError](err); ok {
 		return exitUsage
 	}
-	if _, ok := errors.AsType[*api.UnreachableError](err); ok {
+	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
 		return exitUnreachable
 	}
 	for _, row := range []struct {
@@ -68,8 +69,8 @@ func errorMessage(err error) string {
 	if problem, ok := errors.AsType[*api.Problem](err); ok && problem.Code != "" && problem.Detail != "" {
 		return problem.Detail
 	}
-	_, runs := errors.AsType[*api.TLSError](err)
-	if _, ok := errors.AsType[*api.UnreachableError](err); ok && !runs {
+	_, runs := errors.AsType[*apiclient.TLSError](err)
+	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !runs {
 		return err.Error() + ": start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
 	}
 	return strings.TrimSpace(err.Error())

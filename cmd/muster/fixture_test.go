@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
@@ -174,12 +175,12 @@ func eventually(t *testing.T, check func() error) {
 // findInstance returns an instance, or nil.
 func findInstance(t *testing.T, addr, service, id string) *registry.Instance {
 	t.Helper()
-	client, err := api.New(addr)
+	client, err := apiclient.New(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	response, err := api.Do(t.Context(), client, api.Discover(service, api.Query{Status: api.StatusAny}))
+	response, err := apiclient.Do(t.Context(), client, apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny}))
 	if err != nil {
 		return nil
 	}

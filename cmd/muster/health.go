@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -31,7 +32,7 @@ lease and its checks. With --check, report the status of a check instead. That l
 				return usagef("invalid status %q: %w", args[2], err)
 			}
 			report.Status = registry.Status(args[2])
-			return send(cmd.Context(), p, api.ReportHealth(args[0], args[1], report), showStatus)
+			return send(cmd.Context(), p, apiclient.ReportHealth(args[0], args[1], report), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&report.Output, "output", "", "reason for the status")
@@ -39,7 +40,7 @@ lease and its checks. With --check, report the status of a check instead. That l
 	return cmd
 }
 
-func showStatus(response api.Response[registry.Instance]) string {
+func showStatus(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
 	status := cmp.Or(statusOf(&i), "neither in maintenance nor registered")
 	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Service, i.ID, status, response.Index)

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -30,7 +31,7 @@ A maintenance continues after a restart of the program, if the instance is regis
 		ValidArgsFunction: p.completeInstance("on", "off"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return send(cmd.Context(), p, api.ListMaintenance(), showMaintenance)
+				return send(cmd.Context(), p, apiclient.ListMaintenance(), showMaintenance)
 			}
 			state := choice{allowed: []string{"on", "off"}}
 			if err := state.Set(args[2]); err != nil {
@@ -41,14 +42,14 @@ A maintenance continues after a restart of the program, if the instance is regis
 				return usagef("--reason can only be used with 'on'")
 			}
 			m := registry.Maintenance{Enabled: enabled, Reason: reason}
-			return send(cmd.Context(), p, api.SetMaintenance(args[0], args[1], m), showStatus)
+			return send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
 	return cmd
 }
 
-func showMaintenance(response api.Response[api.MaintenanceList]) string {
+func showMaintenance(response apiclient.Response[api.MaintenanceList]) string {
 	var rows [][]string
 	for _, m := range response.Body.Instances {
 		registered, until := "yes", ""

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -105,7 +106,7 @@ registers the same id, the command leaves the instance to it and exits with stat
 			case keep && !p.connection.curl:
 				return p.keepUntilSignal(cmd.Context(), instance)
 			}
-			return send(cmd.Context(), p, api.Register(instance), showRegistration)
+			return send(cmd.Context(), p, apiclient.Register(instance), showRegistration)
 		},
 	}
 	r.addTo(cmd.Flags())
@@ -113,7 +114,7 @@ registers the same id, the command leaves the instance to it and exits with stat
 	return cmd
 }
 
-func showRegistration(response api.Response[registry.Instance]) string {
+func showRegistration(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
 	action := "updated"
 	if response.Created {
@@ -142,8 +143,8 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 				return usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, drain)
 			}
 			p.connection.timeout += drain
-			return send(cmd.Context(), p, api.Deregister(args[0], args[1], drain),
-				func(response api.Response[api.DeregisterResponse]) string {
+			return send(cmd.Context(), p, apiclient.Deregister(args[0], args[1], drain),
+				func(response apiclient.Response[api.DeregisterResponse]) string {
 					var text strings.Builder
 					fmt.Fprintf(&text, "deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index)
 					if result := response.Body.DrainResult; result != nil {
@@ -178,7 +179,7 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 	if err != nil {
 		return errors.Join(err, r.deregister(ctx)) // The registration may have succeeded without an answer.
 	}
-	response := api.Response[registry.Instance]{Body: r.Instance(), Created: status.Created, Index: status.Index}
+	response := apiclient.Response[registry.Instance]{Body: r.Instance(), Created: status.Created, Index: status.Index}
 	if err := p.print(response.Body, showRegistration(response)); err != nil {
 		return errors.Join(err, r.deregister(ctx))
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
@@ -91,7 +92,7 @@ until the program exits, and sets http_proxy and HTTP_PROXY for the program. See
 			if err := p.setAddress(cmd.Context(), &instance); err != nil {
 				return err
 			}
-			return send(cmd.Context(), p, api.Register(instance), showRegistration)
+			return send(cmd.Context(), p, apiclient.Register(instance), showRegistration)
 		},
 	}
 	r.addTo(cmd.Flags())

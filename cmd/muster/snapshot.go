@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -41,8 +42,8 @@ long the node may send nothing.`,
   muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			curl := func(c *api.Client) string { return api.CurlSaveSnapshot(c, stale, args[0]) }
-			return p.withClient(curl, func(c *api.Client) error {
+			curl := func(c *apiclient.Client) string { return apiclient.CurlSaveSnapshot(c, stale, args[0]) }
+			return p.withClient(curl, func(c *apiclient.Client) error {
 				return p.saveSnapshot(cmd.Context(), args[0], p.downloadSnapshot(cmd.Context(), c, stale, args[0]))
 			})
 		},
@@ -54,9 +55,9 @@ long the node may send nothing.`,
 // downloadFunc writes a snapshot and verifies it.
 type downloadFunc func(to io.Writer) (fsm.Summary, error)
 
-func (p *program) downloadSnapshot(ctx context.Context, client *api.Client, stale bool, path string) downloadFunc {
+func (p *program) downloadSnapshot(ctx context.Context, client *apiclient.Client, stale bool, path string) downloadFunc {
 	return func(to io.Writer) (summary fsm.Summary, err error) {
-		err = api.SaveSnapshot(ctx, client, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
+		err = apiclient.SaveSnapshot(ctx, client, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
 			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
 				return fmt.Errorf("save the snapshot to %s: %w", path, err)
 			}
@@ -158,8 +159,8 @@ revoked since.`,
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			curl := func(c *api.Client) string { return api.CurlRestoreSnapshot(c, tokens.value, args[0]) }
-			return p.withClient(curl, func(c *api.Client) error {
+			curl := func(c *apiclient.Client) string { return apiclient.CurlRestoreSnapshot(c, tokens.value, args[0]) }
+			return p.withClient(curl, func(c *apiclient.Client) error {
 				return p.restoreSnapshot(cmd, c, tokens.value, args[0])
 			})
 		},
@@ -169,7 +170,7 @@ revoked since.`,
 	return cmd
 }
 
-func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, tokens, path string) error {
+func (p *program) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err
@@ -195,7 +196,7 @@ func (p *program) restoreSnapshot(cmd *cobra.Command, client *api.Client, tokens
 	if seekErr != nil {
 		snapshot = bytes.NewReader(kept.Bytes())
 	}
-	response, err := api.RestoreSnapshot(cmd.Context(), client, tokens, p.connection.timeout, snapshot, summary.Bytes)
+	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, p.connection.timeout, snapshot, summary.Bytes)
 	if err != nil {
 		return err
 	}

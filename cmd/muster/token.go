@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 func (p *program) token() *cobra.Command {
@@ -29,7 +30,7 @@ file of the client, and revoke the old one.`,
 		Args: exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
-			return send(cmd.Context(), p, api.CreateToken(r), func(response api.Response[api.CreatedToken]) string {
+			return send(cmd.Context(), p, apiclient.CreateToken(r), func(response apiclient.Response[api.CreatedToken]) string {
 				t := response.Body
 				p.hintf("keep the secret now: it can't be shown again")
 				return fmt.Sprintf("id       %s\nname     %s\nrights   %s\nexpires  %s\nsecret   %s\n",
@@ -55,7 +56,7 @@ func (p *program) tokenList() *cobra.Command {
 		Short: "List the tokens with their rights",
 		Args:  exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(cmd.Context(), p, api.ListTokens(), func(response api.Response[api.TokenList]) string {
+			return send(cmd.Context(), p, apiclient.ListTokens(), func(response apiclient.Response[api.TokenList]) string {
 				var rows [][]string
 				for _, t := range response.Body.Tokens {
 					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), showRights(t.Rights)})
@@ -77,7 +78,7 @@ its watches and long polls. Its instances stay registered until their leases exp
 			if !auth.ValidID(args[0]) { // It may be the secret, which must not appear in a URL or an error.
 				return usagef("ID must be the 16 hexadecimal digits that 'muster token list' shows")
 			}
-			return send(cmd.Context(), p, api.RevokeToken(args[0]), func(response api.Response[api.Token]) string {
+			return send(cmd.Context(), p, apiclient.RevokeToken(args[0]), func(response apiclient.Response[api.Token]) string {
 				return fmt.Sprintf("revoked the token %s of %s\n", response.Body.ID, response.Body.Name)
 			})
 		},

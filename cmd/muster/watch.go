@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -52,9 +53,9 @@ without missing a change.
 			return slices.DeleteFunc(p.complete(cmd, serviceNames), isArg), noFileCompletion
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request := api.WatchRequest{Services: args, All: all, Query: q.query()}
-			curl := func(c *api.Client) string { return api.CurlWatch(c, request) }
-			return p.withClient(curl, func(c *api.Client) error { return p.printChanges(cmd.Context(), c, request) })
+			request := apiclient.WatchRequest{Services: args, All: all, Query: q.query()}
+			curl := func(c *apiclient.Client) string { return apiclient.CurlWatch(c, request) }
+			return p.withClient(curl, func(c *apiclient.Client) error { return p.printChanges(cmd.Context(), c, request) })
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "watch all services, including new ones")
@@ -64,7 +65,7 @@ without missing a change.
 }
 
 // printChanges prints the events of a watch until ctx ends.
-func (p *program) printChanges(ctx context.Context, client *api.Client, request api.WatchRequest) error {
+func (p *program) printChanges(ctx context.Context, client *apiclient.Client, request apiclient.WatchRequest) error {
 	ctx, stop := untilClosed(ctx, p.stdout)
 	defer stop()
 	watching, cancel := context.WithCancelCause(ctx)
@@ -78,10 +79,10 @@ func (p *program) printChanges(ctx context.Context, client *api.Client, request 
 	if p.connection.format.value == formatTable {
 		printEvent = newWatchTable(p.stdout, p.stderr, request.Services).add
 	}
-	reportInterruption := func(i api.Interruption) {
+	reportInterruption := func(i apiclient.Interruption) {
 		fmt.Fprintf(p.stderr, "muster: %s; continuing on %s\n", errorMessage(i.Err), i.Next)
 	}
-	for event, err := range api.Watch(watching, client, request, reportInterruption) {
+	for event, err := range apiclient.Watch(watching, client, request, reportInterruption) {
 		if err != nil {
 			return err
 		}

@@ -7,11 +7,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/codec"
 )
 
 func (p *program) why() *cobra.Command {
-	var query api.TransitionQuery
+	var query apiclient.TransitionQuery
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
 		Short: "Show what has changed in services, why, and who did it",
@@ -28,15 +29,15 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 && query.Since == "" && query.Until == "" && !cmd.Flags().Changed("limit") {
 				// Unlike the other call, this one fails if the instance never existed.
-				call := api.GetHistory(args[0], args[1], api.Query{Linearizable: query.Linearizable})
-				return send(cmd.Context(), p, call, func(response api.Response[api.History]) string {
+				call := apiclient.GetHistory(args[0], args[1], apiclient.Query{Linearizable: query.Linearizable})
+				return send(cmd.Context(), p, call, func(response apiclient.Response[api.History]) string {
 					return showTransitions(response.Body.Transitions)
 				})
 			}
 			args = append(args, "", "")
 			query.Service, query.ID = args[0], args[1]
 			query.Since, query.Until = timeRange(query.Since, query.Until, time.Now())
-			return send(cmd.Context(), p, api.GetTransitions(query), p.showTransitionList)
+			return send(cmd.Context(), p, apiclient.GetTransitions(query), p.showTransitionList)
 		},
 	}
 	flags := cmd.Flags()
@@ -72,7 +73,7 @@ func timeRange(since, until string, now time.Time) (from, to string) {
 	return from, convert(until)
 }
 
-func (p *program) showTransitionList(response api.Response[api.TransitionList]) string {
+func (p *program) showTransitionList(response apiclient.Response[api.TransitionList]) string {
 	list := response.Body
 	if len(list.Transitions) == 0 {
 		p.hintf("no changes were found")

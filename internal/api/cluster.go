@@ -1,10 +1,9 @@
 package api
 
 import (
-	"net/http"
-	"net/url"
-	"strconv"
 	"time"
+
+	"github.com/oklog/ulid/v2"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
@@ -177,11 +176,6 @@ type RemoveNodeResponse struct {
 	RaftID string `json:"raft_id"`
 }
 
-// GetCluster returns the members of the cluster and the state of Raft.
-func GetCluster() Call[Cluster] {
-	return Call[Cluster]{request{method: http.MethodGet, path: PathCluster, timeout: leaderTimeout, patience: leaderPatience}}
-}
-
 // ClusterAddresses is the part of a [Cluster] that a client needs to reach the nodes.
 type ClusterAddresses struct {
 	ID    string        `json:"id"` // empty if the node has not joined a cluster
@@ -193,52 +187,30 @@ type NodeAddress struct {
 	HTTP string `json:"http"` // base URL; empty if it is unknown
 }
 
-// getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because the call
-// runs in the background.
-func getAddresses() Call[ClusterAddresses] {
-	query := url.Values{ParamAddresses: {"true"}}
-	return Call[ClusterAddresses]{request{method: http.MethodGet, path: PathCluster, query: query, timeout: localTimeout}}
+// RestoreResponse answers PUT /v1/cluster/snapshot.
+type RestoreResponse struct {
+	Index     uint64 `json:"index"` // of all restored instances
+	Instances int    `json:"instances"`
+	Services  int    `json:"services"`
 }
 
-// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that answers.
-func GetSelf(node string) Call[Self] {
-	query := queryOf(map[string]string{ParamNode: node})
-	return Call[Self]{request{method: http.MethodGet, path: PathSelf, query: query, timeout: localTimeout}}
+// The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the first
+// lineageBytes of the random ones. So every node of the new cluster tells clients with its id alone where it comes from, also
+// after several recoveries.
+const lineageBytes = 5
+
+// RecoveredClusterID returns a new id for the cluster that is recovered from another one.
+func RecoveredClusterID(former string) string {
+	old, _ := ulid.Parse(former) // IsRecoveredFrom is false for an invalid id.
+	id := ulid.Make()
+	_ = id.SetTime(max(id.Time(), old.Time()+1))                                            // The clock may be wrong.
+	_ = id.SetEntropy(append(old.Entropy()[:lineageBytes], id.Entropy()[lineageBytes:]...)) // It has the right length.
+	return id.String()
 }
 
-// GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
-func GetDiagnosis(node string) Call[Diagnosis] {
-	query := queryOf(map[string]string{ParamNode: node})
-	return Call[Diagnosis]{request{method: http.MethodGet, path: PathDiagnosis, query: query, timeout: 2 * localTimeout}}
-}
-
-// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
-// or durations before now. Zero values set no limit.
-func GetClusterEvents(since, until string, limit uint) Call[ClusterEventList] {
-	query := queryOf(map[string]string{ParamSince: since, ParamUntil: until})
-	if limit > 0 {
-		query.Set(ParamLimit, strconv.FormatUint(uint64(limit), 10))
-	}
-	return Call[ClusterEventList]{request{method: http.MethodGet, path: PathEvents, query: query, timeout: localTimeout}}
-}
-
-// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have heard of another
-// cluster.
-func InitCluster(force bool) Call[InitClusterResponse] {
-	return Call[InitClusterResponse]{command(http.MethodPost, PathCluster, InitClusterRequest{Force: force})}
-}
-
-// TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
-func TransferLeadership(to string) Call[TransferResponse] {
-	return Call[TransferResponse]{command(http.MethodPost, PathLeadership, TransferRequest{To: to})}
-}
-
-// RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so even if the
-// cluster loses its majority.
-func RemoveNode(node string, force bool) Call[RemoveNodeResponse] {
-	call := command(http.MethodDelete, PathNode(node), nil)
-	if force {
-		call.query = url.Values{ParamForce: {"true"}}
-	}
-	return Call[RemoveNodeResponse]{call}
+// IsRecoveredFrom reports whether a cluster was recovered from another one, directly or not.
+func IsRecoveredFrom(clusterID, former string) bool {
+	id, err := ulid.Parse(clusterID)
+	old, oldErr := ulid.Parse(former)
+	return err == nil && oldErr == nil && id.Time() > old.Time() && [lineageBytes]byte(id.Entropy()) == [lineageBytes]byte(old.Entropy())
 }

@@ -241,3 +241,19 @@ func excerpt(body []byte) string {
 	}
 	return text
 }
+
+// Failure returns the code of an error for [span.End], or "" for nil. Besides the codes of the API, it knows "canceled" and
+// "_OTHER".
+func Failure(err error) string {
+	if err == nil {
+		return ""
+	}
+	switch code := ErrorCode(err); {
+	case errors.Is(err, context.Canceled):
+		return "canceled"
+	case code == CodeInternal && !errors.As(err, new(*Problem)):
+		return "_OTHER" // The name in OpenTelemetry's conventions, here for a broken connection, for example.
+	default:
+		return string(code)
+	}
+}

@@ -1,11 +1,6 @@
 package api
 
 import (
-	"maps"
-	"net/http"
-	"net/url"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -58,64 +53,6 @@ type Preservation struct {
 	Reason string `json:"reason"`
 }
 
-// StatusAny in a [Query] selects instances of every status, including those in maintenance.
-const StatusAny = registry.StatusAny
-
-// Query selects instances and the consistency of a read. The zero Query selects the healthy instances that are not in
-// maintenance.
-type Query struct {
-	Status       registry.Status   // empty for healthy instances that are not in maintenance
-	Tags         []string          // all must match
-	Zone         string            // empty for any
-	Metadata     map[string]string // all must match
-	Filter       string            // expression over the fields of an instance
-	Linearizable bool              // the response includes all writes that were acknowledged before
-	MaxStale     time.Duration     // maximum age of the state; 0 for any
-}
-
-func (q Query) values() url.Values {
-	v := queryOf(map[string]string{ParamStatus: string(q.Status), ParamZone: q.Zone, ParamFilter: q.Filter})
-	for _, tag := range q.Tags {
-		v.Add(ParamTag, tag)
-	}
-	for key, value := range q.Metadata {
-		v.Set(ParamMeta+key, value)
-	}
-	if q.Linearizable {
-		v.Set(ParamConsistency, Linearizable)
-	}
-	if q.MaxStale > 0 {
-		v.Set(ParamMaxStale, q.MaxStale.String())
-	}
-	return v
-}
-
-func (q Query) read(path string) request {
-	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, patience: localPatience, sessionRead: true}
-	if q.Linearizable {
-		r.timeout, r.patience = leaderTimeout, leaderPatience
-	}
-	return r
-}
-
-// ListServices returns a summary of all services. It ignores the status in the query.
-func ListServices(q Query) Call[ServiceList] {
-	q.Status = ""
-	return Call[ServiceList]{q.read(PathServices)}
-}
-
-// Discover returns the instances of a service.
-func Discover(service string, q Query) Call[DiscoverResponse] {
-	return validated(q.read(PathService(service)), func(d DiscoverResponse) bool {
-		return d.Service == service && !slices.Contains(d.Instances, nil)
-	})
-}
-
-// GetInstance returns an instance of any status, with a linearizable read.
-func GetInstance(service, id string) Call[registry.Instance] {
-	return validated(Query{Linearizable: true}.read(PathInstance(service, id)), isInstance(service, id))
-}
-
 // History answers GET .../history of an instance.
 type History struct {
 	Transitions []Transition `json:"transitions"` // newest first
@@ -157,30 +94,6 @@ type Origin struct {
 	Address   string `json:"address"`              // IP address
 	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
 	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; empty in an open cluster
-}
-
-// GetHistory returns the status history of an instance. Only Linearizable in the query applies.
-func GetHistory(service, id string, q Query) Call[History] {
-	return Call[History]{Query{Linearizable: q.Linearizable}.read(PathHistory(service, id))}
-}
-
-// TransitionQuery selects transitions. Zero fields select all.
-type TransitionQuery struct {
-	Service, ID  string
-	Since, Until string // see [ParamSince]
-	Limit        int    // 0 for the default of the server
-	Linearizable bool
-}
-
-// GetTransitions returns the transitions of many instances.
-func GetTransitions(q TransitionQuery) Call[TransitionList] {
-	r := Query{Linearizable: q.Linearizable}.read(PathTransitions)
-	selection := map[string]string{ParamService: q.Service, ParamID: q.ID, ParamSince: q.Since, ParamUntil: q.Until}
-	maps.Copy(r.query, queryOf(selection))
-	if q.Limit > 0 {
-		r.query.Set(ParamLimit, strconv.Itoa(q.Limit))
-	}
-	return Call[TransitionList]{r}
 }
 
 // CallReport counts the calls of one client to one service in a period that ends now.
@@ -242,11 +155,4 @@ type WatcherCount struct {
 	Name  string `json:"name"`
 	Count int    `json:"count"`
 	Node  string `json:"node"` // name of the node
-}
-
-// ReportCalls sends call reports without heartbeats. It is not idempotent: a repeated report would count twice.
-func ReportCalls(reports ...CallReport) Call[HeartbeatResponse] {
-	r := command(http.MethodPost, PathHeartbeats, HeartbeatRequest{Calls: reports})
-	r.timeout = localTimeout
-	return Call[HeartbeatResponse]{r}
 }

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/musterhq/muster/auth"
@@ -41,19 +39,4 @@ type CreatedToken struct {
 // TokenList answers GET /v1/tokens.
 type TokenList struct {
 	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
-}
-
-// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
-func CreateToken(r CreateTokenRequest) Call[CreatedToken] {
-	return validated(command(http.MethodPost, PathTokens, r), func(t CreatedToken) bool { return t.Secret != "" })
-}
-
-// ListTokens returns all tokens.
-func ListTokens() Call[TokenList] {
-	return Call[TokenList]{request{method: http.MethodGet, path: PathTokens, timeout: localTimeout}}
-}
-
-// RevokeToken removes the token with an id.
-func RevokeToken(id string) Call[Token] {
-	return validated(command(http.MethodDelete, PathTokens+"/"+url.PathEscape(id), nil), func(t Token) bool { return t.ID == id })
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/consistency"
@@ -67,7 +68,7 @@ func (c *clients) stop() {
 }
 
 // newClient returns a client that tries the nodes in a random order.
-func (r *run) newClient() *api.Client {
+func (r *run) newClient() *apiclient.Client {
 	var names []string
 	for _, n := range rand.Perm(len(r.names)) {
 		names = append(names, r.names[n])
@@ -76,30 +77,30 @@ func (r *run) newClient() *api.Client {
 }
 
 // clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
-func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *api.Client {
-	options := api.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
+func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *apiclient.Client {
+	options := apiclient.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
 	if r.token != "" { // The authority makes the client use HTTPS.
-		options.Credentials = api.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.AuthorityFile)}
+		options.Credentials = apiclient.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.AuthorityFile)}
 	}
-	client, err := api.NewWith(options)
+	client, err := apiclient.NewWith(options)
 	if err != nil {
 		panic(err) // The addresses are valid.
 	}
 	return client
 }
 
-func (c *clients) write(ctx context.Context, client *api.Client, random *rand.Rand, number int) {
+func (c *clients) write(ctx context.Context, client *apiclient.Client, random *rand.Rand, number int) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	call, start := c.history.NextWrite(random), c.history.Now()
 	var err error
 	switch call.Kind {
 	case consistency.Register:
-		_, err = api.Do(ctx, client, api.Register(call.Instance()))
+		_, err = apiclient.Do(ctx, client, apiclient.Register(call.Instance()))
 	case consistency.Deregister:
-		_, err = api.Do(ctx, client, api.Deregister(call.Service, call.ID, 0))
+		_, err = apiclient.Do(ctx, client, apiclient.Deregister(call.Service, call.ID, 0))
 	default:
-		_, err = api.Do(ctx, client, api.ReportHealth(call.Service, call.ID, api.HealthReport{Status: call.Status}))
+		_, err = apiclient.Do(ctx, client, apiclient.ReportHealth(call.Service, call.ID, api.HealthReport{Status: call.Status}))
 	}
 	c.run.checkAccepted(err)
 	c.history.RecordWrite(number, start, call, err)
@@ -115,18 +116,18 @@ func (r *run) checkAccepted(err error) {
 	}
 }
 
-func (c *clients) read(ctx context.Context, client *api.Client, random *rand.Rand, number int) {
+func (c *clients) read(ctx context.Context, client *apiclient.Client, random *rand.Rand, number int) {
 	_, _ = c.readService(ctx, client, number, c.history.NextService(random))
 }
 
 // readService makes a linearizable read of a service.
 func (c *clients) readService(
-	ctx context.Context, client *api.Client, number int, service string,
+	ctx context.Context, client *apiclient.Client, number int, service string,
 ) ([]*registry.Instance, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	start := c.history.Now()
-	response, err := api.Do(ctx, client, api.Discover(service, api.Query{Status: api.StatusAny, Linearizable: true}))
+	response, err := apiclient.Do(ctx, client, apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny, Linearizable: true}))
 	c.run.checkAccepted(err)
 	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 		return nil, err
@@ -156,9 +157,9 @@ func (c *clients) readAll() map[string]string {
 
 // readNodes returns a function that reads the state of a random node, and passes the highest index of earlier responses as
 // min_index. No response may have a lower index.
-func (c *clients) readNodes() func(context.Context, *api.Client, *rand.Rand, int) {
+func (c *clients) readNodes() func(context.Context, *apiclient.Client, *rand.Rand, int) {
 	index := uint64(0)
-	return func(ctx context.Context, _ *api.Client, random *rand.Rand, number int) {
+	return func(ctx context.Context, _ *apiclient.Client, random *rand.Rand, number int) {
 		url, service := c.run.addresses.url(c.run.names[random.IntN(len(c.run.names))]), c.history.NextService(random)
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
@@ -205,11 +206,11 @@ func (r *run) startWatchers(n int) {
 		client := r.clientOf(slices.Concat(r.names[first:], r.names[:first]), w.dial)
 		r.t.Cleanup(client.Close)
 		r.background(func() {
-			interrupted := func(api.Interruption) {
+			interrupted := func(apiclient.Interruption) {
 				r.resumed.Add(1)
 				w.replica.Interrupt()
 			}
-			for e, err := range api.Watch(r.t.Context(), client, api.WatchRequest{All: true}, interrupted) {
+			for e, err := range apiclient.Watch(r.t.Context(), client, apiclient.WatchRequest{All: true}, interrupted) {
 				if err != nil {
 					r.checkAccepted(err)
 					break // No node has answered yet.

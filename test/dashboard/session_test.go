@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/test/testcluster"
@@ -91,14 +92,14 @@ func (n *closedNode) proxy(certificates ...tls.Certificate) (address string, ref
 
 func (n *closedNode) createToken(name string, rights auth.Rights) api.CreatedToken {
 	n.t.Helper()
-	client, err := api.NewWith(api.Options{
-		Addresses: []string{n.url}, Credentials: api.Credentials{TLSDir: filepath.Join(n.tlsDir, "ana")},
+	client, err := apiclient.NewWith(apiclient.Options{
+		Addresses: []string{n.url}, Credentials: apiclient.Credentials{TLSDir: filepath.Join(n.tlsDir, "ana")},
 	})
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	defer client.Close()
-	created, err := api.Retry(n.t.Context(), client, api.CreateToken(api.CreateTokenRequest{Name: name, Rights: rights}))
+	created, err := apiclient.Retry(n.t.Context(), client, apiclient.CreateToken(api.CreateTokenRequest{Name: name, Rights: rights}))
 	if err != nil {
 		n.t.Fatal(err)
 	}

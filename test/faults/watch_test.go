@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/testcluster"
@@ -32,21 +32,21 @@ func TestWatchersMissNothingWhenNodesAreKilled(t *testing.T) {
 	for i := range replicas {
 		r := consistency.NewReplica(fmt.Sprint("watcher ", i), versions)
 		replicas[i] = r
-		request := api.WatchRequest{All: true}
+		request := apiclient.WatchRequest{All: true}
 		if i%2 == 0 {
-			request = api.WatchRequest{Services: []string{"load"}}
+			request = apiclient.WatchRequest{Services: []string{"load"}}
 		}
-		client, err := api.New(c.Nodes[i%3].HTTP, c.Nodes[(i+1)%3].HTTP, c.Nodes[(i+2)%3].HTTP)
+		client, err := apiclient.New(c.Nodes[i%3].HTTP, c.Nodes[(i+1)%3].HTTP, c.Nodes[(i+2)%3].HTTP)
 		if err != nil {
 			t.Fatal(err)
 		}
-		interrupted := func(api.Interruption) {
+		interrupted := func(apiclient.Interruption) {
 			r.Interrupt()
 			resumed.Add(1)
 		}
 		watching.Go(func() {
 			defer client.Close()
-			for e, err := range api.Watch(ctx, client, request, interrupted) {
+			for e, err := range apiclient.Watch(ctx, client, request, interrupted) {
 				if err == nil {
 					events.Add(1)
 					err = r.Receive(e)

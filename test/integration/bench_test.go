@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -27,7 +28,7 @@ func registerMany(t testing.TB, node string, count int, template registry.Instan
 		all[n].Address, all[n].Port = "10.0.0.7", 8080
 	}
 	for batch := range slices.Chunk(all, api.MaxOperations) {
-		retry(t, node, api.RegisterAll(batch...))
+		retry(t, node, apiclient.RegisterAll(batch...))
 	}
 }
 
@@ -43,11 +44,11 @@ func batchesOf(size, count int) [][]api.Heartbeat {
 }
 
 // newKeepAliveClient returns a client that keeps its connections, so that a benchmark does not measure their setup.
-func newKeepAliveClient(b *testing.B, node string) *api.Client {
+func newKeepAliveClient(b *testing.B, node string) *apiclient.Client {
 	b.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}
 	b.Cleanup(transport.CloseIdleConnections)
-	c, err := api.NewWith(api.Options{Addresses: []string{node}, Transport: transport, Session: true})
+	c, err := apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Transport: transport, Session: true})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -98,7 +99,7 @@ func BenchmarkHeartbeats(b *testing.B) {
 			time.Sleep(time.Until(round.Add(time.Duration(n) * time.Second * size / leases)))
 			running.Go(func() {
 				sent := time.Now()
-				response, err := api.Do(b.Context(), client, api.SendHeartbeats(10*time.Second, batch...))
+				response, err := apiclient.Do(b.Context(), client, apiclient.SendHeartbeats(10*time.Second, batch...))
 				if err != nil || response.Body.Renewed != size {
 					b.Errorf("%d leases were renewed, error %v, want %d", response.Body.Renewed, err, size)
 				}
@@ -132,7 +133,7 @@ func BenchmarkMassExpiry(b *testing.B) {
 			running.Go(func() {
 				ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 				defer cancel()
-				if _, err := api.Retry(ctx, client, api.SendHeartbeats(10*time.Second, batch...)); err != nil {
+				if _, err := apiclient.Retry(ctx, client, apiclient.SendHeartbeats(10*time.Second, batch...)); err != nil {
 					b.Error(err)
 				}
 			})
@@ -143,7 +144,7 @@ func BenchmarkMassExpiry(b *testing.B) {
 		waitFor(b, func(ctx context.Context) error {
 			time.Sleep(100 * time.Millisecond) // To count the instances costs the nodes much time.
 			for _, p := range c.Nodes {
-				services, err := call(ctx, p.HTTP, api.ListServices(api.Query{}))
+				services, err := call(ctx, p.HTTP, apiclient.ListServices(apiclient.Query{}))
 				if err != nil {
 					return err
 				}
@@ -171,7 +172,7 @@ func BenchmarkLeaseFailover(b *testing.B) {
 				leader := c.Leader()
 				leader.Kill()
 				killed := time.Now()
-				retry(b, c.Others(leader)[0].HTTP, api.SendHeartbeats(10*time.Second, batchesOf(1, 1)[0]...))
+				retry(b, c.Others(leader)[0].HTTP, apiclient.SendHeartbeats(10*time.Second, batchesOf(1, 1)[0]...))
 				durations = append(durations, time.Since(killed))
 				leader.Start()
 				c.AwaitReady()
@@ -186,20 +187,20 @@ func BenchmarkLeaseFailover(b *testing.B) {
 func BenchmarkVisibleOnAnotherFollower(b *testing.B) {
 	c := testcluster.StartProcesses(b, 3)
 	followers := c.Others(c.Leader())
-	clients := []*api.Client{newKeepAliveClient(b, followers[0].HTTP), newKeepAliveClient(b, followers[1].HTTP)}
+	clients := []*apiclient.Client{newKeepAliveClient(b, followers[0].HTTP), newKeepAliveClient(b, followers[1].HTTP)}
 	var writes, visible []time.Duration
 	for n := 0; b.Loop(); n++ {
 		time.Sleep(20 * time.Millisecond) // The cluster is idle.
 		start := time.Now()
 		i := instance("payments", "p1")
 		i.Port = 1 + n%60_000
-		response, err := api.Do(b.Context(), clients[n%2], api.Register(i))
+		response, err := apiclient.Do(b.Context(), clients[n%2], apiclient.Register(i))
 		if err != nil {
 			b.Fatal(err)
 		}
 		written := time.Now()
 		clients[1-n%2].Observe(response.Cluster, response.Index)
-		if _, err := api.Do(b.Context(), clients[1-n%2], api.Discover("payments", api.Query{})); err != nil {
+		if _, err := apiclient.Do(b.Context(), clients[1-n%2], apiclient.Discover("payments", apiclient.Query{})); err != nil {
 			b.Fatal(err)
 		}
 		writes, visible = append(writes, written.Sub(start)), append(visible, time.Since(written))

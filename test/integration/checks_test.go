@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -38,7 +38,7 @@ func checkFailingInstances(t testing.TB) time.Duration {
 			Type: "http", Path: "/health", Fall: 2,
 			Interval: registry.Duration(time.Second), Timeout: registry.Duration(time.Second / 2),
 		}}
-		mustCall(t, c.URL(n%3), api.Register(i))
+		mustCall(t, c.URL(n%3), apiclient.Register(i))
 	}
 	var servers []*httptest.Server
 	var ids []string
@@ -66,14 +66,14 @@ func checkFailingInstances(t testing.TB) time.Duration {
 		server.Close()
 	}
 	waitForHealthy([]int{0, 1, 2}, ids[4:]...)
-	history := mustCall(t, c.URL(0), api.GetHistory("checked", "i0", api.Query{})).Body.Transitions
+	history := mustCall(t, c.URL(0), apiclient.GetHistory("checked", "i0", apiclient.Query{})).Body.Transitions
 	if cause := history[0].Cause; cause.Rule != "check_failed" || cause.Evidence == "" || len(cause.SeenBy) < 2 {
 		t.Errorf("i0 is unhealthy because of %+v, want check_failed with evidence of two nodes", cause)
 	}
 
 	// A node must not check the registry itself.
 	waitFor(t, func(context.Context) error {
-		for _, i := range mustCall(t, c.URL(0), api.Discover("checked", api.Query{Status: api.StatusAny})).Body.Instances {
+		for _, i := range mustCall(t, c.URL(0), apiclient.Discover("checked", apiclient.Query{Status: registry.StatusAny})).Body.Instances {
 			if i.ID == "registry" && (i.Checks[0].Status != registry.Unknown || i.Checks[0].Output == "") {
 				return fmt.Errorf("the check of a node is %+v", i.Checks[0])
 			}

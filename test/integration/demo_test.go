@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
@@ -69,7 +69,7 @@ func (d *runningDemo) press(keys, want string) {
 func (d *runningDemo) waitForStatus(id string, want registry.Status) {
 	d.t.Helper()
 	waitFor(d.t, func(ctx context.Context) error {
-		response, err := call(ctx, d.url(), api.Discover("payments", api.Query{Status: api.StatusAny}))
+		response, err := call(ctx, d.url(), apiclient.Discover("payments", apiclient.Query{Status: registry.StatusAny}))
 		for _, i := range response.Body.Instances {
 			if i.ID == id && i.Status == want {
 				return nil

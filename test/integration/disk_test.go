@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -98,7 +99,7 @@ func TestFullDisks(t *testing.T) {
 	}
 	for _, p := range c.Nodes {
 		waitFor(t, func(context.Context) error {
-			_, err := call(t.Context(), p.HTTP, api.Register(instance("payments", "full")))
+			_, err := call(t.Context(), p.HTTP, apiclient.Register(instance("payments", "full")))
 			if api.ErrorCode(err) == api.CodeDiskFull {
 				requireCode(t, err, api.CodeDiskFull)
 				return nil
@@ -119,7 +120,7 @@ func TestFullDisks(t *testing.T) {
 		}
 	}
 	waitFor(t, func(context.Context) error {
-		_, err := call(t.Context(), c.Nodes[1].HTTP, api.Register(instance("payments", "after")))
+		_, err := call(t.Context(), c.Nodes[1].HTTP, apiclient.Register(instance("payments", "after")))
 		return err
 	})
 	for _, p := range c.Nodes {
@@ -185,7 +186,7 @@ func TestFailedSyncStopsTheNode(t *testing.T) {
 		changeSyncs(t, node, test.file, "error=EIO")
 		for n := range 5 {
 			ids = append(ids, fmt.Sprintf("p%02d", len(ids)))
-			retry(t, c.Others(node)[n%2].HTTP, api.Register(instance("payments", ids[len(ids)-1])))
+			retry(t, c.Others(node)[n%2].HTTP, apiclient.Register(instance("payments", ids[len(ids)-1])))
 		}
 		node.AwaitExit()
 		log := node.Log()
@@ -219,7 +220,7 @@ func TestNodeWhoseDiskHangsStepsAside(t *testing.T) {
 			var ids []string
 			waitFor(t, func(ctx context.Context) error {
 				ids = append(ids, fmt.Sprintf("p%04d", len(ids)))
-				retry(t, c.Others(node)[0].HTTP, api.Register(instance("payments", ids[len(ids)-1])))
+				retry(t, c.Others(node)[0].HTTP, apiclient.Register(instance("payments", ids[len(ids)-1])))
 				if _, err := testcluster.Get(ctx, node.HTTP+api.PathReadyz); !testcluster.IsDialError(err) {
 					time.Sleep(time.Second) // Few writes are enough.
 					return errors.New("the port of the API is still open")
@@ -246,7 +247,7 @@ func TestStallOfSharedStorageEndsNoNode(t *testing.T) {
 	for _, p := range c.Nodes {
 		undo = append(undo, changeSyncs(t, p, "raft/raft.db", hangs))
 	}
-	_, _ = call(t.Context(), c.Nodes[0].HTTP, api.Register(instance("other", "during"))) // Its outcome is unknown.
+	_, _ = call(t.Context(), c.Nodes[0].HTTP, apiclient.Register(instance("other", "during"))) // Its outcome is unknown.
 	for _, p := range c.Nodes {
 		waitFor(t, func(context.Context) error {
 			if response := get(t, p.HTTP+api.PathReadyz); !strings.Contains(string(response.Body), "the disk is stalled") {
@@ -265,7 +266,7 @@ func TestStallOfSharedStorageEndsNoNode(t *testing.T) {
 		undo[i]()
 	}
 	c.AwaitReady()
-	retry(t, c.Nodes[0].HTTP, api.Register(instance("payments", "after")))
+	retry(t, c.Nodes[0].HTTP, apiclient.Register(instance("payments", "after")))
 	requireSameInstances(t, c, []string{"before", "after"})
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
@@ -31,7 +31,7 @@ func TestDrainNamesWhatHasNotConfirmed(t *testing.T) {
 	slow := watchers.Start(leader.HTTP, "payments", "slow", 0)
 	drain := func(node *testcluster.Process, id string, timeout time.Duration, want ...string) {
 		t.Helper()
-		result := mustCall(t, node.HTTP, api.Deregister("payments", id, timeout)).Body.DrainResult
+		result := mustCall(t, node.HTTP, apiclient.Deregister("payments", id, timeout)).Body.DrainResult
 		if result == nil {
 			t.Fatalf("drain of %s through %s: no result", id, node.Name)
 		}

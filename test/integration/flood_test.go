@@ -23,6 +23,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
@@ -292,7 +293,7 @@ func startOtherClient(ctx context.Context, b *testing.B, node access) *otherClie
 		leased[n].Lease = &registry.Lease{TTL: registry.Duration(3 * time.Second)}
 		heartbeats[n] = fmt.Sprintf(`{"service": "good", "id": "%d"}`, n)
 	}
-	retry(b, node.URL, api.RegisterAll(leased...))
+	retry(b, node.URL, apiclient.RegisterAll(leased...))
 
 	c := &otherClient{b: b, node: node, durations: map[string][]time.Duration{}}
 	for kind, next := range map[string]func(n int) (method, target, body string){

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -41,21 +42,21 @@ func waitFor(t testing.TB, check func(ctx context.Context) error) time.Duration 
 	return time.Since(start)
 }
 
-func clientOf(node string) (*api.Client, error) {
-	return api.NewWith(api.Options{Addresses: []string{node}, Transport: testcluster.Transport{}, Timeout: time.Minute})
+func clientOf(node string) (*apiclient.Client, error) {
+	return apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Transport: testcluster.Transport{}, Timeout: time.Minute})
 }
 
 // call sends a call to one node.
-func call[T any](ctx context.Context, node string, c api.Call[T]) (api.Response[T], error) {
+func call[T any](ctx context.Context, node string, c apiclient.Call[T]) (apiclient.Response[T], error) {
 	client, err := clientOf(node)
 	if err != nil {
-		return api.Response[T]{}, err
+		return apiclient.Response[T]{}, err
 	}
-	return api.Do(ctx, client, c)
+	return apiclient.Do(ctx, client, c)
 }
 
 // mustCall sends a call to one node, and fails the test if it fails.
-func mustCall[T any](t testing.TB, node string, c api.Call[T]) api.Response[T] {
+func mustCall[T any](t testing.TB, node string, c apiclient.Call[T]) apiclient.Response[T] {
 	t.Helper()
 	response, err := call(t.Context(), node, c)
 	if err != nil {
@@ -65,13 +66,13 @@ func mustCall[T any](t testing.TB, node string, c api.Call[T]) api.Response[T] {
 }
 
 // retry sends a call to one node until it succeeds. It fails the test after a minute.
-func retry[T any](t testing.TB, node string, c api.Call[T]) api.Response[T] {
+func retry[T any](t testing.TB, node string, c apiclient.Call[T]) apiclient.Response[T] {
 	t.Helper()
 	client, err := clientOf(node)
 	if err != nil {
 		t.Fatal(err)
 	}
-	response, err := api.Retry(t.Context(), client, c)
+	response, err := apiclient.Retry(t.Context(), client, c)
 	if err != nil {
 		t.Fatalf("%s: %v", node, err)
 	}
@@ -85,7 +86,7 @@ func instance(service, id string) registry.Instance {
 // register registers an instance on a node, and returns the index of the write.
 func register(t testing.TB, node, service, id string) uint64 {
 	t.Helper()
-	return mustCall(t, node, api.Register(instance(service, id))).Index
+	return mustCall(t, node, apiclient.Register(instance(service, id))).Index
 }
 
 // discover returns the ids of the healthy instances that a node returns after it has applied an index.
@@ -202,7 +203,7 @@ func (w *writers) write(ctx context.Context, first int, id string) {
 		w.mu.Lock()
 		node := w.nodes[n%len(w.nodes)]
 		w.mu.Unlock()
-		if _, err := call(ctx, node.HTTP, api.Register(instance("payments", id))); err == nil {
+		if _, err := call(ctx, node.HTTP, apiclient.Register(instance("payments", id))); err == nil {
 			w.mu.Lock()
 			w.acknowledged = append(w.acknowledged, id)
 			w.longest = max(w.longest, time.Since(start))
@@ -249,7 +250,7 @@ func (w *writers) requireAll(node *testcluster.Process) {
 func requireInstances(t testing.TB, node string, want []string) {
 	t.Helper()
 	ids := map[string]bool{}
-	for _, i := range retry(t, node, api.Discover("payments", api.Query{Linearizable: true})).Body.Instances {
+	for _, i := range retry(t, node, apiclient.Discover("payments", apiclient.Query{Linearizable: true})).Body.Instances {
 		ids[i.ID] = true
 	}
 	for _, id := range want {

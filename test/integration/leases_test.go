@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -23,7 +24,7 @@ func leased(id string, ttl time.Duration) registry.Instance {
 
 func heartbeat(t testing.TB, node string, heartbeats ...api.Heartbeat) api.HeartbeatResponse {
 	t.Helper()
-	return mustCall(t, node, api.SendHeartbeats(5*time.Second, heartbeats...)).Body
+	return mustCall(t, node, apiclient.SendHeartbeats(5*time.Second, heartbeats...)).Body
 }
 
 // waitForStartEvent waits until the log has the start of a node. The leader may record it after the node is ready.
@@ -31,7 +32,7 @@ func waitForStartEvent(t *testing.T, node *testcluster.Process) {
 	t.Helper()
 	started := func(e api.ClusterEvent) bool { return e.Type == "node_started" && e.Node == node.Name }
 	waitFor(t, func(ctx context.Context) error {
-		response, err := call(ctx, node.HTTP, api.GetClusterEvents("", "", 0))
+		response, err := call(ctx, node.HTTP, apiclient.GetClusterEvents("", "", 0))
 		if err == nil && !slices.ContainsFunc(response.Body.Events, started) {
 			err = fmt.Errorf("got the events %+v, want the start of %s", response.Body.Events, node.Name)
 		}
@@ -54,7 +55,7 @@ func TestLeases(t *testing.T) {
 		for _, p := range c.Nodes {
 			waitForStartEvent(t, p) // These events change the index too.
 		}
-		index := mustCall(t, c.Leader().HTTP, api.Register(leased("a", ttl))).Index
+		index := mustCall(t, c.Leader().HTTP, apiclient.Register(leased("a", ttl))).Index
 		waitForStatus(t, c.Nodes, "leased", "a", registry.Healthy)
 		var last time.Time
 		for n, start := 0, time.Now(); time.Since(start) < 2*ttl; n++ {
@@ -67,7 +68,7 @@ func TestLeases(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if after := mustCall(t, c.Leader().HTTP, api.ListServices(api.Query{})).Index; after != index {
+		if after := mustCall(t, c.Leader().HTTP, apiclient.ListServices(apiclient.Query{})).Index; after != index {
 			t.Errorf("heartbeats have written to the log: the index was %d and is %d", index, after)
 		}
 		requireExpiry(t, "a", last, ttl)
@@ -78,7 +79,7 @@ func TestLeases(t *testing.T) {
 	})
 
 	t.Run("missing and different instances", func(t *testing.T) {
-		mustCall(t, c.Nodes[0].HTTP, api.Register(leased("b", time.Minute)))
+		mustCall(t, c.Nodes[0].HTTP, apiclient.Register(leased("b", time.Minute)))
 		for _, p := range c.Nodes {
 			got := heartbeat(t, p.HTTP,
 				api.Heartbeat{Service: "leased", ID: "b", Digest: "another"}, api.Heartbeat{Service: "leased", ID: "c"})
@@ -92,9 +93,9 @@ func TestLeases(t *testing.T) {
 	t.Run("leadership transfer keeps the age", func(t *testing.T) {
 		const ttl = 4 * time.Second
 		start := time.Now()
-		mustCall(t, c.Nodes[0].HTTP, api.Register(leased("d", ttl)))
+		mustCall(t, c.Nodes[0].HTTP, apiclient.Register(leased("d", ttl)))
 		time.Sleep(ttl / 2)
-		mustCall(t, c.Nodes[0].HTTP, api.TransferLeadership(""))
+		mustCall(t, c.Nodes[0].HTTP, apiclient.TransferLeadership(""))
 		requireExpiry(t, "d", start, ttl)
 	})
 }

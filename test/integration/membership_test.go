@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -20,7 +21,7 @@ func waitForMembers(t testing.TB, node *testcluster.Process, want ...string) map
 	slices.Sort(want)
 	members := map[string]api.Node{}
 	waitFor(t, func(ctx context.Context) error {
-		cluster, err := call(ctx, node.HTTP, api.GetCluster())
+		cluster, err := call(ctx, node.HTTP, apiclient.GetCluster())
 		if err != nil {
 			return err
 		}
@@ -40,7 +41,7 @@ func waitForMembers(t testing.TB, node *testcluster.Process, want ...string) map
 
 func clusterID(t testing.TB, node *testcluster.Process) string {
 	t.Helper()
-	return mustCall(t, node.HTTP, api.GetCluster()).Body.ID
+	return mustCall(t, node.HTTP, apiclient.GetCluster()).Body.ID
 }
 
 func TestMembersChangeUnderLoad(t *testing.T) {
@@ -84,9 +85,9 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 			}
 			return nil
 		})
-		_, err := call(t.Context(), p.HTTP, api.ListServices(api.Query{}))
+		_, err := call(t.Context(), p.HTTP, apiclient.ListServices(apiclient.Query{}))
 		requireCode(t, err, api.CodeNotReady)
-		_, err = call(t.Context(), p.HTTP, api.Register(instance("payments", "lost")))
+		_, err = call(t.Context(), p.HTTP, apiclient.Register(instance("payments", "lost")))
 		requireCode(t, err, api.CodeNotReady)
 	}
 	removed[0].Kill()
@@ -137,7 +138,7 @@ func TestKilledNodeReturnsAtNewAddress(t *testing.T) {
 	moved := c.Others(c.Leader())[0]
 	before := waitForMembers(t, moved, "n1:voter", "n2:voter", "n3:voter")[moved.Name]
 	moved.Kill()
-	retry(t, c.Others(moved)[0].HTTP, api.Register(instance("payments", "p1")))
+	retry(t, c.Others(moved)[0].HTTP, apiclient.Register(instance("payments", "p1")))
 	moved.AddFlags("--peer-addr", testcluster.FreeAddress(t), "--gossip-addr", testcluster.FreeAddress(t))
 	moved.Start()
 	c.AwaitReady()
@@ -165,7 +166,7 @@ func TestReadReplica(t *testing.T) {
 	}
 	index := register(t, replica.HTTP, "payments", "p1")
 	requireInstances(t, replica.HTTP, []string{"p1"})
-	_, err := call(t.Context(), replica.HTTP, api.TransferLeadership("n4"))
+	_, err := call(t.Context(), replica.HTTP, apiclient.TransferLeadership("n4"))
 	requireCode(t, err, api.CodeConflict)
 
 	voters[1].Kill()
@@ -179,7 +180,7 @@ func TestReadReplica(t *testing.T) {
 	if ids := discover(t, replica.HTTP, "payments", index); len(ids) != 1 {
 		t.Errorf("without a quorum, the replica returns %v", ids)
 	}
-	_, err = call(t.Context(), replica.HTTP, api.Discover("payments", api.Query{Linearizable: true}))
+	_, err = call(t.Context(), replica.HTTP, apiclient.Discover("payments", apiclient.Query{Linearizable: true}))
 	requireCode(t, err, api.CodeNoLeader)
 }
 

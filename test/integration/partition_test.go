@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
@@ -25,9 +26,9 @@ func TestIsolatedLeaderReportsThatItIsOutdated(t *testing.T) {
 	node, others := c.URL(leader), []int{(leader + 1) % 3, (leader + 2) % 3}
 	register(t, node, "payments", "before")
 	c.Network.Isolate(c.Nodes[leader].PeerAddr(), c.Nodes[others[0]].PeerAddr(), c.Nodes[others[1]].PeerAddr())
-	retry(t, c.URL(others[0]), api.Register(instance("payments", "meanwhile")))
+	retry(t, c.URL(others[0]), apiclient.Register(instance("payments", "meanwhile")))
 
-	fresh := api.Discover("payments", api.Query{MaxStale: time.Second})
+	fresh := apiclient.Discover("payments", apiclient.Query{MaxStale: time.Second})
 	waitFor(t, func(ctx context.Context) error {
 		response, err := call(ctx, node, fresh)
 		if err == nil {
@@ -37,9 +38,9 @@ func TestIsolatedLeaderReportsThatItIsOutdated(t *testing.T) {
 	})
 	_, err := call(t.Context(), node, fresh)
 	requireCode(t, err, api.CodeTooStale)
-	_, err = call(t.Context(), node, api.Discover("payments", api.Query{Linearizable: true}))
+	_, err = call(t.Context(), node, apiclient.Discover("payments", apiclient.Query{Linearizable: true}))
 	requireCode(t, err, api.CodeNoLeader)
-	_, err = call(t.Context(), node, api.Register(instance("payments", "isolated")))
+	_, err = call(t.Context(), node, apiclient.Register(instance("payments", "isolated")))
 	requireCode(t, err, api.CodeNoLeader)
 
 	c.Network.Heal()
@@ -70,7 +71,7 @@ func TestNewInstancesAreCheckedWhileANodeIsCutOffFromTheLeader(t *testing.T) {
 		i := instance("checked", fmt.Sprintf("i%02d", n))
 		i.Address, i.Port = "127.0.0.1", port
 		i.Checks = []registry.Check{{Type: "tcp", Interval: registry.Duration(time.Second)}}
-		mustCall(t, c.URL(cutOff), api.Register(i))
+		mustCall(t, c.URL(cutOff), apiclient.Register(i))
 		ids = append(ids, i.ID)
 	}
 	waitFor(t, func(context.Context) error {

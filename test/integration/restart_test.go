@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -32,7 +33,7 @@ func TestWritesContinueAfterLeaderKill(t *testing.T) {
 		leader.Kill()
 		killed := time.Now()
 		id := fmt.Sprintf("r%02d-after", round)
-		retry(t, c.Others(leader)[round%2].HTTP, api.Register(instance("payments", id)))
+		retry(t, c.Others(leader)[round%2].HTTP, apiclient.Register(instance("payments", id)))
 		acknowledged = append(acknowledged, id)
 		longest = max(longest, time.Since(killed))
 		leader.Start()
@@ -74,7 +75,7 @@ func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 	await := func(asked, about *testcluster.Process, want ...string) {
 		t.Helper()
 		waitFor(t, func(ctx context.Context) error {
-			response, err := call(ctx, asked.HTTP, api.GetClusterEvents("", "", 0))
+			response, err := call(ctx, asked.HTTP, apiclient.GetClusterEvents("", "", 0))
 			if err != nil {
 				return err
 			}
@@ -128,10 +129,10 @@ func TestNodeThatStartsAlone(t *testing.T) {
 		})
 	}
 	start()
-	_, err := call(t.Context(), first.HTTP, api.ListServices(api.Query{}))
+	_, err := call(t.Context(), first.HTTP, apiclient.ListServices(apiclient.Query{}))
 	requireCode(t, err, api.CodeNotReady)
 	for _, service := range []string{"payments", "unknown"} {
-		_, err = call(t.Context(), first.HTTP, api.Discover(service, api.Query{}))
+		_, err = call(t.Context(), first.HTTP, apiclient.Discover(service, apiclient.Query{}))
 		requireCode(t, err, api.CodeNotReady)
 	}
 
@@ -141,7 +142,7 @@ func TestNodeThatStartsAlone(t *testing.T) {
 	if ids := discover(t, first.HTTP, "payments", 0); len(ids) != 1 {
 		t.Errorf("with --allow-stale-start, the node returns %v, want one instance", ids)
 	}
-	_, err = call(t.Context(), first.HTTP, api.Discover("payments", api.Query{MaxStale: 24 * time.Hour}))
+	_, err = call(t.Context(), first.HTTP, apiclient.Discover("payments", apiclient.Query{MaxStale: 24 * time.Hour}))
 	requireCode(t, err, api.CodeTooStale)
 
 	c.Nodes[1].Start()

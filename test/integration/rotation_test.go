@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -190,14 +191,14 @@ func (r *rotation) startLoad() (stop func()) {
 		})
 	}
 
-	operator, err := api.NewWith(api.Options{
-		Addresses: r.URLs(), Credentials: api.Credentials{TLSDir: r.operator}, Logger: r.newLogger("operator"),
+	operator, err := apiclient.NewWith(apiclient.Options{
+		Addresses: r.URLs(), Credentials: apiclient.Credentials{TLSDir: r.operator}, Logger: r.newLogger("operator"),
 	})
 	r.must(err)
 	t.Cleanup(operator.Close)
 	repeat("operator", 20*time.Millisecond, func(id string) error {
-		_, err1 := api.Do(calls, operator, api.ListTokens())
-		_, err2 := api.Do(calls, operator, api.Register(instance("operated", id)))
+		_, err1 := apiclient.Do(calls, operator, apiclient.ListTokens())
+		_, err2 := apiclient.Do(calls, operator, apiclient.Register(instance("operated", id)))
 		return errors.Join(err1, err2)
 	})
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -123,7 +123,7 @@ func TestSDKReadsWhileNodesAreKilled(t *testing.T) {
 		victim.Kill()
 		for range 5 {
 			id := fmt.Sprintf("p%02d", len(ids))
-			retry(t, c.Others(victim)[0].HTTP, api.Register(instance("payments", id)))
+			retry(t, c.Others(victim)[0].HTTP, apiclient.Register(instance("payments", id)))
 			ids = append(ids, id)
 			requireDiscovery(1)
 		}
@@ -221,10 +221,10 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 		t.Errorf("the client registered instances again that the registry had not lost, in %d calls", again)
 	}
 
-	mustCall(t, c.Nodes[1].HTTP, api.Deregister("payments", "p7", 0))
+	mustCall(t, c.Nodes[1].HTTP, apiclient.Deregister("payments", "p7", 0))
 	other := instance("payments", "p8")
 	other.Address = "10.9.9.9"
-	mustCall(t, c.Nodes[1].HTTP, api.Register(other))
+	mustCall(t, c.Nodes[1].HTTP, apiclient.Register(other))
 	repair = waitFor(t, func(context.Context) error {
 		p7, p8 := all[7].Status(), all[8].Status()
 		if p7.Reregistered != 1 || !errors.Is(p8.Reason, client.ErrReplaced) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -30,7 +30,7 @@ func TestRestoreSnapshot(t *testing.T) {
 		mustMuster(t, "snapshot", "verify", snapshots[p.Name])
 	}
 	w.stop()
-	mustCall(t, c.Nodes[0].HTTP, api.Deregister("saved", "s1", 0))
+	mustCall(t, c.Nodes[0].HTTP, apiclient.Deregister("saved", "s1", 0))
 	before := register(t, c.Nodes[0].HTTP, "unsaved", "u1")
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -63,7 +63,7 @@ func TestRestoreSnapshot(t *testing.T) {
 func readDuringRestore(ctx context.Context, t *testing.T, p *testcluster.Process) {
 	last, lastIndex := "", uint64(0)
 	for {
-		response, err := call(ctx, p.HTTP, api.ListServices(api.Query{}))
+		response, err := call(ctx, p.HTTP, apiclient.ListServices(apiclient.Query{}))
 		if ctx.Err() != nil {
 			return
 		}
@@ -89,7 +89,7 @@ func TestRestoreContinuesAfterLeaderKill(t *testing.T) {
 	registerMany(t, c.Leader().HTTP, 6_000, large)
 	// sizes returns the numbers of instances of all services.
 	sizes := func(node string) (sizes []string) {
-		for _, s := range mustCall(t, node, api.ListServices(api.Query{})).Body.Services {
+		for _, s := range mustCall(t, node, apiclient.ListServices(apiclient.Query{})).Body.Services {
 			sizes = append(sizes, fmt.Sprintf("%s:%d", s.Name, s.Instances))
 		}
 		return sizes

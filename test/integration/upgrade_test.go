@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/patch"
 	"github.com/musterhq/muster/test/testcluster"
@@ -41,7 +41,7 @@ func TestRollingUpgrade(t *testing.T) {
 	checked := instance("payments", "p1")
 	checked.Address, checked.Port = "127.0.0.1", testcluster.FreePorts(t, 0) // Nothing listens there.
 	checked.Checks = []registry.Check{{Type: "tcp", Interval: registry.Duration(time.Second), Fall: 1}}
-	mustCall(t, c.Nodes[0].HTTP, api.Register(checked))
+	mustCall(t, c.Nodes[0].HTTP, apiclient.Register(checked))
 
 	restart := func(p *testcluster.Process, version string) {
 		t.Helper()

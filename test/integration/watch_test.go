@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -179,7 +180,7 @@ func startBlockedWatches(t testing.TB, c *testcluster.Cluster, count int) {
 	}
 	for n := range 85 {
 		large.ID = fmt.Sprint("l", n)
-		retry(t, c.URL(0), api.Register(large))
+		retry(t, c.URL(0), apiclient.Register(large))
 	}
 	testcluster.AwaitWrites(t, c.URLs()...)
 	for n := range count {
@@ -214,7 +215,7 @@ func TestBlockedWatchesDoNotDelayOthers(t *testing.T) {
 		id := fmt.Sprintf("p%02d", n)
 		index := register(t, c.URL(n%3), "payments", id)
 		if n%3 == 0 {
-			index = mustCall(t, c.URL((n+1)%3), api.Deregister("payments", id, 0)).Index
+			index = mustCall(t, c.URL((n+1)%3), apiclient.Deregister("payments", id, 0)).Index
 		}
 		if n%10 != 9 {
 			continue

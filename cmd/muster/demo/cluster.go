@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -26,7 +27,7 @@ type Node struct {
 	Name                    string
 	HTTP, Peer, Gossip, DNS string
 
-	client  *api.Client
+	client  *apiclient.Client
 	process *os.Process
 	exited  chan struct{}
 }
@@ -71,7 +72,7 @@ func (n *Node) Ready(ctx context.Context) bool {
 func (n *Node) isLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	self, err := api.Do(ctx, n.client, api.GetSelf(""))
+	self, err := apiclient.Do(ctx, n.client, apiclient.GetSelf(""))
 	return err == nil && self.Body.State == api.StateLeader
 }
 
@@ -106,7 +107,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		return err
 	}
 	for _, n := range c.Nodes {
-		if n.client, err = api.NewPinned(n.HTTP); err != nil {
+		if n.client, err = apiclient.NewPinned(n.HTTP); err != nil {
 			return err
 		}
 		if err := c.StartNode(n); err != nil {
@@ -119,7 +120,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	// The user opens the dashboard of the first node, and should see there how another node is killed. The demo also works
 	// if the transfer fails.
 	if first := c.Nodes[0]; first.isLeader(ctx) {
-		_, _ = api.Do(ctx, first.client, api.TransferLeadership(""))
+		_, _ = apiclient.Do(ctx, first.client, apiclient.TransferLeadership(""))
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/tracing"
@@ -339,7 +339,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (i *instance) checkout(ctx context.Context) error {
 	ctx, root := i.tracer.Start(ctx, rootSpan)
 	err := i.callNext(ctx, rand.Text())
-	span.End(root, api.Failure(err))
+	span.End(root, apiclient.Failure(err))
 	return err
 }
 

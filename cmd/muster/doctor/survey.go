@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -32,7 +33,7 @@ const (
 // needs no leader. If a check fails, Run checks everything again and returns the second report, so that an election or a lost
 // packet is not reported. It returns an error if no address answers, the credentials of the client are not those of an operator,
 // or ctx ends. The client must have been configured with the addresses.
-func Run(ctx context.Context, client *api.Client, addresses []string) (Report, error) {
+func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, client, addresses)
 	if err != nil {
 		return Report{}, err
@@ -49,7 +50,7 @@ func Run(ctx context.Context, client *api.Client, addresses []string) (Report, e
 
 // survey is what the nodes have reported.
 type survey struct {
-	client  *api.Client // has the credentials
+	client  *apiclient.Client // has the credentials
 	seeds   []seed
 	cluster api.Cluster // the most recent view of a seed
 	nodes   []*node     // the members in that view
@@ -79,7 +80,7 @@ type node struct {
 // running reports whether the node answers this machine or another node.
 func (n *node) running() bool { return n.err == nil || n.State != api.StateUnknown }
 
-func takeSurvey(ctx context.Context, client *api.Client, addresses []string) (*survey, error) {
+func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []string) (*survey, error) {
 	s := &survey{client: client, seeds: make([]seed, len(addresses))}
 	var requests sync.WaitGroup
 	for i, address := range addresses {
@@ -137,12 +138,12 @@ func (s *survey) sharesAddress() bool {
 
 // chooseView chooses among the views of the first cluster that a seed belongs to.
 func (s *survey) chooseView() error {
-	var unreachable api.UnreachableError
+	var unreachable apiclient.UnreachableError
 	for _, seed := range s.seeds {
 		newer := seed.view.Writes.Available || seed.view.CommitIndex > s.cluster.CommitIndex
 		switch {
 		case seed.err != nil:
-			unreachable.Attempts = append(unreachable.Attempts, api.Attempt{Node: seed.address, Err: seed.err})
+			unreachable.Attempts = append(unreachable.Attempts, apiclient.Attempt{Node: seed.address, Err: seed.err})
 		case s.cluster.ID == "", seed.view.ID == s.cluster.ID && newer:
 			s.cluster = seed.view
 		}
@@ -158,22 +159,22 @@ func (s *survey) chooseView() error {
 	return &unreachable
 }
 
-func (s *seed) ask(ctx context.Context, user *api.Client) error {
+func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 	client, err := user.Pin(s.address)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if s.self, err = get(ctx, client, api.GetSelf("")); err != nil {
+	if s.self, err = get(ctx, client, apiclient.GetSelf("")); err != nil {
 		return err
 	}
-	s.view, err = get(ctx, client, api.GetCluster())
+	s.view, err = get(ctx, client, apiclient.GetCluster())
 	return err
 }
 
 // ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
 // forward is empty, the node itself must answer at the address. Otherwise it is the Raft id of the node.
-func (n *node) ask(ctx context.Context, user *api.Client, address, forward string, commitIndex uint64) error {
+func (n *node) ask(ctx context.Context, user *apiclient.Client, address, forward string, commitIndex uint64) error {
 	if address == "" {
 		return errors.New("gossip has not found its address")
 	}
@@ -186,7 +187,7 @@ func (n *node) ask(ctx context.Context, user *api.Client, address, forward strin
 	if err := n.readClock(ctx, client, forward); err != nil {
 		return err
 	}
-	n.diagnosis, n.diagnosisErr = get(ctx, client, api.GetDiagnosis(forward))
+	n.diagnosis, n.diagnosisErr = get(ctx, client, apiclient.GetDiagnosis(forward))
 	for late := false; n.self.AppliedIndex < commitIndex && !late; {
 		concurrent.Sleep(ctx, lagPollInterval)
 		late = time.Since(start) >= maxLag
@@ -198,8 +199,8 @@ func (n *node) ask(ctx context.Context, user *api.Client, address, forward strin
 }
 
 // readSelf sets n.self, unless another node answers.
-func (n *node) readSelf(ctx context.Context, client *api.Client, forward string) error {
-	self, err := get(ctx, client, api.GetSelf(forward))
+func (n *node) readSelf(ctx context.Context, client *apiclient.Client, forward string) error {
+	self, err := get(ctx, client, apiclient.GetSelf(forward))
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func (n *node) readSelf(ctx context.Context, client *api.Client, forward string)
 }
 
 // readClock uses the fastest of several requests. The node has read its clock at some time during the request.
-func (n *node) readClock(ctx context.Context, client *api.Client, forward string) error {
+func (n *node) readClock(ctx context.Context, client *apiclient.Client, forward string) error {
 	for i := range clockSamples {
 		start := time.Now()
 		if err := n.readSelf(ctx, client, forward); err != nil {
@@ -225,12 +226,12 @@ func (n *node) readClock(ctx context.Context, client *api.Client, forward string
 }
 
 // get sends a request to the only address of a client. The error does not repeat the address.
-func get[T any](ctx context.Context, client *api.Client, call api.Call[T]) (T, error) {
-	response, err := api.Do(ctx, client, call)
+func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Call[T]) (T, error) {
+	response, err := apiclient.Do(ctx, client, call)
 	for attempt := 1; attempt < maxAttempts && isRefused(err); attempt++ {
-		response, err = api.Do(ctx, client, call)
+		response, err = apiclient.Do(ctx, client, call)
 	}
-	if unreachable, ok := errors.AsType[*api.UnreachableError](err); ok {
+	if unreachable, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
 		err = unreachable.Attempts[0].Err
 	}
 	return response.Body, err

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
@@ -24,7 +25,7 @@ func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
 	}))
 	defer follower.Close()
 	n := node{Node: api.Node{RaftID: "n2", HTTP: follower.URL}}
-	client, err := api.New(n.HTTP)
+	client, err := apiclient.New(n.HTTP)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -194,7 +195,7 @@ type refresher struct {
 func RefreshEndpoints(ctx context.Context, c *Client) error {
 	// The leader comes first, because a client that sends heartbeats has a connection to it.
 	call := getAddresses().request
-	answer, err := sendToNodes[ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
+	answer, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
 	if err != nil {
 		return err
 	}
@@ -222,7 +223,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		switch err := RefreshEndpoints(ctx, c); {
 		case err == nil:
 			refreshed = true
-		case errors.Is(err, ErrUnauthorized) && c.credentials.source.isAnonymous():
+		case errors.Is(err, api.ErrUnauthorized) && c.credentials.source.isAnonymous():
 			return // The client reads public services of a closed cluster, which would refuse and log each further try.
 		}
 		if !refreshed { // Try again soon, because the client may know only one node.

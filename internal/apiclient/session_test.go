@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"net/http/httptrace"
 	"testing"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -13,18 +14,18 @@ import (
 func TestWriteStaysInTheClusterThatAnsweredFirst(t *testing.T) {
 	node := func(cluster string, handle http.HandlerFunc) *testNode {
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set(HeaderCluster, cluster)
-			if expected := r.Header.Get(HeaderCluster); expected != "" && expected != cluster {
-				failing(CodeConflict, NotApplied)(w, r)
+			w.Header().Set(api.HeaderCluster, cluster)
+			if expected := r.Header.Get(api.HeaderCluster); expected != "" && expected != cluster {
+				failing(api.CodeConflict, api.NotApplied)(w, r)
 				return
 			}
 			handle(w, r)
 		})
 	}
-	one, two := node("C1", failing(CodeNoLeader, NotApplied)), node("C2", answering)
+	one, two := node("C1", failing(api.CodeNoLeader, api.NotApplied)), node("C2", answering)
 	for _, call := range []request{Deregister("payments", "p1", 0).request, RemoveNode("n2", false).request} {
-		_, err := Do(t.Context(), client(t, one.url, two.url), Call[DeregisterResponse]{call})
-		if ErrorCode(err) != CodeNoLeader || fault.IsUnknown(err) || two.asked.Load() == 0 {
+		_, err := Do(t.Context(), client(t, one.url, two.url), Call[api.DeregisterResponse]{call})
+		if api.ErrorCode(err) != api.CodeNoLeader || fault.IsUnknown(err) || two.asked.Load() == 0 {
 			t.Errorf("%s %s: %v, want no_leader, not applied", call.method, call.path, err)
 		}
 	}
@@ -33,9 +34,9 @@ func TestWriteStaysInTheClusterThatAnsweredFirst(t *testing.T) {
 // A program that starts with an old cache file must be able to register in the cluster that exists now.
 func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set(HeaderCluster, "C2")
-		if expected := r.Header.Get(HeaderCluster); expected != "" && expected != "C2" {
-			failing(CodeConflict, NotApplied)(w, r)
+		w.Header().Set(api.HeaderCluster, "C2")
+		if expected := r.Header.Get(api.HeaderCluster); expected != "" && expected != "C2" {
+			failing(api.CodeConflict, api.NotApplied)(w, r)
 			return
 		}
 		answering(w, r)
@@ -52,10 +53,10 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 
 func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set(HeaderCluster, "C1")
-		w.Header().Set(HeaderIndex, "7")
-		if r.URL.Query().Has(ParamMinIndex) && r.URL.Query().Get(ParamMinIndex) != "7" {
-			failing(CodeIndexNotReached, "")(w, r)
+		w.Header().Set(api.HeaderCluster, "C1")
+		w.Header().Set(api.HeaderIndex, "7")
+		if r.URL.Query().Has(api.ParamMinIndex) && r.URL.Query().Get(api.ParamMinIndex) != "7" {
+			failing(api.CodeIndexNotReached, "")(w, r)
 			return
 		}
 		fmt.Fprint(w, `{"index": 7}`)
@@ -74,7 +75,7 @@ func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 
 // A node that waits for a cluster has got the address, and the name has another one by now.
 func TestConnectionToANodeWithoutTheClusterIsNotUsedAgain(t *testing.T) {
-	node := serve(t, failing(CodeNotReady, NotApplied))
+	node := serve(t, failing(api.CodeNotReady, api.NotApplied))
 	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) {

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -104,7 +105,7 @@ func tryNodes[T any](
 				decide()
 				break
 			}
-			if is[*Problem](last.err) {
+			if is[*api.Problem](last.err) {
 				again = last.node
 			}
 			tryNext()
@@ -177,7 +178,7 @@ func is[E error](err error) bool {
 
 // isNodeFailure reports whether an error was caused by the node, and not by the call.
 func isNodeFailure(call request, err error) bool {
-	problem, ok := errors.AsType[*Problem](err)
+	problem, ok := errors.AsType[*api.Problem](err)
 	return !ok || problem.Code == "" || problem.Code.Retryable() && canTryNext(call, err)
 }
 
@@ -186,16 +187,16 @@ func canTryNext(call request, err error) bool {
 	if is[*notSentError](err) || errors.Is(err, ErrClusterMismatch) {
 		return true // Nothing was applied.
 	}
-	problem, ok := errors.AsType[*Problem](err)
+	problem, ok := errors.AsType[*api.Problem](err)
 	switch {
 	case !ok || problem.Code == "":
 		return call.isRepeatable()
-	case problem.Code == CodeUnauthorized:
+	case problem.Code == api.CodeUnauthorized:
 		return true // A node without a leader may lack a new token.
 	case !problem.Code.Retryable():
 		return false
 	default:
-		return call.isRepeatable() || problem.Outcome == NotApplied
+		return call.isRepeatable() || problem.Outcome == api.NotApplied
 	}
 }
 
@@ -248,7 +249,7 @@ func (e *notSentError) Unwrap() error { return e.err }
 // last error after the request was sent.
 func mostSpecific(attempts []Attempt) error {
 	for _, attempt := range slices.Backward(attempts) {
-		if is[*Problem](attempt.Err) {
+		if is[*api.Problem](attempt.Err) {
 			return attempt.Err
 		}
 	}
@@ -289,7 +290,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 			return response, nil
 		}
 		unknown = unknown || fault.IsUnknown(err)
-		if is[*Problem](err) {
+		if is[*api.Problem](err) {
 			problem = err
 		} else if problem != nil && call.isRepeatable() && errors.Is(err, fault.ErrTimeout) {
 			err = problem // The last rounds are too short for a node to tell what is wrong.
@@ -297,7 +298,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
 			err = fault.Unknown(err)
 		}
-		if !is[*UnreachableError](err) && !canTryNext(call.request, err) || errors.Is(err, ErrUnauthorized) {
+		if !is[*UnreachableError](err) && !canTryNext(call.request, err) || errors.Is(err, api.ErrUnauthorized) {
 			return response, err
 		}
 		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {
@@ -312,7 +313,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 
 func (c Call[T]) linearizable() Call[T] {
 	c.query = maps.Clone(c.query)
-	c.query.Set(ParamConsistency, Linearizable)
+	c.query.Set(api.ParamConsistency, api.Linearizable)
 	c.timeout, c.patience = leaderTimeout, leaderPatience
 	return c
 }

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"cmp"
@@ -22,6 +22,7 @@ import (
 	"unicode"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/span"
 )
 
@@ -193,7 +194,7 @@ func (c *Client) roundTrip(
 	defer func() { span.End(try, Failure(err)) }()
 	sent := c.credentials.current()
 	header, err = c.roundTripWith(ctx, sent.token, node, call, read)
-	if errors.Is(err, ErrUnauthorized) && c.credentials.changedAfterRefusal(sent, err) && call.snapshot == nil {
+	if errors.Is(err, api.ErrUnauthorized) && c.credentials.changedAfterRefusal(sent, err) && call.snapshot == nil {
 		return c.roundTripWith(ctx, c.credentials.current().token, node, call, read)
 	}
 	return header, err
@@ -224,7 +225,7 @@ func (c *Client) roundTripWith(
 	defer func() {
 		_ = response.Body.Close()
 		// If no node of the client's cluster has answered, the name must be resolved again: it may have another address by now.
-		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(HeaderCluster) != cluster {
+		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}
 	}()
@@ -237,7 +238,7 @@ func (c *Client) roundTripWith(
 		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
 	if err == nil || !isNodeFailure(call, err) {
-		c.endpoints.answered(node, response.Header.Get(HeaderLeader))
+		c.endpoints.answered(node, response.Header.Get(api.HeaderLeader))
 		c.session.answered(call, required, response)
 	}
 	return response.Header, err

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"encoding/json"
@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 )
 
@@ -31,14 +32,14 @@ func serve(t *testing.T, handle http.HandlerFunc) *testNode {
 }
 
 func answering(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set(HeaderIndex, "7")
+	w.Header().Set(api.HeaderIndex, "7")
 	fmt.Fprint(w, `{"index": 7}`)
 }
 
 // failing returns a handler that answers with a problem.
-func failing(code Code, outcome Outcome) http.HandlerFunc {
+func failing(code api.Code, outcome api.Outcome) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		p := NewProblem(code, "said so")
+		p := api.NewProblem(code, "said so")
 		p.Outcome = outcome
 		w.WriteHeader(p.Status)
 		_ = json.NewEncoder(w).Encode(p)

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -21,16 +22,16 @@ func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 			<-r.Context().Done()
 		})
 		broken := serve(t, hangingUp)
-		leaderless := serve(t, failing(CodeNoLeader, NotApplied))
+		leaderless := serve(t, failing(api.CodeNoLeader, api.NotApplied))
 		good := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != PathHeartbeats || r.Header.Get(HeaderIdempotencyKey) != "" {
-				t.Errorf("request for %s with the key %q", r.URL.Path, r.Header.Get(HeaderIdempotencyKey))
+			if r.URL.Path != api.PathHeartbeats || r.Header.Get(api.HeaderIdempotencyKey) != "" {
+				t.Errorf("request for %s with the key %q", r.URL.Path, r.Header.Get(api.HeaderIdempotencyKey))
 			}
 			_, _ = io.WriteString(w, `{"renewed": 1}`)
 		})
 		c := client(t, silent.url, broken.url, leaderless.url, good.url)
 		began := time.Now()
-		if _, err := Do(t.Context(), c, SendHeartbeats(200*time.Millisecond, Heartbeat{Service: "payments", ID: "p1"})); err != nil {
+		if _, err := Do(t.Context(), c, SendHeartbeats(200*time.Millisecond, api.Heartbeat{Service: "payments", ID: "p1"})); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
@@ -47,16 +48,16 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 		first               http.HandlerFunc
 		repeatable, command bool // the call continues on the second node
 	}{
-		"no leader, not applied":     {failing(CodeNoLeader, NotApplied), true, true},
-		"no leader, outcome unknown": {failing(CodeNoLeader, OutcomeUnknown), true, false},
-		"no leader, nothing said":    {failing(CodeNoLeader, ""), true, false},
-		"overloaded":                 {failing(CodeOverloaded, NotApplied), true, true},
-		"not ready":                  {failing(CodeNotReady, ""), true, false},
-		"not found":                  {failing(CodeServiceNotFound, NotApplied), false, false},
-		"invalid":                    {failing(CodeInvalidRequest, NotApplied), false, false},
-		"precondition failed":        {failing(CodePreconditionFailed, NotApplied), false, false},
-		"internal error":             {failing(CodeInternal, OutcomeUnknown), false, false},
-		"a code of the future":       {failing("brand_new", NotApplied), false, false},
+		"no leader, not applied":     {failing(api.CodeNoLeader, api.NotApplied), true, true},
+		"no leader, outcome unknown": {failing(api.CodeNoLeader, api.OutcomeUnknown), true, false},
+		"no leader, nothing said":    {failing(api.CodeNoLeader, ""), true, false},
+		"overloaded":                 {failing(api.CodeOverloaded, api.NotApplied), true, true},
+		"not ready":                  {failing(api.CodeNotReady, ""), true, false},
+		"not found":                  {failing(api.CodeServiceNotFound, api.NotApplied), false, false},
+		"invalid":                    {failing(api.CodeInvalidRequest, api.NotApplied), false, false},
+		"precondition failed":        {failing(api.CodePreconditionFailed, api.NotApplied), false, false},
+		"internal error":             {failing(api.CodeInternal, api.OutcomeUnknown), false, false},
+		"a code of the future":       {failing("brand_new", api.NotApplied), false, false},
 		"hangs up":                   {hangingUp, true, false},
 		"cuts off":                   {cuttingOff, true, false},
 		"silent":                     {silent, true, false},
@@ -69,7 +70,7 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 				asks := func(what string, call request, want bool) {
 					first.asked.Store(0)
 					second.asked.Store(0)
-					_, err := Do(t.Context(), client(t, first.url, second.url), Call[DeregisterResponse]{call})
+					_, err := Do(t.Context(), client(t, first.url, second.url), Call[api.DeregisterResponse]{call})
 					if went := second.asked.Load() == 1; went != want || (err == nil) != want || first.asked.Load() != 1 {
 						t.Errorf(
 							"%s: continued: %v (%v), want %v; the first node was asked %d times",
@@ -115,10 +116,10 @@ func TestUnknownOutcomeLastsUntilTheStateHasDecided(t *testing.T) {
 		second http.HandlerFunc
 		open   bool
 	}{
-		"no leader":           {failing(CodeNoLeader, NotApplied), true},
-		"disk full":           {failing(CodeDiskFull, NotApplied), true},
-		"precondition failed": {failing(CodePreconditionFailed, NotApplied), false},
-		"not there":           {failing(CodeInstanceNotFound, NotApplied), false},
+		"no leader":           {failing(api.CodeNoLeader, api.NotApplied), true},
+		"disk full":           {failing(api.CodeDiskFull, api.NotApplied), true},
+		"precondition failed": {failing(api.CodePreconditionFailed, api.NotApplied), false},
+		"not there":           {failing(api.CodeInstanceNotFound, api.NotApplied), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Do(
@@ -143,9 +144,9 @@ func TestUnknownOutcomeOfWrites(t *testing.T) {
 		"silent":          {silent, true},
 		"a proxy's error": {strange, true},
 		"no JSON":         {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, true},
-		"unknown":         {failing(CodeTimeout, OutcomeUnknown), true},
-		"not applied":     {failing(CodeTimeout, NotApplied), false},
-		"refused":         {failing(CodeInvalidRequest, NotApplied), false},
+		"unknown":         {failing(api.CodeTimeout, api.OutcomeUnknown), true},
+		"not applied":     {failing(api.CodeTimeout, api.NotApplied), false},
+		"refused":         {failing(api.CodeInvalidRequest, api.NotApplied), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -191,7 +192,7 @@ func TestNoNodeReachable(t *testing.T) {
 }
 
 func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
-	waiting := serve(t, failing(CodeNoLeader, NotApplied))
+	waiting := serve(t, failing(api.CodeNoLeader, api.NotApplied))
 	broken := serve(t, hangingUp)
 	for _, order := range [][]string{
 		{unreachable(t), waiting.url},
@@ -221,9 +222,9 @@ func TestRetryUntilANodeAnswers(t *testing.T) {
 		var asked int
 		var keys []string
 		node := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			keys = append(keys, r.Header.Get(HeaderIdempotencyKey))
+			keys = append(keys, r.Header.Get(api.HeaderIdempotencyKey))
 			if asked++; asked < 4 {
-				failing(CodeNoLeader, NotApplied)(w, r)
+				failing(api.CodeNoLeader, api.NotApplied)(w, r)
 				return
 			}
 			answering(w, r)
@@ -245,7 +246,7 @@ func TestRetryUntilANodeAnswers(t *testing.T) {
 
 func TestRetryStopsIfUselessOrUnsafe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, handle := range map[string]http.HandlerFunc{"invalid": failing(CodeInvalidRequest, NotApplied), "hangs up": hangingUp} {
+		for name, handle := range map[string]http.HandlerFunc{"invalid": failing(api.CodeInvalidRequest, api.NotApplied), "hangs up": hangingUp} {
 			node := serve(t, handle)
 			_, err := Retry(t.Context(), client(t, node.url), RemoveNode("n2", false))
 			if err == nil || node.asked.Load() != 1 {
@@ -261,12 +262,12 @@ func TestRetriedWriteDoesNotBecomeLinearizable(t *testing.T) {
 		var query string
 		node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			query = r.URL.RawQuery
-			failing(CodeIndexNotReached, NotApplied)(w, r)
+			failing(api.CodeIndexNotReached, api.NotApplied)(w, r)
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := Retry(ctx, client(t, node.url), Deregister("payments", "p1", 0))
-		if ErrorCode(err) != CodeIndexNotReached || query != "" || node.asked.Load() < 2 {
+		if api.ErrorCode(err) != api.CodeIndexNotReached || query != "" || node.asked.Load() < 2 {
 			t.Errorf("%v after %d tries, the last with %q, want index_not_reached after several tries without parameters",
 				err, node.asked.Load(), query)
 		}
@@ -275,12 +276,12 @@ func TestRetriedWriteDoesNotBecomeLinearizable(t *testing.T) {
 
 func TestRetryStopsAtTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := serve(t, failing(CodeNotReady, ""))
+		node := serve(t, failing(api.CodeNotReady, ""))
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		began := time.Now()
 		_, err := Retry(ctx, client(t, node.url), ListServices(Query{}))
-		if ErrorCode(err) != CodeNotReady || time.Since(began) > time.Second || node.asked.Load() < 2 {
+		if api.ErrorCode(err) != api.CodeNotReady || time.Since(began) > time.Second || node.asked.Load() < 2 {
 			t.Errorf("%v after %s and %d tries, want not_ready within 1 s and several tries", err, time.Since(began), node.asked.Load())
 		}
 	})
@@ -291,7 +292,7 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			concurrent.Sleep(r.Context(), 2*time.Second)
-			failing(CodeNoLeader, "")(w, r)
+			failing(api.CodeNoLeader, "")(w, r)
 		})
 		if _, err := Retry(t.Context(), client(t, node.url), ListServices(Query{Linearizable: true})); !errors.Is(err, fault.ErrNoLeader) {
 			t.Errorf("got %v, want %v", err, fault.ErrNoLeader)
@@ -325,9 +326,9 @@ func TestCommandsDoNotOverlap(t *testing.T) {
 // The silent node may still apply the write.
 func TestRefusalOfANodeDoesNotDecideAnOverlappingWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		addresses := []string{serve(t, silent).url, serve(t, failing(CodeUnauthorized, NotApplied)).url}
+		addresses := []string{serve(t, silent).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
 		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0))
-		if ErrorCode(err) != CodeUnauthorized || !fault.IsUnknown(err) {
+		if api.ErrorCode(err) != api.CodeUnauthorized || !fault.IsUnknown(err) {
 			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
 		}
 	})
@@ -348,7 +349,7 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 		}
 		for name, addresses := range map[string][]string{
 			"a load balancer": {recovering(silent)},
-			"an election":     {serve(t, silent).url, recovering(failing(CodeNoLeader, NotApplied)), unreachable(t)},
+			"an election":     {serve(t, silent).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t)},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0)); err != nil {

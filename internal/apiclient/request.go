@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -48,10 +49,10 @@ func (c Call[T]) WithKey(key string) Call[T] {
 	return c
 }
 
-// Again returns a registration with [ParamAgain], if again is true.
+// Again returns a registration with [api.ParamAgain], if again is true.
 func (c Call[T]) Again(again bool) Call[T] {
 	if again {
-		c.query = url.Values{ParamAgain: {"true"}}
+		c.query = url.Values{api.ParamAgain: {"true"}}
 	}
 	return c
 }
@@ -80,7 +81,7 @@ type request struct {
 
 func (r request) isRead() bool { return r.method == http.MethodGet }
 
-func (r request) isLinearizable() bool { return r.query.Get(ParamConsistency) == Linearizable }
+func (r request) isLinearizable() bool { return r.query.Get(api.ParamConsistency) == api.Linearizable }
 
 // isRepeatable reports whether it is safe to send the call several times.
 func (r request) isRepeatable() bool { return r.isRead() || r.idempotent || r.key != "" }
@@ -97,7 +98,7 @@ func (r request) encodeBody() ([]byte, error) {
 	if r.body == nil {
 		return nil, nil
 	}
-	b, err := Encode(r.body)
+	b, err := api.Encode(r.body)
 	if err != nil {
 		return nil, fmt.Errorf("encode the request: %w", err)
 	}
@@ -113,12 +114,12 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 	if err != nil {
 		return nil, err
 	}
-	request.Header.Set("Accept", cmp.Or(r.accept, TypeJSON))
+	request.Header.Set("Accept", cmp.Or(r.accept, api.TypeJSON))
 	if payload != nil {
-		request.Header.Set("Content-Type", TypeJSON)
+		request.Header.Set("Content-Type", api.TypeJSON)
 	}
 	if r.snapshot != nil {
-		request.Header.Set("Content-Type", TypeSnapshot)
+		request.Header.Set("Content-Type", api.TypeSnapshot)
 		request.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
 		request.Body, request.GetBody, request.ContentLength = io.NopCloser(r.snapshot), nil, r.snapshotSize
 	}
@@ -126,7 +127,7 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 		request.Header.Set("If-Match", fmt.Sprintf(`"%d"`, r.ifMatch))
 	}
 	if r.key != "" {
-		request.Header.Set(HeaderIdempotencyKey, r.key)
+		request.Header.Set(api.HeaderIdempotencyKey, r.key)
 	}
 	return request, nil
 }
@@ -171,20 +172,20 @@ type Response[T any] struct {
 	Created bool          // the write created an instance
 	Index   uint64        // of the state that a read shows, or at which a write was committed
 	Cluster string        // id of the node's cluster
-	Age     time.Duration // of the state that a read shows; see [HeaderAge]
-	Digest  string        // of a registration; see [HeaderDigest]
+	Age     time.Duration // of the state that a read shows; see [api.HeaderAge]
+	Digest  string        // of a registration; see [api.HeaderDigest]
 }
 
 func (r *Response[T]) setHeader(h http.Header) {
-	r.Index, r.Cluster, r.Digest = indexOf(h), h.Get(HeaderCluster), h.Get(HeaderDigest)
-	if ms, err := strconv.ParseInt(h.Get(HeaderAge), 10, 64); err == nil {
+	r.Index, r.Cluster, r.Digest = indexOf(h), h.Get(api.HeaderCluster), h.Get(api.HeaderDigest)
+	if ms, err := strconv.ParseInt(h.Get(api.HeaderAge), 10, 64); err == nil {
 		r.Age = time.Duration(ms) * time.Millisecond
 	}
 }
 
 // indexOf returns 0 if the node has not joined a cluster.
 func indexOf(h http.Header) uint64 {
-	index, _ := strconv.ParseUint(h.Get(HeaderIndex), 10, 64)
+	index, _ := strconv.ParseUint(h.Get(api.HeaderIndex), 10, 64)
 	return index
 }
 
@@ -225,7 +226,7 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	if err != nil {
 		return err
 	}
-	problem := ParseProblem(response.StatusCode, body)
+	problem := api.ParseProblem(response.StatusCode, body)
 	if problem.Code != "" {
 		return problem
 	}
@@ -238,8 +239,8 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:
 		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
-		problem = NewProblem(CodeTooLarge, fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
-		problem.Outcome = NotApplied
+		problem = api.NewProblem(api.CodeTooLarge, fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
+		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
 		return fmt.Errorf("a proxy at %s got no answer from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",

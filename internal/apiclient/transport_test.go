@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"crypto/tls"
@@ -7,12 +7,15 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -26,7 +29,7 @@ func serveTLS(t *testing.T, dir string) (url string, requests *atomic.Int64) {
 	requests = new(atomic.Int64)
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests.Add(1)
-		w.Header().Set(HeaderCluster, "A")
+		w.Header().Set(api.HeaderCluster, "A")
 	}))
 	s.TLS, s.Config.ErrorLog = &tls.Config{Certificates: []tls.Certificate{*pair.Get()}}, log.New(io.Discard, "", 0)
 	s.StartTLS()
@@ -47,7 +50,7 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	}
 	ask := func(c *Client, address string) error {
 		node, _ := ParseAddress(address)
-		_, err := send[Self](t.Context(), c, node, GetSelf("").request)
+		_, err := send[api.Self](t.Context(), c, node, GetSelf("").request)
 		return err
 	}
 	configured, _ := serveTLS(t, pki+"/n1")
@@ -92,11 +95,35 @@ func TestTokenStaysOnThisMachineWithoutTLS(t *testing.T) {
 
 // A node that is cut off does not know a new token.
 func TestRefusedTokenIsTriedOnceAtEachNode(t *testing.T) {
-	cutOff, other := serve(t, failing(CodeUnauthorized, "")), serve(t, failing(CodeUnauthorized, ""))
+	cutOff, other := serve(t, failing(api.CodeUnauthorized, "")), serve(t, failing(api.CodeUnauthorized, ""))
 	if _, err := Retry(t.Context(), client(t, cutOff.url, serve(t, answering).url), GetSelf("")); err != nil {
 		t.Errorf("got %v, want the answer of the second node", err)
 	}
-	if _, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf("")); !errors.Is(err, ErrUnauthorized) || other.asked.Load() != 1 {
+	if _, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf("")); !errors.Is(err, api.ErrUnauthorized) || other.asked.Load() != 1 {
 		t.Errorf("got %v after %d requests to the second node, want ErrUnauthorized after one", err, other.asked.Load())
 	}
+}
+
+func TestErrorsNameTheProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		forbidding := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }
+		for name, test := range map[string]struct {
+			proxy, node string
+			named       bool
+		}{
+			"down":              {unreachable(t), "http://n1:7300", true},
+			"silent":            {serve(t, silent).url, "http://n1:7300", true},
+			"forbidden":         {serve(t, forbidding).url, "http://n1:7300", true},
+			"forbidden tunnel":  {serve(t, forbidding).url, "https://n1:7300", true},
+			"error of the node": {serve(t, failing(api.CodeNoLeader, api.NotApplied)).url, "http://n1:7300", false},
+		} {
+			proxy := &url.URL{Scheme: "http", Host: strings.TrimPrefix(test.proxy, "http://"), User: url.UserPassword("u", "secret")}
+			c := client(t, test.node)
+			c.base.Proxy = http.ProxyURL(proxy)
+			_, err := Do(t.Context(), c, ListServices(Query{}))
+			if err == nil || strings.Contains(err.Error(), "proxy "+proxy.Host) != test.named || strings.Contains(err.Error(), "secret") {
+				t.Errorf("%s: got %v, want an error without the password that names the proxy: %t", name, err, test.named)
+			}
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -28,7 +29,7 @@ func save(t *testing.T, stall time.Duration, nodes ...string) (string, error) {
 }
 
 // restore restores a snapshot of 1 MB on these nodes.
-func restore(t *testing.T, nodes ...string) (Response[RestoreResponse], error) {
+func restore(t *testing.T, nodes ...string) (Response[api.RestoreResponse], error) {
 	t.Helper()
 	snapshot := bytes.Repeat([]byte("snapshot"), 1<<17)
 	return RestoreSnapshot(t.Context(), client(t, nodes...), "", stall, bytes.NewReader(snapshot), int64(len(snapshot)))
@@ -43,13 +44,13 @@ func restoring(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprint(n, err), http.StatusBadRequest)
 		return
 	}
-	w.Header().Set(HeaderIndex, "42")
+	w.Header().Set(api.HeaderIndex, "42")
 	fmt.Fprint(w, `{"index": 42, "instances": 7, "services": 3}`)
 }
 
 func TestSaveSnapshotFromFirstAvailableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		none, one := serve(t, failing(CodeNoLeader, "")), serve(t, sending)
+		none, one := serve(t, failing(api.CodeNoLeader, "")), serve(t, sending)
 		got, err := save(t, stall, unreachable(t), none.url, one.url)
 		if err != nil || got != "the snapshot" || none.asked.Load() != 1 {
 			t.Errorf("got %q, error %v; the one without was asked %d times", got, err, none.asked.Load())
@@ -119,11 +120,11 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 		next  bool
 		want  error
 	}{
-		"no leader":                 {failing(CodeNoLeader, NotApplied), true, nil},
-		"overloaded":                {failing(CodeOverloaded, NotApplied), true, nil},
-		"not ready":                 {failing(CodeNotReady, NotApplied), true, nil},
-		"no leader, outcome unsure": {failing(CodeNoLeader, OutcomeUnknown), false, fault.ErrNoLeader},
-		"another restore":           {failing(CodeConflict, NotApplied), false, fault.ErrConflict},
+		"no leader":                 {failing(api.CodeNoLeader, api.NotApplied), true, nil},
+		"overloaded":                {failing(api.CodeOverloaded, api.NotApplied), true, nil},
+		"not ready":                 {failing(api.CodeNotReady, api.NotApplied), true, nil},
+		"no leader, outcome unsure": {failing(api.CodeNoLeader, api.OutcomeUnknown), false, fault.ErrNoLeader},
+		"another restore":           {failing(api.CodeConflict, api.NotApplied), false, fault.ErrConflict},
 		"a hang-up":                 {hangingUp, false, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -133,7 +134,7 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
 					t.Fatalf("the next one was asked %d times, error %v, want it asked: %t", next.asked.Load(), err, c.next)
 				}
-				if want := (RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
+				if want := (api.RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
 					(answer.Body != want || answer.Index != 42) {
 					t.Errorf("answered %+v, want %+v", answer, want)
 				}
@@ -144,7 +145,7 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 
 func TestRefusedRestoreSendsNoBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		refusing := serve(t, failing(CodeConflict, NotApplied))
+		refusing := serve(t, failing(api.CodeConflict, api.NotApplied))
 		sent := 0
 		size := int64(64 << 20)
 		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), "", stall, readerAt(func(b []byte) { sent += len(b) }), size)

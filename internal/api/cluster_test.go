@@ -18,7 +18,7 @@ func TestIDShowsFromWhichClusterOneWasRecovered(t *testing.T) {
 		{second, first, true}, {third, first, true}, {first, second, false}, {first, first, false}, {other, first, false},
 		{second, "", false}, {"C2", "C1", false},
 	} {
-		if got := isRecoveredFrom(c.id, c.former); got != c.want {
+		if got := IsRecoveredFrom(c.id, c.former); got != c.want {
 			t.Errorf("%q was recovered from %q: %v, want %v", c.id, c.former, got, c.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"context"
@@ -10,25 +10,16 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Failure returns the code of an error for [span.End], or "" for nil. Besides the codes of the API, it knows "canceled", "unreachable"
-// and "_OTHER".
+// Failure is like [api.Failure], but returns "unreachable" if the request was not sent.
 func Failure(err error) string {
-	if err == nil {
-		return ""
-	}
-	switch code := ErrorCode(err); {
-	case errors.Is(err, context.Canceled):
-		return "canceled"
-	case is[*notSentError](err):
+	if is[*notSentError](err) && !errors.Is(err, context.Canceled) {
 		return "unreachable"
-	case code == CodeInternal && !is[*Problem](err):
-		return "_OTHER" // The name in OpenTelemetry's conventions, here for a broken connection, for example.
-	default:
-		return string(code)
 	}
+	return api.Failure(err)
 }
 
 // startTry starts the span of a request to one node, if ctx belongs to a trace. So heartbeats and watches have none.

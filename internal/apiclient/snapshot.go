@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"cmp"
@@ -9,11 +9,12 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
 
 // SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another node only if the
-// first one does not answer at all. It fails if a read waits for idleTimeout. For stale, see [ParamStale].
+// first one does not answer at all. It fails if a read waits for idleTimeout. For stale, see [api.ParamStale].
 //
 // The caller must verify the checksums of the snapshot, because the connection can end early without an error.
 func SaveSnapshot(
@@ -41,21 +42,21 @@ func SaveSnapshot(
 }
 
 func saveRequest(stale bool) request {
-	call := request{method: http.MethodGet, path: PathSnapshot, accept: TypeSnapshot, timeout: leaderTimeout}
+	call := request{method: http.MethodGet, path: api.PathSnapshot, accept: api.TypeSnapshot, timeout: leaderTimeout}
 	if stale {
-		call.query = url.Values{ParamStale: {"true"}}
+		call.query = url.Values{api.ParamStale: {"true"}}
 	}
 	return call
 }
 
 // RestoreSnapshot replaces the state of the cluster with a snapshot of the given size. An upload without progress for
-// idleTimeout fails. For tokens, see [ParamTokens]; it may be empty.
+// idleTimeout fails. For tokens, see [api.ParamTokens]; it may be empty.
 func RestoreSnapshot(
 	ctx context.Context, c *Client, tokens string, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
-) (Response[RestoreResponse], error) {
+) (Response[api.RestoreResponse], error) {
 	call := restoreRequest(tokens)
 	call.snapshotSize = size
-	return tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[RestoreResponse], error) {
+	return tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
 		upload := io.NewSectionReader(snapshot, 0, size)
@@ -67,13 +68,13 @@ func RestoreSnapshot(
 			}
 			return n, err
 		})
-		return exchange[RestoreResponse](ctx, c, node.url, call)
+		return exchange[api.RestoreResponse](ctx, c, node.url, call)
 	})
 }
 
 func restoreRequest(tokens string) request {
-	query := queryOf(map[string]string{ParamTokens: tokens})
-	return request{method: http.MethodPut, path: PathSnapshot, query: query, timeout: restoreTimeout}
+	query := queryOf(map[string]string{api.ParamTokens: tokens})
+	return request{method: http.MethodPut, path: api.PathSnapshot, query: query, timeout: restoreTimeout}
 }
 
 // idleTimer cancels a context after a time without progress, with [fault.ErrTimeout] as the cause.
@@ -100,10 +101,3 @@ func (t *idleTimer) stop() {
 type readerFunc func(b []byte) (int, error)
 
 func (read readerFunc) Read(b []byte) (int, error) { return read(b) }
-
-// RestoreResponse answers PUT /v1/cluster/snapshot.
-type RestoreResponse struct {
-	Index     uint64 `json:"index"` // of all restored instances
-	Instances int    `json:"instances"`
-	Services  int    `json:"services"`
-}

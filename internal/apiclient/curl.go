@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
 )
 
 // Curl returns a curl command for a POSIX shell that sends the call to the first node of the client. The command
@@ -23,7 +24,7 @@ func Curl[T any](c *Client, call Call[T]) (string, error) {
 	}
 	words = append(words, quote(call.url(node)))
 	if payload != nil {
-		words = append(words, "-H", quote("Content-Type: "+TypeJSON), "-d", quote(string(payload)))
+		words = append(words, "-H", quote("Content-Type: "+api.TypeJSON), "-d", quote(string(payload)))
 	}
 	return strings.Join(words, " "), nil
 }

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
@@ -38,11 +39,11 @@ func TestRequestsOfCalls(t *testing.T) {
 }
 
 func TestErrorsUnwrapToTheSentinelsOfTheServer(t *testing.T) {
-	for code, want := range map[Code]error{
-		CodeServiceNotFound:  registry.ErrServiceNotFound,
-		CodeInstanceNotFound: registry.ErrInstanceNotFound,
-		CodeNoLeader:         fault.ErrNoLeader,
-		CodeForbidden:        ErrForbidden,
+	for code, want := range map[api.Code]error{
+		api.CodeServiceNotFound:  registry.ErrServiceNotFound,
+		api.CodeInstanceNotFound: registry.ErrInstanceNotFound,
+		api.CodeNoLeader:         fault.ErrNoLeader,
+		api.CodeForbidden:        api.ErrForbidden,
 	} {
 		_, err := Do(t.Context(), client(t, serve(t, failing(code, "")).url), Discover("payments", Query{}))
 		if !errors.Is(err, want) {
@@ -53,7 +54,7 @@ func TestErrorsUnwrapToTheSentinelsOfTheServer(t *testing.T) {
 
 // A proxy may send anything with status 200.
 func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
-	heartbeats := []Heartbeat{{Service: "payments", ID: "p1"}, {Service: "payments", ID: "p2"}}
+	heartbeats := []api.Heartbeat{{Service: "payments", ID: "p1"}, {Service: "payments", ID: "p2"}}
 	instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 80}
 	for _, body := range []string{
 		"", "{}", "null", `[]`, `{"status": "ok"}`,
@@ -68,7 +69,7 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 			"registration":   fails(t, c, Register(instance)),
 			"registrations":  fails(t, c, RegisterAll(instance, instance)),
 			"deregistration": fails(t, c, Deregister("payments", "p1", 0)),
-			"report":         fails(t, c, ReportHealth("payments", "p1", HealthReport{Status: registry.Healthy})),
+			"report":         fails(t, c, ReportHealth("payments", "p1", api.HealthReport{Status: registry.Healthy})),
 			"maintenance":    fails(t, c, SetMaintenance("payments", "p1", registry.Maintenance{})),
 			"heartbeats":     fails(t, c, SendHeartbeats(time.Second, heartbeats...)),
 		} {
@@ -103,7 +104,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 			_, errs["heartbeat"] = Do(
 				t.Context(),
 				alone,
-				SendHeartbeats(localTimeout, Heartbeat{Service: "payments", ID: "p1"}),
+				SendHeartbeats(localTimeout, api.Heartbeat{Service: "payments", ID: "p1"}),
 			)
 			errs["confirmation"] = Acknowledge(t.Context(), alone, proxy.url, "w1", 7)
 			for what, err := range errs {

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"bytes"
@@ -11,13 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // pointing returns a handler whose answers name a leader.
 func pointing(leader *string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set(HeaderLeader, *leader)
+		w.Header().Set(api.HeaderLeader, *leader)
 		answering(w, r)
 	}
 }

@@ -1,10 +1,11 @@
-package api
+package apiclient
 
 import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
 )
 
 const (
@@ -56,7 +58,7 @@ func (t *tlsTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return byIdentity.RoundTrip(r)
 	}
 	response, err := byName.RoundTrip(r)
-	if err == nil && response.TLS != nil && response.Header.Get(HeaderCluster) != "" {
+	if err == nil && response.TLS != nil && response.Header.Get(api.HeaderCluster) != "" {
 		if identity, err := auth.IdentityOf(response.TLS.PeerCertificates[0]); err == nil {
 			t.credentials.clusterName.Store(&identity.Cluster)
 		}
@@ -145,4 +147,18 @@ func explainTLS(err error) error {
 	default:
 		return err
 	}
+}
+
+// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from the
+// environment, so the user may not know of it and would look for the fault at the node.
+func (c *Client) nameProxy(r *http.Request, err error) error {
+	if problem, _ := errors.AsType[*api.Problem](err); c.base == nil || c.base.Proxy == nil || problem != nil && problem.Code != "" {
+		return err
+	}
+	proxy, _ := c.base.Proxy(r)
+	if proxy == nil {
+		return err
+	}
+	// The URL of the proxy may contain a password.
+	return fmt.Errorf("through the proxy %s (see HTTP_PROXY, HTTPS_PROXY and NO_PROXY): %w", proxy.Host, err)
 }

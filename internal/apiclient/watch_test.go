@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -30,7 +31,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	n := len(s.asked)
 	s.asked = append(s.asked, r.URL.Host+"?"+r.URL.RawQuery)
 	s.at = append(s.at, time.Now())
-	if accept := r.Header.Get("Accept"); accept != TypeNDJSON {
+	if accept := r.Header.Get("Accept"); accept != api.TypeNDJSON {
 		return nil, fmt.Errorf("it accepts %q", accept)
 	}
 	if n >= len(s.tries) {
@@ -91,7 +92,7 @@ func drips(pause time.Duration, parts iter.Seq[string]) func() (*http.Response, 
 	}
 }
 
-func refuses(code Code) func() (*http.Response, error) {
+func refuses(code api.Code) func() (*http.Response, error) {
 	return func() (*http.Response, error) {
 		body := fmt.Sprintf(`{"type": "about:blank", "status": %d, "code": %q, "detail": "said so"}`, code.Status(), code)
 		return &http.Response{
@@ -159,14 +160,14 @@ func TestWatchContinuesOnTheNextNodeAfterTheLastID(t *testing.T) {
 }
 
 func TestWatchStartsOnTheFirstNodeThatAnswers(t *testing.T) {
-	f := follow(t, 1, refuses(CodeNotReady), sends(nil, snapshot4))
+	f := follow(t, 1, refuses(api.CodeNotReady), sends(nil, snapshot4))
 	if len(f.events) != 1 || f.err != nil || len(f.lost) != 0 {
 		t.Errorf("events %v, error %v, interruptions %v, want only one event", f.events, f.err, f.lost)
 	}
 }
 
 func TestWatchFailsOnlyIfItNeverStarted(t *testing.T) {
-	none := refuses(CodeNotReady)
+	none := refuses(api.CodeNotReady)
 	if f := follow(t, 1, none, none, none, sends(nil, snapshot4)); !errors.Is(f.err, fault.ErrNotReady) {
 		t.Errorf("error %v, want %v", f.err, fault.ErrNotReady)
 	}
@@ -209,10 +210,10 @@ func TestUnstableWatchesBackOff(t *testing.T) {
 }
 
 func TestInvalidWatchEnds(t *testing.T) {
-	if f := follow(t, 1, refuses(CodeInvalidRequest)); len(f.asked) != 1 || ErrorCode(f.err) != CodeInvalidRequest {
+	if f := follow(t, 1, refuses(api.CodeInvalidRequest)); len(f.asked) != 1 || api.ErrorCode(f.err) != api.CodeInvalidRequest {
 		t.Errorf("asked %v, error %v, want one request and invalid_request", f.asked, f.err)
 	}
-	f := follow(t, 2, sends(nil, snapshot4), refuses(CodeConflict))
+	f := follow(t, 2, sends(nil, snapshot4), refuses(api.CodeConflict))
 	if len(f.asked) != 2 || !errors.Is(f.err, fault.ErrConflict) {
 		t.Errorf("asked %v, error %v, want two requests and a conflict", f.asked, f.err)
 	}
@@ -330,14 +331,14 @@ func TestWatchStartsAgainInARecoveredCluster(t *testing.T) {
 	cluster.Store(former)
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		id := cluster.Load().(string)
-		w.Header().Set(HeaderCluster, id)
-		if expected := r.URL.Query().Get(ParamCluster); expected != "" && expected != id {
-			failing(CodeConflict, NotApplied)(w, r)
+		w.Header().Set(api.HeaderCluster, id)
+		if expected := r.URL.Query().Get(api.ParamCluster); expected != "" && expected != id {
+			failing(api.CodeConflict, api.NotApplied)(w, r)
 			return
 		}
 		fmt.Fprintln(w, `{"event": "snapshot", "id": 7, "data": {}}`)
 	})
-	var got []EventType
+	var got []api.EventType
 	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{Services: []string{"web"}}, func(Interruption) {}) {
 		if got = append(got, e.Event); err != nil {
 			t.Fatal(err)
@@ -345,9 +346,9 @@ func TestWatchStartsAgainInARecoveredCluster(t *testing.T) {
 		if len(got) == 3 {
 			break
 		}
-		cluster.CompareAndSwap(former, RecoveredClusterID(former))
+		cluster.CompareAndSwap(former, api.RecoveredClusterID(former))
 	}
-	if want := []EventType{EventSnapshot, EventReset, EventSnapshot}; !slices.Equal(got, want) {
+	if want := []api.EventType{api.EventSnapshot, api.EventReset, api.EventSnapshot}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -1,4 +1,4 @@
-package api
+package apiclient
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 // sessionWait is how long a node may wait until it has reached the index that the session has seen. It is shorter than
@@ -85,19 +87,19 @@ func (s *session) prepare(r *http.Request, call request) requirement {
 			break
 		}
 		q := r.URL.Query()
-		q.Set(ParamMinIndex, strconv.FormatUint(required.index, 10))
-		q.Set(ParamCluster, required.cluster)
-		q.Set(ParamWait, sessionWait.String())
+		q.Set(api.ParamMinIndex, strconv.FormatUint(required.index, 10))
+		q.Set(api.ParamCluster, required.cluster)
+		q.Set(api.ParamWait, sessionWait.String())
 		r.URL.RawQuery = q.Encode()
 	case !call.isRead() && required.cluster != "":
-		r.Header.Set(HeaderCluster, required.cluster)
+		r.Header.Set(api.HeaderCluster, required.cluster)
 	}
 	return required
 }
 
 // check returns an error if another cluster sent the response. A write has only failed if that cluster has refused it.
 func (s *session) check(node *url.URL, call request, required requirement, response *http.Response) error {
-	actual := response.Header.Get(HeaderCluster)
+	actual := response.Header.Get(api.HeaderCluster)
 	if actual == "" {
 		return nil
 	}
@@ -117,7 +119,7 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 
 // answered records a response of a node that works.
 func (s *session) answered(call request, required requirement, response *http.Response) {
-	cluster, index := response.Header.Get(HeaderCluster), indexOf(response.Header)
+	cluster, index := response.Header.Get(api.HeaderCluster), indexOf(response.Header)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	committed := call.key != "" && response.StatusCode < 300

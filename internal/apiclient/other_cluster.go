@@ -1,10 +1,12 @@
-package api
+package apiclient
 
 import (
 	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/musterhq/muster/internal/api"
 )
 
 // replacedAfter is how long another cluster must answer at a configured address before the client takes it for the replacement
@@ -24,7 +26,7 @@ func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, other := range others {
-		if isRecoveredFrom(other.id, s.cluster) {
+		if api.IsRecoveredFrom(other.id, s.cluster) {
 			return s.switchTo(other)
 		}
 	}
