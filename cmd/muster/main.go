@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -63,8 +64,8 @@ func (p *program) run(ctx context.Context, args []string) int {
 	if err == nil {
 		return exitOK
 	}
-	if child, ok := errors.AsType[*childError](err); ok {
-		return child.status
+	if child, ok := errors.AsType[*supervisor.ExitError](err); ok {
+		return child.Status
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		fmt.Fprintln(p.stderr, "muster: interrupted")

@@ -169,10 +169,11 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 	}
 	defer func() { _ = sdk.Close() }()
 	p.detachOutput(reportLostLines)
-	r, err := p.keepRegistered(ctx, sdk, instance)
+	registration, err := sdk.Register(ctx, instance, client.InBackground())
 	if err != nil {
-		return err
+		return &usageError{err}
 	}
+	r := keptRegistration{registration, p.stderr}
 	limited, cancel := context.WithTimeout(ctx, p.connection.timeout)
 	status, err := r.firstResult(limited)
 	cancel()
@@ -201,17 +202,6 @@ func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instanc
 type keptRegistration struct {
 	*client.Registration
 	stderr io.Writer
-}
-
-// keepRegistered registers an instance and sends its heartbeats in the background.
-func (p *program) keepRegistered(
-	ctx context.Context, sdk *client.Client, instance registry.Instance,
-) (keptRegistration, error) {
-	r, err := sdk.Register(ctx, instance, client.InBackground())
-	if err != nil {
-		return keptRegistration{}, &usageError{err}
-	}
-	return keptRegistration{r, p.stderr}, nil
 }
 
 // firstResult waits for the result of the first attempt.

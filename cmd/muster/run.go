@@ -3,16 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,9 +16,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
@@ -31,13 +27,6 @@ import (
 const (
 	// defaultRunDrain leaves the program most of the 10 s that container runtimes allow for a stop.
 	defaultRunDrain = 3 * time.Second
-
-	// The port of the program is tried every startInterval until it is open, and then every portInterval.
-	startInterval = 100 * time.Millisecond
-	portInterval  = time.Second
-
-	// slowStart is after how long the user is told that the port is still closed.
-	slowStart = 10 * time.Second
 
 	// runProxyStop is how long the proxy may take to pass on what the program has sent before it exited.
 	runProxyStop = 2 * time.Second
@@ -172,33 +161,15 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 		defer stop(runProxyStop)
 		program.Env = append(os.Environ(), proxyVariables(address)...)
 	}
-	child, err := startChild(program)
-	if err != nil {
-		return err
-	}
-	ctx = context.WithoutCancel(ctx) // The program decides what happens after a signal.
-
-	serving, cancel := context.WithCancel(ctx)
-	defer cancel()
-	result := make(chan *client.Registration, 1)
-	go func() { result <- p.keepListed(serving, sdk, instance, flags.watchPort) }()
-	stopServing := sync.OnceValue(func() *client.Registration {
-		cancel()
-		return <-result
+	return supervisor.Run(ctx, program, supervisor.Config{
+		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
+		SetAddress: p.setAddress,
+		Observe: func(ctx context.Context, r *client.Registration) {
+			keptRegistration{r, p.stderr}.reportProblems(ctx, true)
+		},
+		OnRetry: func(err error) { fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s\n", err) },
+		OnError: func(err error) { fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err)) },
 	})
-	childErr := child.wait(ctx, sync.OnceFunc(func() {
-		if r := stopServing(); r != nil {
-			draining, cancel := context.WithTimeout(ctx, flags.drain)
-			defer cancel()
-			if err := r.Drain(draining); !errors.Is(err, registry.ErrSuperseded) {
-				p.warn(err)
-			}
-		}
-	}))
-	if r := stopServing(); r != nil {
-		p.warn(r.Close(ctx))
-	}
-	return childErr
 }
 
 // startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of the program,
@@ -222,98 +193,4 @@ func proxyVariables(listening *net.TCPAddr) []string {
 		address.IP = net.IPv4(127, 0, 0, 1)
 	}
 	return []string{"http_proxy=http://" + address.String(), "HTTP_PROXY=http://" + address.String()}
-}
-
-// warn prints an error that does not end the command, unless it is nil.
-func (p *program) warn(err error) {
-	if err != nil {
-		fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err))
-	}
-}
-
-// keepListed registers an instance as soon as it can answer, and reports its problems until ctx ends. It returns the
-// registration, or nil if there is none.
-func (p *program) keepListed(
-	ctx context.Context, sdk *client.Client, instance registry.Instance, watchPort bool,
-) *client.Registration {
-	if !p.retry(ctx, time.Second, 0, func() error { return p.setAddress(ctx, &instance) }) {
-		return nil
-	}
-	if watchPort && !p.retry(ctx, startInterval, slowStart, func() error { return tryPort(ctx, &instance) }) {
-		return nil
-	}
-	r, err := p.keepRegistered(ctx, sdk, instance)
-	if err != nil {
-		p.warn(err)
-		return nil
-	}
-	if watchPort {
-		stop := concurrent.Start(ctx, func(ctx context.Context) { reportPort(ctx, r.Registration, &instance) })
-		defer stop()
-	}
-	r.reportProblems(ctx, true)
-	return r.Registration
-}
-
-// retry repeats a step before the registration until it succeeds. It prints the first error after the quiet time, and returns
-// false if ctx ends.
-func (p *program) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
-	start, printed := time.Now(), false
-	for err := step(); err != nil; err = step() {
-		if !printed && ctx.Err() == nil && time.Since(start) >= quiet {
-			fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s\n", err)
-			printed = true
-		}
-		if !concurrent.Sleep(ctx, interval) {
-			return false
-		}
-	}
-	return true
-}
-
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
-// would take all instances of an overloaded service out of discovery.
-func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
-	const closed = "the port refuses connections"
-	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
-		if !reported && r.Instance().Reported.Output == closed {
-			open = false // An earlier process has reported it, and has ended without a deregistration.
-		}
-		// The client repeats a report that has failed.
-		switch err := tryPort(ctx, instance); {
-		case open && errors.Is(err, syscall.ECONNREFUSED):
-			open, reported = false, true
-			_ = r.Report(ctx, registry.Unhealthy, closed)
-		case !open && err == nil:
-			open, reported = true, true
-			_ = r.Report(ctx, registry.Healthy, "")
-		}
-	}
-}
-
-// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port of
-// localhost counts too: a machine behind NAT may be unable to reach its own public address.
-func tryPort(ctx context.Context, instance *registry.Instance) error {
-	connect := func(host string) error {
-		dialer := net.Dialer{Timeout: portInterval}
-		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	}
-	if isLocal(ctx, instance.Address) {
-		return connect(instance.Address)
-	}
-	err := connect("localhost")
-	if err != nil && connect(instance.Address) == nil {
-		return nil
-	}
-	return err
-}
-
-// isLocal reports whether a program on this machine can listen at a host.
-func isLocal(ctx context.Context, host string) bool {
-	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
-	return err == nil && socket.Close() == nil
 }

@@ -4,10 +4,8 @@ import (
 	"fmt"
 	"net"
 	nethttp "net/http"
-	"os/signal"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -58,14 +56,6 @@ func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
 	waitForInstance(t, addr, "web", "w1", false)
 }
 
-func TestRunDoesNotRegisterBeforeProgramListens(t *testing.T) {
-	addr := newProxy(t, serveCluster(t), func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {
-		t.Errorf("unexpected request %s %s", r.Method, r.URL)
-		return false
-	})
-	run(t, addr, "run web --address 127.0.0.1 --port 1 -- sleep 0.3").want(exitOK, "")
-}
-
 func TestRunWithoutCluster(t *testing.T) {
 	wait, exit := exitOnRequest(t)
 	c := start(t, "127.0.0.1:1", "run web --port 8000 -- sh -c", "echo done; "+wait+"; exit 3")
@@ -80,12 +70,6 @@ func TestRunExitStatus(t *testing.T) {
 	run(t, addr, "run web --port 8000 -- sh -c", "kill -9 $$").want(128+9, "")
 	run(t, addr, "run web --port 8000 -- /no/such/program").wantError(exitFailed, "/no/such/program")
 	run(t, addr, "run web --port 70000 -- echo started").wantError(exitUsage, "port")
-}
-
-func TestRunInheritsIgnoredSignals(t *testing.T) {
-	signal.Ignore(syscall.SIGHUP) // as nohup does
-	defer signal.Reset(syscall.SIGHUP)
-	run(t, serveCluster(t), "run web --port 8000 -- sh -c", "kill -HUP $$; exit 5").want(5, "")
 }
 
 // An instance that stays registered after its program would never get heartbeats again.

@@ -16,6 +16,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/tracing"
@@ -135,7 +136,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			); err != nil {
 				return err
 			}
-			defer concurrent.Start(cmd.Context(), reapOrphans)()
+			defer concurrent.Start(cmd.Context(), supervisor.ReapOrphans)()
 			tracing.LogErrors(c.Logger)
 			provider, stopTracing, err := tracing.Start(cmd.Context(), "muster",
 				semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))

@@ -1,4 +1,4 @@
-package main
+package supervisor
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// childError is the exit status of a program that has failed. It becomes the exit status of this process.
-type childError struct{ status int }
+// ExitError reports that the child has failed. Status is its exit status, or 128 plus the number of the signal that has ended it.
+type ExitError struct{ Status int }
 
-func (e *childError) Error() string {
-	return fmt.Sprintf("the program exited with status %d", e.status)
+func (e *ExitError) Error() string {
+	return fmt.Sprintf("the program exited with status %d", e.Status)
 }
 
 type childProcess struct {
@@ -25,17 +25,17 @@ type childProcess struct {
 	signals chan os.Signal
 }
 
-var forwardedSignals = []os.Signal{
+var signalsToPassOn = []os.Signal{
 	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
 
-// startChild starts a program with the terminal and the process group of this one.
+// startChild starts a process with the terminal and the process group of this one.
 func startChild(command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
-	// Signals that are ignored here, for example by nohup, must stay ignored: the program inherits that only if nothing here
+	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits that only if nothing here
 	// listens for them.
-	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)...)
+	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)...)
 	if err := c.command.Start(); err != nil {
 		signal.Stop(c.signals)
 		return nil, fmt.Errorf("start the program: %w", err)
@@ -43,17 +43,17 @@ func startChild(command *exec.Cmd) (*childProcess, error) {
 	return c, nil
 }
 
-// wait forwards signals until the program exits, and calls beforeStop before it forwards SIGTERM or SIGINT. It returns a
-// [childError] if the status is not 0.
+// wait passes on signals until the child exits, and calls beforeStop before it passes on SIGTERM or SIGINT. It returns an
+// [ExitError] if the status is not 0.
 func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
-	var forwarding sync.WaitGroup
-	forwarding.Go(func() {
+	var passingOn sync.WaitGroup
+	passingOn.Go(func() {
 		for s := range c.signals {
 			if s == syscall.SIGTERM || s == syscall.SIGINT {
 				beforeStop()
 			}
 			if !sentByTerminal(s) {
-				_ = c.command.Process.Signal(s) // fails if the program has exited
+				_ = c.command.Process.Signal(s) // fails if the child has exited
 			}
 		}
 	})
@@ -61,21 +61,21 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	_ = c.command.Wait() // The process is gone, so this only releases its resources.
 	signal.Stop(c.signals)
 	close(c.signals)
-	forwarding.Wait()
+	passingOn.Wait()
 	switch {
 	case err != nil:
 		return fmt.Errorf("wait for the program: %w", err)
 	case status.Signaled():
-		return &childError{128 + int(status.Signal())}
+		return &ExitError{128 + int(status.Signal())}
 	case status.ExitStatus() != 0:
-		return &childError{status.ExitStatus()}
+		return &ExitError{status.ExitStatus()}
 	default:
 		return nil
 	}
 }
 
-// sentByTerminal reports whether the terminal sends a signal to the whole process group. The program has received it
-// already, and many programs exit at once after a second one.
+// sentByTerminal reports whether the terminal sends a signal to the whole process group. The child has received it
+// already, and many applications exit at once after a second one.
 func sentByTerminal(s os.Signal) bool {
 	if s != syscall.SIGINT && s != syscall.SIGQUIT && s != syscall.SIGWINCH {
 		return false
@@ -121,9 +121,10 @@ func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err 
 	}
 }
 
-// reapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start no programs: their orphans come
-// from other processes in the container, such as probes.
-func reapOrphans(ctx context.Context) {
+// ReapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start no children: their orphans come
+// from other processes in the container, such as probes. It takes the exit status of every child, so it must not run at the same
+// time as [Run] or [exec.Cmd.Wait]. In any other process than PID 1, it returns at once.
+func ReapOrphans(ctx context.Context) {
 	if os.Getpid() == 1 {
 		_, _ = waitForChild(ctx, anyChild)
 	}
