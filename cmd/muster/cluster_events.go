@@ -32,6 +32,7 @@ The times are local.`,
 	cmd.Flags().StringVar(&since, "since", "", "only events after this time; see 'muster why --help' for its forms")
 	cmd.Flags().StringVar(&until, "until", "", "only events up to this time")
 	cmd.Flags().UintVar(&limit, "limit", 0, "maximum number of events; 0 shows all that are kept")
+	annotate(cmd.Flags(), zeroAllowedFlag, "limit")
 	return cmd
 }
 

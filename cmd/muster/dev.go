@@ -71,8 +71,10 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 	flags := cmd.Flags()
 	flags.IntVar(&d.nodes, "nodes", 3, "number of nodes")
 	flags.IntVar(&d.httpPort, "http-port", 7300, "HTTP port of the first node; 0 chooses free ports")
+	annotate(flags, zeroAllowedFlag, "http-port")
 	flags.StringVar(&d.dataDir, "data-dir", "",
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
+	annotate(flags, nonEmptyFlag, "data-dir")
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	flags.BoolVar(&d.secure, "secure", false, "run a closed cluster, with TLS and tokens")
 	d.log.addTo(flags, "error")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,24 +15,20 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// refuseZeros returns an error if a flag was set to 0 or to an empty text, but would get its default, because the zero value
-// stands for a flag that is not set. The help of other flags tells what 0 means, or names no default.
+// refuseZeros returns an error if a flag was set to 0 or to an empty string, but would get its default, because the zero value
+// stands for a flag that is not set. This applies to all numbers without [zeroAllowedFlag], and to strings with [nonEmptyFlag].
 func refuseZeros(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		value := f.Value.String()
-		isNumber := slices.Contains([]string{"int", "uint", "uint64", "duration", "bytes"}, f.Value.Type())
-		isZero := isNumber && (value == "" || value == "0" || value == "0s") || f.Value.Type() == "string" && value == ""
-		hasDefault := isNumber && f.DefValue != value || strings.Contains(f.Usage, "(default ")
-		if err != nil || !f.Changed || !isZero || !hasDefault || strings.Contains(f.Usage, "; 0 ") {
+		if err != nil || !f.Changed {
 			return
 		}
-		hint := "omit it to get the default"
-		if f.Name == "weight" {
-			hint = "to take an instance out of the traffic, use 'muster maintenance'"
-		}
-		if isNumber {
+		value := f.Value.String()
+		isNumber := slices.Contains([]string{"int", "uint", "uint64", "duration", "bytes"}, f.Value.Type())
+		hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to get the default")
+		switch {
+		case isNumber && (value == "" || value == "0" || value == "0s") && f.Annotations[zeroAllowedFlag] == nil:
 			err = usagef("--%s must not be 0; %s", f.Name, hint)
-		} else {
+		case value == "" && f.Annotations[nonEmptyFlag] != nil:
 			err = usagef("--%s must not be empty; %s", f.Name, hint)
 		}
 	})

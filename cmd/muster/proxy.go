@@ -45,6 +45,7 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+joinOr(lb.Strategies()))
 	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0, "longest wait for the response headers of an instance; 0 means no limit")
+	annotate(flags, zeroAllowedFlag, prefix+"try-timeout")
 	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances, so that the proxy can start while the registry is down")
 }
 
@@ -102,6 +103,7 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	cmd.Flags().StringVar(&caller, "caller", "proxy", "name of the calling program in the dashboard and in traces")
 	cmd.Flags().DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
 		"longest time that a stop waits for requests and connections; 0 closes them at once")
+	annotate(cmd.Flags(), zeroAllowedFlag, "stop-timeout")
 	log.addTo(cmd.Flags(), "info")
 	p.disableConnectionFlags(cmd, "addr", "token-file", "ca-file", "tls-dir")
 	return withPprof(cmd)

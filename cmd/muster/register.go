@@ -45,6 +45,9 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
 	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
 	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
+	annotate(flags, nonEmptyFlag, "id")
+	annotate(flags, zeroAllowedFlag, "port") // build reports it as missing.
+	_ = flags.SetAnnotation("weight", zeroHint, []string{"to take an instance out of the traffic, use 'muster maintenance'"})
 }
 
 // build returns the instance that the flags describe.
@@ -158,6 +161,7 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 		},
 	}
 	cmd.Flags().DurationVar(&drain, "drain", 0, "time to wait for clients that acknowledge changes")
+	annotate(cmd.Flags(), zeroAllowedFlag, "drain") // RunE refuses it with the valid range.
 	return cmd
 }
 

@@ -66,11 +66,17 @@ func isSetting(cmd *cobra.Command, name string) bool {
 const (
 	explicitFlag = "explicit" // grants rights, so it counts only on the command line, where the user sees it
 	filterFlag   = "filter"   // removes instances from a result
+
+	zeroAllowedFlag = "zero-allowed" // a number for which the command itself handles 0; see [refuseZeros]
+	nonEmptyFlag    = "non-empty"    // a string that would get its default if it were empty
+	zeroHint        = "zero-hint"    // its value tells the user what to do instead of setting 0
 )
 
 func annotate(flags *pflag.FlagSet, annotation string, names ...string) {
 	for _, name := range names {
-		flags.Lookup(name).Annotations = map[string][]string{annotation: {}}
+		if err := flags.SetAnnotation(name, annotation, []string{}); err != nil {
+			panic(err) // The name is misspelled.
+		}
 	}
 }
 

@@ -36,6 +36,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.StringArrayVar(&f.nodes, "node", nil,
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
+	annotate(flags, nonEmptyFlag, "cluster")
 	flags.DurationVar(&f.expires, "expires", 0, "how long the certificates last (default 8760h for nodes, 2160h for operators)")
 }
 
