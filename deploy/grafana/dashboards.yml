@@ -1,4 +1,4 @@
-# Grafana in ../compose.yaml loads muster.json from this folder.
+# Grafana in ../compose.yaml loads muster.json from this directory.
 apiVersion: 1
 providers:
   - name: muster

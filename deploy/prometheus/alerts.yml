@@ -31,7 +31,7 @@ groups:
         expr: muster_read_age_seconds{job="muster"} > 5
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} answers reads from an old state."}
+        annotations: {summary: "{{ $labels.instance }} serves reads from an old state."}
       - alert: MusterSlowCommits
         expr: histogram_quantile(0.99, sum by (le) (rate(muster_raft_commit_duration_seconds_bucket{job="muster"}[5m]))) > 0.25
         for: 10m
@@ -74,7 +74,7 @@ groups:
           / sum by (service) (rate(muster_proxy_requests_total[5m]) or rate(muster_proxy_tunnels_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Proxies get no answer from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "Proxies get no response from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterProxyCacheOld
         expr: muster_proxy_cache_age_seconds > 120
         for: 5m

@@ -69,7 +69,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, service: payments}
-            exp_annotations: {summary: Proxies get no answer from payments. Run 'muster why payments'.}
+            exp_annotations: {summary: Proxies get no response from payments. Run 'muster why payments'.}
 
   - name: one of two proxies has lost the registry
     interval: 1m

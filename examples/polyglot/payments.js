@@ -5,7 +5,7 @@ const http = require("node:http");
 const { json } = require("node:stream/consumers");
 
 if (!process.env.http_proxy) {
-  console.error("http_proxy is not set: start this program with muster run --proxy");
+  console.error("http_proxy is not set: start this application with muster run --proxy");
   process.exit(2);
 }
 const proxy = new URL(process.env.http_proxy);
@@ -55,7 +55,7 @@ const server = http.createServer(async (request, response) => {
 
 server.listen(port, "127.0.0.1");
 
-// The program ends when the running requests are answered.
+// The process ends when the running requests have finished.
 for (const signal of ["SIGTERM", "SIGINT"]) {
   process.on(signal, () => {
     server.close();

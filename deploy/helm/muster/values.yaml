@@ -9,17 +9,17 @@ image:
 
 # 3 voters survive the loss of one, and 5 that of two. Read the guide before you lower the number.
 voters: 3
-# Nodes that answer reads, but have no vote.
+# Nodes that serve reads, but have no vote.
 readReplicas: 0
 
 tls:
-  # A Secret with ca.crt, tls.crt, tls.key and gossip.keys. It closes the cluster with TLS and tokens.
+  # A Secret with ca.crt, tls.crt, tls.key and gossip.keys. It enables TLS and tokens.
   secretName: ""
   # Another Secret for gossip.keys, for example if cert-manager writes the first one.
   gossipSecretName: ""
 # Run without TLS and tokens. Every pod that reaches a node can then change everything.
 insecure: false
-# Services that callers without a token may read, or prefixes such as "pay*". In a closed cluster, DNS answers only for these.
+# Services that callers without a token may read, or prefixes such as "pay*". In a secure cluster, DNS answers only for these.
 public: []
 
 # More flags of `muster server`, such as --log-format=json.
