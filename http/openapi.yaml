@@ -4,16 +4,21 @@ info:
   version: 0.1.0
   summary: The HTTP API of Muster, a service registry.
   description: |
-    Every node of a cluster answers every call. `docs/reference/api.md` in Muster's source explains the guarantees, with examples.
-    This document leaves out the calls that a node serves for clients of Consul, and the files of the dashboard.
+    Every node of a cluster handles every call. [API concepts](api-concepts.md) explains the guarantees, with examples. This document leaves
+    out [Consul's API](../guides/consul.md), and the [dashboard](dashboard.md) at `/ui/`, to which `/` and `/ui` redirect. Links are
+    relative to `docs/reference` in Muster's source.
 
-    - A node refuses unknown fields and parameters, and empty parameters. A field that is `null` counts as missing.
-    - Later versions may add fields to answers, and values to enumerations. Ignore those that you do not know.
-    - Limits for the length of a text count its bytes in UTF-8.
-    - A request with malformed HTTP, or with more than 16 KiB of URL and headers, is refused without a problem document.
-    - Every path that has `GET` also has `HEAD`.
+    - Bodies are JSON in UTF-8 with names in `snake_case`. `Content-Type` is `application/json`, another `application/...+json`, or absent;
+      the type of `curl -d` is accepted too. Compressed bodies are refused.
+    - Requests are parsed strictly. An unknown field or parameter (`Port` is not `port`), a duplicate field, an empty or wrongly repeated
+      parameter, and text after the JSON object are `invalid_request`. A field that is `null` counts as missing.
+    - Later versions may add fields to responses, and values to enumerations. Ignore those that you do not know.
+    - Limits for the length of a string count its bytes in UTF-8.
+    - Every path that has `GET` also has `HEAD`. Paths are never cleaned or redirected.
     - Every request may have the header `Muster-Cluster`. It is listed only for writes, where it matters most.
-    - An open cluster needs no credentials. In a closed one, each call needs the right that its description names.
+    - Every response has `Cache-Control: no-store` and `X-Content-Type-Options: nosniff`.
+    - An insecure cluster needs no credentials. A [secure cluster](../guides/security.md) has HTTPS, and each call needs credentials with
+      the permission that its description names.
   license: {name: Apache License 2.0, identifier: Apache-2.0}
 servers:
   - url: ..
@@ -30,8 +35,8 @@ tags:
   - {name: watches, description: Follow changes as a stream of events.}
   - {name: activity, description: 'What has changed, and who calls and watches a service.'}
   - {name: cluster, description: Inspect and change the cluster itself.}
-  - {name: tokens, description: Tokens and rights in a closed cluster.}
-  - {name: node, description: 'Probes, metrics and this document.'}
+  - {name: tokens, description: Tokens and permissions in a secure cluster.}
+  - {name: node, description: 'Probes, metrics and the OpenAPI document.'}
 
 paths:
   /v1/services:
@@ -39,7 +44,8 @@ paths:
       operationId: listServices
       tags: [discovery]
       summary: List the services
-      description: Counts the matching instances of each service that the caller may read. Services without one are left out.
+      description: >-
+        Counts the matching instances of each service that the caller may read. Services without one are left out. Permission: any token.
       parameters:
         - $ref: '#/components/parameters/tag'
         - $ref: '#/components/parameters/zone'
@@ -70,7 +76,7 @@ paths:
       operationId: discover
       tags: [discovery]
       summary: Find the instances of a service
-      description: By default, returns the instances that are healthy and not in maintenance. Needs `read` on the service.
+      description: 'By default, returns the instances that are healthy and not in maintenance. Permission: `read` on the service.'
       parameters:
         - $ref: '#/components/parameters/status'
         - $ref: '#/components/parameters/tag'
@@ -98,7 +104,9 @@ paths:
       operationId: register
       tags: [instances]
       summary: Register an instance
-      description: Like `registerAs`, with the id from the body or by default.
+      description: >-
+        Like `PUT /v1/services/{service}/instances/{id}`, with the id from the body or by default. Permission: `write` on the service, and
+        `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/If-Match'
@@ -123,7 +131,7 @@ paths:
       operationId: getInstance
       tags: [discovery]
       summary: Get an instance
-      description: Returns an instance with any status. Needs `read` on the service.
+      description: 'Returns an instance with any status. Permission: `read` on the service.'
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -142,8 +150,10 @@ paths:
       tags: [instances]
       summary: Register an instance with an id
       description: >-
-        Creates or replaces the instance, and renews its lease. The same document again changes nothing. A maintenance continues.
-        Needs `write` on the service, and `checks` for checks other than those of type `ttl`.
+        Creates or replaces the instance, and renews its lease. The same document again changes nothing, not even `modify_index`. Replacing
+        keeps `maintenance` and `create_index`. It also keeps `reported` and the results of the checks whose definition stays, unless the
+        address or the port changes, or the lease has expired: then they describe another process. Permission: `write` on the service, and
+        `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/If-Match'
@@ -163,15 +173,18 @@ paths:
       operationId: deregister
       tags: [instances]
       summary: Deregister an instance
-      description: Needs `write` on the service.
+      description: 'Permission: `write` on the service.'
       parameters:
         - name: drain
           in: query
           description: >-
-            After the deregistration, wait up to this time until all acknowledging watches of the service have confirmed it.
-            More than `0s`, and at most `1m`.
+            After the deregistration, wait up to this time until all [acknowledging watches](api-concepts.md#acknowledging) of the service,
+            on all nodes, have confirmed it. More than `0s`, and at most `1m`.
           schema: {$ref: '#/components/schemas/Duration'}
-        - {name: registration_id, in: query, schema: {$ref: '#/components/schemas/RegistrationID'}}
+        - name: registration_id
+          in: query
+          schema: {$ref: '#/components/schemas/RegistrationID'}
+          description: Fail with `superseded` if the instance has another one.
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -197,7 +210,12 @@ paths:
       operationId: reportHealth
       tags: [instances]
       summary: Report the health of an instance or of a check
-      description: A report about a check of type `ttl` restarts its TTL. Needs `write` on the service.
+      description: |
+        A report that changes only the output is stored and changes no index. A status that is reported for a check lasts until the nodes
+        get a different result.
+
+        A report restarts the TTL of a `ttl` check, with the [guarantees of a heartbeat](api-concepts.md#leases-and-heartbeats). If it has
+        the same status and output as the check, and no idempotency key, it is not written to the log. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -221,9 +239,13 @@ paths:
       operationId: setMaintenance
       tags: [instances]
       summary: Start or end a maintenance
-      description: >-
-        An instance in maintenance stays registered, but discovery leaves it out. After a deregistration, the maintenance is retained
-        for 24 hours by default. Needs `write` on the service.
+      description: |
+        An instance in maintenance stays registered, but discovery leaves it out.
+
+        If the instance is deregistered, by a client or after its lease, its maintenance is retained for 24 hours
+        (`--maintenance-retention`), by the clock of the leader. A registration of the same service and id in this time continues it, and
+        `{"enabled": false}` ends it. Retained maintenances are limited to 2 MiB, which is about 10,000 with short reasons; those that end
+        first are removed first. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -246,7 +268,8 @@ paths:
       operationId: heartbeat
       tags: [instances]
       summary: Renew the lease of an instance
-      description: A retry is always safe. Needs `write` on the service.
+      description: >-
+        A retry is always safe. See [leases and heartbeats](api-concepts.md#leases-and-heartbeats). Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -269,7 +292,10 @@ paths:
       operationId: heartbeats
       tags: [instances]
       summary: Renew many leases, and report calls
-      description: A retry is safe for the heartbeats, but would count the calls twice. Needs `write` on the service of each instance.
+      description: >-
+        [Call reports](api-concepts.md#reporting-calls) count only if the request succeeds. After a request without a response, retry only
+        the heartbeats, because the calls could count twice. Without `instances`, the request needs no leader. Permission: `write` on the
+        service of each instance.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -287,7 +313,7 @@ paths:
       operationId: batch
       tags: [instances]
       summary: Apply several operations, or none of them
-      description: A problem has the `position` of the operation that has failed. Each operation needs the rights of its own call.
+      description: 'Permission: for each operation, that of its own route.'
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -309,7 +335,9 @@ paths:
       operationId: listMaintenance
       tags: [discovery]
       summary: List the instances in maintenance
-      description: Includes deregistered instances whose maintenance is retained. Shows the services that the caller may read.
+      description: >-
+        The list that `muster maintenance` prints. Includes deregistered instances whose maintenance is retained. Shows the services that
+        the caller may read. Permission: any token.
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -328,7 +356,8 @@ paths:
       operationId: listPrometheusTargets
       tags: [discovery]
       summary: List instances as targets of Prometheus
-      description: For `http_sd_configs`. The default of `status` is `any`. Shows the services that the caller may read.
+      description: >-
+        For `http_sd_configs`. The default of `status` is `any`. Shows the services that the caller may read. Permission: any token.
       parameters:
         - name: service
           in: query
@@ -357,7 +386,13 @@ paths:
                   required: [targets, labels]
                   properties:
                     targets: {type: array, items: {type: string, examples: ['10.0.0.7:8080']}}
-                    labels: {type: object, additionalProperties: {type: string}, description: The names begin with `__meta_muster_`.}
+                    labels:
+                      type: object
+                      additionalProperties: {type: string}
+                      description: >-
+                        The names begin with `__meta_muster_`: `service`, `id`, `address`, `port`, `zone`, `tags` (as `,a,b,`),
+                        `metadata_KEY`, and `health` (`healthy`, `unhealthy`, `unknown` or `maintenance`). In a key, `_` replaces all but
+                        letters and digits.
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/watch:
@@ -366,12 +401,11 @@ paths:
       tags: [watches]
       summary: Watch services
       description: |
-        A stream without a time limit: first the current state, then the changes. Set either `service` or `all`. The default of
-        `status` is `any`. Needs `read` on each named service.
+        A stream without a time limit: first the current state, then the changes. Set either `service` or `all`. The default of `status` is
+        `any`. See [the protocol](api-concepts.md#watches).
 
-        Events come in sets, and only the last event of a set has an `id`. After the stream has ended, resume on any node with the last
-        id. The header `Accept` chooses the format; the default is server-sent events. Generated clients often wait for the end of a
-        body, so read this one as a stream.
+        The header `Accept` chooses one of the two formats; the default is server-sent events, and other types are `invalid_request`.
+        Generated clients often wait for the end of a body, so read this one as a stream. Permission: `read` on each named service.
       parameters:
         - name: service
           in: query
@@ -383,7 +417,10 @@ paths:
         - $ref: '#/components/parameters/zone'
         - $ref: '#/components/parameters/meta'
         - $ref: '#/components/parameters/filter'
-        - {name: index, in: query, description: Resume after the event with this id., schema: {$ref: '#/components/schemas/Index'}}
+        - name: index
+          in: query
+          description: Resume after the event with this id. Also send the `cluster` that the id is from.
+          schema: {$ref: '#/components/schemas/Index'}
         - name: Last-Event-ID
           in: header
           description: Like `index`, and takes precedence. Browsers send it when they reconnect.
@@ -394,12 +431,13 @@ paths:
         - name: ack
           in: query
           description: >-
-            The client will acknowledge events, so that drains can wait for it. The value names the client in the result of a drain,
-            and must not begin with `node:`.
+            The client will [acknowledge](api-concepts.md#acknowledging) events. The value names the client in the result of a drain. It
+            need not be unique, and must not begin with `node:`. In a secure cluster, `ack` with `all=true` needs `read` on `*`; without a
+            token, `ack` is ignored, and there is no `hello`.
           schema: {type: string, maxLength: 128}
         - name: caller
           in: query
-          description: The name of the program in the list of watchers.
+          description: The name of the application in the list of watchers.
           schema: {$ref: '#/components/schemas/Name'}
         - {name: transitions, in: query, description: Also send events of type `transitions`., schema: {type: boolean}}
       responses:
@@ -423,7 +461,7 @@ paths:
       tags: [watches]
       summary: End an acknowledging watch
       description: >-
-        Says that the client no longer uses the data of the watch, so that drains do not wait for it. Needs a token with the name of
+        Says that the client no longer uses the data of the watch, so that drains do not wait for it. Permission: a token with the name of
         the one that has opened the watch.
       responses:
         '204':
@@ -439,7 +477,9 @@ paths:
       operationId: acknowledge
       tags: [watches]
       summary: Acknowledge events
-      description: Needs a token with the name of the one that has opened the watch.
+      description: >-
+        Fails with `timeout` if the node that serves the watch does not respond. Permission: a token with the name of the one that has
+        opened the watch.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/AckRequest'}}}
@@ -459,7 +499,7 @@ paths:
       operationId: getHistory
       tags: [activity]
       summary: List the transitions of an instance
-      description: The history stays for some time after a deregistration. Needs `read` on the service.
+      description: 'The [history](api-concepts.md#history) stays for some time after a deregistration. Permission: `read` on the service.'
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -471,7 +511,9 @@ paths:
           description: The transitions, the newest first.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/History'}}}
-        '404': {$ref: '#/components/responses/InstanceNotFound'}
+        '404':
+          $ref: '#/components/responses/InstanceNotFound'
+          description: '`instance_not_found`: the instance does not exist and has no history.'
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/transitions:
@@ -479,13 +521,15 @@ paths:
       operationId: listTransitions
       tags: [activity]
       summary: List the transitions of all instances
-      description: Shows the services that the caller may read, including those that are gone.
+      description: >-
+        The [history](api-concepts.md#history) of the services that the caller may read, including instances and services that are gone.
+        With `index`, it waits for a later transition that matches. Permission: any token.
       parameters:
         - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
         - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
-        - {name: limit, in: query, description: At most so many transitions., schema: {type: integer, minimum: 1, default: 1000}}
+        - {name: limit, in: query, description: At most this many transitions., schema: {type: integer, minimum: 1, default: 1000}}
         - $ref: '#/components/parameters/index'
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -506,7 +550,7 @@ paths:
       operationId: listWatchers
       tags: [activity]
       summary: Count the open watches of a service
-      description: Needs `read` on the service, which need not exist.
+      description: 'The service need not exist. A watch with `all=true` counts only if it acknowledges. Permission: `read` on the service.'
       responses:
         '200':
           description: The watches on all nodes, by name and node.
@@ -519,7 +563,7 @@ paths:
       operationId: listCalls
       tags: [activity]
       summary: List the calls between services
-      description: Adds up the reports of the last five minutes. Shows a pair if the caller may read both names.
+      description: 'Adds up the reports of the last five minutes. Shows a pair if the caller may read both names. Permission: any token.'
       parameters:
         - name: service
           in: query
@@ -537,7 +581,15 @@ paths:
       operationId: getCallSeries
       tags: [activity]
       summary: Get the calls to services over time
-      description: Needs `read` on each service.
+      description: |
+        Calls count only if the token may also read the name in their `from`.
+
+        - A point appears when the callers have had time to report it: 6 s after its end if they report every 5 s, and 61 s after it if they
+          report once a minute. Sums of a minute take up to 50 s longer. A late report can still raise a point.
+        - A node that knows more than about 1,200 callers of these services is among the `missing_nodes`.
+        - A node handles one such request at a time, because one can take up to 30 MB for each node that has reports.
+
+        Permission: `read` on each service.
       parameters:
         - name: service
           in: query
@@ -556,11 +608,13 @@ paths:
       operationId: getCluster
       tags: [cluster]
       summary: Describe the cluster
-      description: The view of the node that answers. It needs no leader. Any token may call it.
+      description: >-
+        All members as this node sees them. It asks each for its status, for half a second at most, and needs no leader. Permission: any
+        token.
       parameters:
         - name: addresses
           in: query
-          description: Answer with `ClusterAddresses`, and ask no other node. Use it to look for nodes regularly.
+          description: Respond with `ClusterAddresses`, and ask no other node. Use it to look for nodes regularly, as the SDK does.
           schema: {type: boolean}
       responses:
         '200':
@@ -577,7 +631,9 @@ paths:
       operationId: initCluster
       tags: [cluster]
       summary: Form a new cluster
-      description: Forms a cluster of the nodes that wait for one and have found each other. Needs `operator`.
+      description: >-
+        Forms a cluster of the nodes that wait for one and have found each other, whatever number of voters they expect. Send it to any of
+        them. Permission: `operator`.
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/InitClusterRequest'}}}
       responses:
@@ -587,7 +643,7 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/InitClusterResponse'}}}
         '409':
           $ref: '#/components/responses/Problem'
-          description: '`conflict`: the node is a member of a cluster, or one of the nodes has heard of another cluster.'
+          description: '`conflict`: the node is a member of a cluster, or one of the nodes has seen another cluster.'
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster/self:
@@ -595,7 +651,7 @@ paths:
       operationId: getSelf
       tags: [cluster]
       summary: Describe a node as it sees itself
-      description: Any token may call it.
+      description: 'Works at any time. Permission: any token.'
       parameters:
         - $ref: '#/components/parameters/node'
       responses:
@@ -611,7 +667,8 @@ paths:
       operationId: diagnose
       tags: [cluster]
       summary: Have a node measure its disk and contact the others
-      description: Takes up to 3 s, and needs no leader. Needs `operator`.
+      description: >-
+        For [`muster doctor`](../guides/monitoring.md#checking-a-cluster). Takes up to 3 s, and needs no leader. Permission: `operator`.
       parameters:
         - $ref: '#/components/parameters/node'
       responses:
@@ -627,11 +684,14 @@ paths:
       operationId: listClusterEvents
       tags: [cluster]
       summary: List the events of the cluster
-      description: The cluster keeps 500 events. The call needs no leader. Needs `metrics`.
+      description: >-
+        Every node has the events in its state, also of nodes that are gone, so the call needs no leader. The last 500 events are kept. If
+        there are more, events of the most frequent node and type are removed first. A leader that was lost before it could write anything
+        leaves no event, only a gap between the terms. Permission: `metrics`.
       parameters:
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
-        - {name: limit, in: query, description: At most so many events., schema: {type: integer, minimum: 1}}
+        - {name: limit, in: query, description: At most this many of the newest events., schema: {type: integer, minimum: 1}}
       responses:
         '200':
           description: The events, the newest first.
@@ -644,7 +704,7 @@ paths:
       operationId: transferLeadership
       tags: [cluster]
       summary: Transfer the leadership
-      description: Needs `operator`.
+      description: 'Writes that arrive during the transfer wait. Permission: `operator`.'
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -664,12 +724,12 @@ paths:
     delete:
       operationId: removeNode
       tags: [cluster]
-      summary: Remove a node for good
-      description: Needs `operator`.
+      summary: Remove a node permanently
+      description: 'Permission: `operator`.'
       parameters:
         - name: force
           in: query
-          description: Remove the node even if fewer than a majority of the remaining voters answer.
+          description: Remove the node even if fewer than a majority of the remaining voters respond. The last voter is never removed.
           schema: {type: boolean}
         - $ref: '#/components/parameters/Muster-Cluster'
       responses:
@@ -680,7 +740,9 @@ paths:
         '404': {$ref: '#/components/responses/NodeNotFound'}
         '409':
           $ref: '#/components/responses/Problem'
-          description: '`conflict`: the cluster would lose its majority or its last voter, or several nodes have the name.'
+          description: >-
+            `conflict`: the cluster would lose its majority or its last voter, or several nodes have the name. In the last case, the detail
+            lists their Raft ids.
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster/snapshot:
@@ -688,9 +750,16 @@ paths:
       operationId: saveSnapshot
       tags: [cluster]
       summary: Save a snapshot
-      description: Unlike other reads, it is linearizable unless `stale` or `max_stale` is set. Needs `operator`.
+      description: >-
+        Unlike other reads, it is linearizable by default. With `stale` or `max_stale`, the node sends its own state and needs no leader.
+        Permission: `operator`.
       parameters:
-        - {name: stale, in: query, description: 'Send the state of this node, which needs no leader.', schema: {type: boolean}}
+        - name: stale
+          in: query
+          description: >-
+            Accept a state of any age. `?stale` needs no value. It also works on a node that has not caught up since its start, unless it
+            has no instances (`not_ready`).
+          schema: {type: boolean}
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
         - $ref: '#/components/parameters/max_stale'
@@ -706,7 +775,10 @@ paths:
       operationId: restoreSnapshot
       tags: [cluster]
       summary: Restore a snapshot
-      description: Replaces the instances of the whole cluster at one index. A damaged snapshot changes nothing. Needs `operator`.
+      description: >-
+        Replaces the instances of the whole cluster, at one index, with a snapshot of this or another cluster. By default, the cluster keeps
+        its tokens. An incomplete or corrupted snapshot is refused and changes nothing. The upload fails after 15 s without data.
+        Permission: `operator`.
       parameters:
         - name: tokens
           in: query
@@ -730,8 +802,8 @@ paths:
     get:
       operationId: getMe
       tags: [tokens]
-      summary: Show the name and the rights of the caller
-      description: Any token may call it. In an open cluster, every caller has all rights.
+      summary: Show the name and the permissions of the caller
+      description: 'In an insecure cluster, every caller is `anonymous` and has all permissions. Permission: any token.'
       responses:
         '200':
           description: The caller.
@@ -744,7 +816,7 @@ paths:
       operationId: listTokens
       tags: [tokens]
       summary: List the tokens
-      description: Includes expired tokens. Needs `operator`.
+      description: 'Includes expired tokens. Permission: `operator`.'
       responses:
         '200':
           description: The tokens, ordered by name.
@@ -755,7 +827,9 @@ paths:
       operationId: createToken
       tags: [tokens]
       summary: Create a token
-      description: After an unknown outcome, look for the token in the list and revoke it. Needs `operator`.
+      description: >-
+        Takes no idempotency key, because the secret is returned only once. After an unknown outcome, look for the
+        [token](../guides/security.md#tokens) in the list and revoke it. Permission: `operator`.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -763,10 +837,10 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/CreateTokenRequest'}}}
       responses:
         '201':
-          description: The token. No other answer has its secret.
+          description: The token with its secret.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/CreatedToken'}}}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the cluster is open, or it has 10,000 tokens.'}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the cluster is insecure, or it has 10,000 tokens.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/tokens/{id}:
@@ -776,7 +850,7 @@ paths:
       operationId: revokeToken
       tags: [tokens]
       summary: Revoke a token
-      description: Also ends its watches and long polls. Needs `operator`.
+      description: 'Also ends its watches and long polls. Permission: `operator`.'
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       responses:
@@ -796,7 +870,7 @@ paths:
       security: []
       responses:
         '200':
-          description: The process answers.
+          description: The process responds.
           headers: *headers
           content: {application/json: {schema: {type: object, required: [status], properties: {status: {type: string, const: ok}}}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -806,10 +880,15 @@ paths:
       operationId: getReadyz
       tags: [node]
       summary: Check that the node is ready
-      description: A node is ready if it knows a leader, has caught up and, unless it is a read replica, has its vote.
+      description: >-
+        A node is ready if it knows a leader, has caught up and, unless it is a read replica, has its vote. See
+        [Health](../guides/run-a-cluster.md#health).
       security: []
       parameters:
-        - {name: without_leader, in: query, description: A node that was ready stays so while it finds no leader., schema: {type: boolean}}
+        - name: without_leader
+          in: query
+          description: A node that was ready stays so while it finds no leader, because it still serves reads.
+          schema: {type: boolean}
       responses:
         '200':
           description: The node is ready.
@@ -823,7 +902,7 @@ paths:
       operationId: getMetrics
       tags: [node]
       summary: Get the metrics of the node
-      description: Needs `metrics`.
+      description: 'Permission: `metrics`.'
       responses:
         '200':
           description: The metrics in the format of Prometheus.
@@ -835,7 +914,7 @@ paths:
     get:
       operationId: getOpenAPI
       tags: [node]
-      summary: Get this document
+      summary: Get the OpenAPI document
       security: []
       responses:
         '200':
@@ -849,10 +928,11 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The secret of a token, from `muster token create`.
+      description: 'The secret of a token from `muster token create`, sent as `Authorization: Bearer SECRET`.'
     operatorCertificate:
       type: mutualTLS
-      description: The certificate of an operator, from `muster tls init`. It has all rights. If a request also has a token, only that counts.
+      description: >-
+        The certificate of an operator, from `muster tls init`. It has all permissions. If a request also has a token, only that counts.
 
   parameters:
     service:
@@ -871,7 +951,9 @@ components:
     node:
       name: node
       in: query
-      description: The name or the Raft id of the node. The default is the node that receives the request.
+      description: >-
+        The name or the Raft id of the node to which the call is relayed. If it does not respond, the error is `timeout`. The default is the
+        node that receives the request.
       schema: {type: string}
 
     status:
@@ -884,7 +966,7 @@ components:
     meta:
       name: meta
       in: query
-      description: Only instances with this metadata. Each pair is a parameter of its own, such as `meta.version=2.3.1`.
+      description: Only instances with this metadata. Each pair is a parameter of its own, such as `meta.version=2.3.1`. Give each key once.
       style: form
       explode: true
       schema: {type: object, propertyNames: {pattern: '^meta\..'}, additionalProperties: {type: string}}
@@ -892,7 +974,7 @@ components:
     filter:
       name: filter
       in: query
-      description: Only instances for which this expression of go-bexpr is true. It uses the fields of an instance.
+      description: Only instances for which this [expression of go-bexpr](api-concepts.md#filters) is true.
       schema: {type: string, maxLength: 4096}
       example: '"v2" in tags and port == 8080'
     since:
@@ -906,20 +988,20 @@ components:
       name: index
       in: query
       description: >-
-        Makes the call a long poll. Pass the `index` of an earlier body. The node answers after a later change, or after `wait` with
-        the current state.
+        Makes the call a [long poll](api-concepts.md#long-polls). Pass the `index` of an earlier body. The node responds after a later
+        change, or after `wait` with the current state.
       schema: {$ref: '#/components/schemas/Index'}
     wait:
       name: wait
       in: query
-      description: How long to wait for `min_index` (5s by default) or in a long poll (30s by default). At most 10m. Needs one of the two.
+      description: >-
+        How long to wait for `min_index` (5s by default) or in a long poll (30s by default). Needs one of the two. At most 10m. A long poll
+        adds up to a sixteenth as jitter.
       schema: {$ref: '#/components/schemas/Duration'}
     min_index:
       name: min_index
       in: query
-      description: >-
-        Wait until the node has applied this index, or fail with `index_not_reached`. Pass the `Muster-Index` of a write to read that
-        write on any node.
+      description: Wait until the node has applied this index, or fail with `index_not_reached` after `wait`.
       schema: {$ref: '#/components/schemas/Index'}
     max_stale:
       name: max_stale
@@ -929,23 +1011,27 @@ components:
     consistency:
       name: consistency
       in: query
-      description: Show every write that was acknowledged before the read began. This needs a majority of the voters.
+      description: Show every write that was acknowledged before the read began. See [consistency](api-concepts.md#consistency).
       schema: {type: string, enum: [linearizable]}
     cluster:
       name: cluster
       in: query
-      description: The id of the cluster that an index is from. A node of another cluster answers `conflict`.
+      description: >-
+        The id of the cluster that an index is from. A node of another cluster responds with `conflict`, because indexes of different
+        clusters can't be compared.
       schema: {type: string}
 
     again:
       name: again
       in: query
-      description: The process has registered before. It gets `superseded` instead of taking over an instance of another process.
+      description: >-
+        The process has registered before. It gets `superseded` instead of taking over an instance of another process, even if the registry
+        no longer has its registration id.
       schema: {type: boolean}
     If-Match:
       name: If-Match
       in: header
-      description: Write only if the instance has this `modify_index`, in quotes.
+      description: Write only if the instance has this `modify_index`, in quotes. Other forms are refused.
       schema: {type: string, pattern: '^"[0-9]+"$'}
       example: '"40"'
     If-None-Match:
@@ -956,24 +1042,31 @@ components:
     Idempotency-Key:
       name: Idempotency-Key
       in: header
-      description: A write with a key is applied once, even if it is sent again to another node. Use a new key for each write.
+      description: >-
+        Makes a retry safe; see [idempotency keys](api-concepts.md#idempotency-keys). Use a new key for each write, of 1 to 64 visible ASCII
+        characters.
       schema: {type: string, pattern: '^[!-~]{1,64}$'}
     Muster-Cluster:
       name: Muster-Cluster
       in: header
-      description: The id of the cluster that the request is for. A node of another cluster answers `conflict` and does nothing.
+      description: >-
+        The id of the cluster that the request is for. A node of another cluster responds with `conflict` and does nothing. Send it if a
+        list of addresses may name nodes of several clusters.
       schema: {type: string}
 
   headers:
-    Muster-Node: {required: true, description: The name of the node that has answered., schema: {type: string}}
+    Muster-Node: {required: true, description: The name of the node that has responded., schema: {type: string}}
     Muster-Cluster: {description: The id of its cluster. Absent before the node belongs to one., schema: {type: string}}
     Muster-Leader: {description: The base URL of the leader. Absent if the node knows none., schema: {type: string}}
     Muster-Index:
       required: true
       description: The index of the state that a read shows, or at which a write was decided. Otherwise the applied index of the node.
       schema: {$ref: '#/components/schemas/Index'}
-    Muster-Age: {description: 'How stale the state may be, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
-    Muster-Digest: {required: true, description: 'A hash of the stored document, for heartbeats.', schema: {type: string}}
+    Muster-Age: {description: 'Of a read. How stale the state may be, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
+    Muster-Digest:
+      required: true
+      description: Of a registration. A hash of the stored document, for heartbeats.
+      schema: {type: string}
 
   responses:
     Replaced:
@@ -1003,7 +1096,7 @@ components:
         Muster-Leader: {$ref: '#/components/headers/Muster-Leader'}
         Muster-Index: {$ref: '#/components/headers/Muster-Index'}
         Muster-Age: {$ref: '#/components/headers/Muster-Age'}
-        Retry-After: {description: The failure is temporary. Try again after so many seconds., schema: {type: integer}}
+        Retry-After: {description: The failure is temporary. Try again after this many seconds., schema: {type: integer}}
         WWW-Authenticate: {description: With the status 401., schema: {type: string}}
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     InstanceNotFound:
@@ -1024,7 +1117,9 @@ components:
   schemas:
     Name:
       type: string
-      description: The name of a service or the id of an instance. No part between slashes may be `.` or `..`.
+      description: >-
+        The name of a service or the id of an instance: 1 to 128 of `A-Z a-z 0-9 . _ : - /`. It does not begin with a dot, and no part
+        between slashes may be `.` or `..`.
       pattern: '^[A-Za-z0-9_:/-][A-Za-z0-9._:/-]{0,127}$'
       examples: [payments]
     Index:
@@ -1042,72 +1137,79 @@ components:
       type: string
       maxLength: 64
       description: >-
-        A random name that a process chooses at its start. A registration with a new one takes the instance over. Requests with that of
-        an earlier process then fail with `superseded`.
-    SnapshotFile: {type: string, format: binary, description: A snapshot of up to 512 MiB.}
+        A random name that a process chooses at its start, with the characters of a `Name`. See
+        [registration ids](api-concepts.md#registration-ids).
+    SnapshotFile: {type: string, format: binary, description: 'A snapshot, within the [size limit](api-concepts.md#limits).'}
 
     Problem:
       type: object
-      description: A problem document of RFC 9457. Programs should use `code`, because the texts may change.
+      description: A problem document of RFC 9457. Applications should use `code`, because `title` and `detail` may change.
       required: [type, title, status, code]
       properties:
         type: {type: string, const: 'about:blank'}
         title: {type: string}
-        status: {type: integer, description: The status of the answer.}
+        status: {type: integer, description: The status of the response.}
         code: {$ref: '#/components/schemas/ErrorCode'}
         detail: {type: string, description: 'What is wrong, and what to do.'}
         outcome:
           type: string
           enum: [not_applied, unknown]
-          description: Of a write. After `unknown`, it may have been applied, so retry it only with the same idempotency key.
+          description: Of a write. It says [whether a retry is safe](api-concepts.md#errors).
         position: {type: integer, description: 'Of the operation, the heartbeat or the watched service that has failed, from 0.'}
-        needs: {type: string, description: The right that the caller lacks., examples: [read on service payments]}
+        needs: {type: string, description: The permission that the caller lacks., examples: [read on service payments]}
     ErrorCode:
       type: string
-      description: |
-        | status | codes |
-        | --- | --- |
-        | 400 | `invalid_request` |
-        | 401 | `unauthorized` |
-        | 403 | `forbidden` |
-        | 404 | `not_found` (the path), `service_not_found`, `instance_not_found`, `check_not_found`, `node_not_found`, `watch_not_found`, `token_not_found` |
-        | 405 | `method_not_allowed` |
-        | 409 | `conflict`, `superseded` |
-        | 412 | `precondition_failed` |
-        | 413 | `too_large` |
-        | 415 | `unsupported_media_type` |
-        | 429 | `rate_limited` |
-        | 500 | `internal` |
-        | 503 | `not_ready`, `no_leader`, `too_stale`, `overloaded`, `node_too_old` |
-        | 504 | `index_not_reached`, `timeout` |
-        | 507 | `disk_full` |
+      description: '[Errors](api-concepts.md#errors) has the status and the meaning of each code.'
       enum: [invalid_request, unauthorized, forbidden, not_found, service_not_found, instance_not_found, check_not_found, node_not_found,
         watch_not_found, token_not_found, method_not_allowed, conflict, superseded, precondition_failed, too_large, unsupported_media_type,
         rate_limited, internal, not_ready, no_leader, too_stale, overloaded, node_too_old, index_not_reached, timeout, disk_full]
 
     Registration:
       type: object
-      description: The document of an instance. The other fields of `Instance` are ignored, so a client can send what it has read.
+      description: >-
+        The document of an instance. The other fields of `Instance` and `Check` are ignored, so a client can send what it has read. Strings
+        must be printable: control characters and characters that change the direction of text are refused. So is an explicit zero or empty
+        string where it would become the default, because the client wanted something else.
       required: [address, port]
       properties:
-        service: {$ref: '#/components/schemas/Name', description: Required in a batch. Otherwise it is that of the path.}
-        id: {$ref: '#/components/schemas/Name', description: 'The default is that of the path, or `address:port`.'}
-        address: {type: string, description: An IP address or a host name., examples: [10.0.0.7]}
+        service:
+          $ref: '#/components/schemas/Name'
+          description: Required in a batch. Otherwise it must be that of the path, or missing. `_hosts` is reserved for Consul's API.
+        id:
+          $ref: '#/components/schemas/Name'
+          description: If the path has an id, it must be the same, or missing. Otherwise the default is `address:port`.
+        address:
+          type: string
+          description: >-
+            An IP address or a host name; not unspecified, not multicast, without a zone. Stored in one spelling: `2001:db8::7` for
+            `2001:DB8:0::7`, host names in lower case.
+          examples: [10.0.0.7]
         port: {type: integer, minimum: 1, maximum: 65535}
         zone: {type: string, maxLength: 128}
-        weight: {type: integer, minimum: 1, maximum: 65535, description: The share of the traffic. 100 by default.}
-        tags: {type: array, maxItems: 64, items: {type: string, minLength: 1, maxLength: 128}}
+        weight:
+          type: integer
+          minimum: 1
+          maximum: 65535
+          description: The share of the traffic. 100 by default. To stop the traffic, start a maintenance.
+        tags:
+          type: array
+          maxItems: 64
+          items: {type: string, minLength: 1, maxLength: 128}
+          description: Another order, or a duplicate tag, is no change.
         metadata:
           type: object
           maxProperties: 64
           propertyNames: {minLength: 1, maxLength: 128}
           additionalProperties: {type: string, maxLength: 1024}
-        lease: {$ref: '#/components/schemas/Lease'}
+        lease: {$ref: '#/components/schemas/Lease', description: No lease by default.}
         checks: {type: array, maxItems: 16, items: {$ref: '#/components/schemas/CheckDefinition'}}
         registration_id: {$ref: '#/components/schemas/RegistrationID'}
     Instance:
       type: object
-      description: One running copy of a service. Instances of Consul's clients may exceed the limits of `Registration`, and have the port 0.
+      description: >-
+        One running copy of a service. Instances from [Consul's API](../guides/consul.md#both-apis) may exceed the limits of `Registration`,
+        and may have the port 0. All times are by the clock of the leader, exact to a millisecond, and equal on all nodes. A restore keeps
+        them.
       required: [service, id, address, port, status, maintenance, create_index, modify_index, incarnation]
       properties:
         service: {$ref: '#/components/schemas/Name'}
@@ -1124,8 +1226,12 @@ components:
         status:
           type: string
           enum: [healthy, unhealthy, unknown, '']
-          description: The worst of the report, the lease, the checks and the host. Empty only in an answer about a deregistered instance.
-        status_since: {$ref: '#/components/schemas/Time', description: 'When the status changed, or a maintenance began or ended.'}
+          description: >-
+            The worst of the report, the lease, the checks and the host: `unhealthy`, then `unknown`, then `healthy`. Without any of them it
+            is `healthy`. Empty only in a response about a deregistered instance.
+        status_since:
+          $ref: '#/components/schemas/Time'
+          description: When the status last changed, a maintenance began or ended, or the instance was created.
         expired: {type: boolean, description: The lease has expired.}
         reported: {$ref: '#/components/schemas/Report'}
         maintenance: {$ref: '#/components/schemas/Maintenance'}
@@ -1141,24 +1247,27 @@ components:
         ttl: {$ref: '#/components/schemas/Duration', description: 1s to 24h.}
         deregister_after:
           $ref: '#/components/schemas/Duration'
-          description: Deregister the instance this long after the expiry. 1s to 8760h.
-        expired_at: {$ref: '#/components/schemas/Time', readOnly: true}
+          description: Deregister the instance this long after the expiry. 1s to 8760h. Never by default.
+        expired_at:
+          $ref: '#/components/schemas/Time'
+          readOnly: true
+          description: When the leader recorded the expiry. Present while the instance is `expired`.
     CheckDefinition:
       type: object
-      description: A health check. A field that its type does not use is refused.
+      description: A [health check](health-checks.md). A field that its type does not use is refused.
       required: [type]
       properties:
         name: {type: string, description: Unique within the instance. The default is the type.}
         type:
           type: string
           enum: [http, tcp, grpc, ttl]
-          description: 'The nodes run the check, except that the client reports one of type `ttl`.'
+          description: The nodes run the check against the address of the instance, except that the application reports one of type `ttl`.
         deregister_after:
           $ref: '#/components/schemas/Duration'
-          description: Deregister the instance after it has failed this long. 1s to 8760h.
+          description: Deregister the instance after the check has been `unhealthy` this long. 1s to 8760h.
         ttl:
           $ref: '#/components/schemas/Duration'
-          description: Required for `ttl`. The check fails after this time without a report. 1s to 24h.
+          description: Required for `ttl`. The check is `unhealthy` after this time without a report or a registration. 1s to 24h.
         port: {type: integer, minimum: 1, maximum: 65535, description: Not for `ttl`. The default is the port of the instance.}
         interval: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. 1s to 24h, and 10s by default.'}
         timeout: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. At most the interval and 30s, and 2s by default.'}
@@ -1174,12 +1283,16 @@ components:
           type: object
           maxProperties: 32
           additionalProperties: {type: string, maxLength: 1024}
-          description: For `http`. `Host`, credentials and headers about the connection are refused.
+          description: >-
+            For `http`. `Host`, `Authorization`, `Proxy-Authorization`, `Cookie` and headers about the connection, such as `Connection` or
+            `Content-Length`, are refused.
         expect_status: {type: integer, minimum: 100, maximum: 599, description: For `http`. The default is 200 to 299.}
         expect_body:
           type: string
           maxLength: 1024
-          description: For `http`. A part of the body. Works only in the networks of `--check-allow`.
+          description: >-
+            For `http`. A part of the body. Works only in [the networks of `--check-allow`](health-checks.md#checking-the-body); elsewhere
+            the check stays `unknown`.
         grpc_service: {type: string, maxLength: 256, description: For `grpc`.}
         tls: {type: boolean, description: For `http` and `grpc`.}
         tls_skip_verify: {type: boolean, description: Needs `tls`.}
@@ -1190,10 +1303,15 @@ components:
         - type: object
           required: [status]
           properties:
-            status: {type: string, enum: [healthy, warning, unhealthy, unknown], description: A warning counts as healthy.}
+            status:
+              type: string
+              enum: [healthy, warning, unhealthy, unknown]
+              description: '`unknown` until the first result. A warning counts as healthy.'
             output: {type: string}
-            preserved: {type: boolean, description: 'The check times out but stays a warning, because too many instances do so at once.'}
-            changed_at: {$ref: '#/components/schemas/Time', description: When `status` or `preserved` last changed.}
+            preserved:
+              type: boolean
+              description: The check times out but stays a warning, because too many instances of the service do so at once.
+            changed_at: {$ref: '#/components/schemas/Time', description: 'When `status` or `preserved` last changed, or the check began.'}
     Report:
       type: object
       description: The last report about the instance itself.
@@ -1229,7 +1347,9 @@ components:
         unconfirmed:
           type: array
           items: {type: string}
-          description: With `drain`. The names of the other watches, and `node:NAME` for a node whose watches are unknown.
+          description: >-
+            With `drain`. The names of the other watches, and `node:NAME` for a node whose watches are unknown: it is unreachable, or was
+            restarted or added less than 30 s ago. Nodes with the same name are listed by their Raft ids.
 
     BatchRequest:
       type: object
@@ -1288,20 +1408,21 @@ components:
       properties:
         service: {$ref: '#/components/schemas/Name'}
         id: {$ref: '#/components/schemas/Name'}
-        digest: {type: string, maxLength: 64, description: The `Muster-Digest` of the registration.}
+        digest: {type: string, maxLength: 64, description: 'The `Muster-Digest` of the registration, or its `digest` in a batch.'}
         registration_id: {$ref: '#/components/schemas/RegistrationID'}
     CallReport:
       type: object
-      description: The calls of one client to one service since its previous report.
+      description: The calls of one client to one service.
       required: [from, to, period, count]
       properties:
-        from: {$ref: '#/components/schemas/Name'}
-        to: {$ref: '#/components/schemas/Name'}
-        period: {$ref: '#/components/schemas/Duration', description: 1s to 5m.}
+        from: {$ref: '#/components/schemas/Name', description: The caller. It need not be registered.}
+        to: {$ref: '#/components/schemas/Name', description: The service. It need not be registered.}
+        period: {$ref: '#/components/schemas/Duration', description: The time since the previous report. 1s to 5m.}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
-        failed: {type: integer, format: int64, minimum: 0, description: A part of `count`.}
+        failed: {type: integer, format: int64, minimum: 0, description: A part of `count`. 0 by default.}
         latencies:
           type: array
+          description: Buckets with bounds of your choice.
           maxItems: 256
           items:
             type: object
@@ -1324,13 +1445,15 @@ components:
       type: object
       required: [index, service, instances]
       properties:
-        index: {$ref: '#/components/schemas/Index', description: Of the last change of the service.}
+        index:
+          $ref: '#/components/schemas/Index'
+          description: Of the last change of the service. `Muster-Index` is that of the whole state.
         service: {$ref: '#/components/schemas/Name'}
         instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Ordered by id.}
         preserved: {$ref: '#/components/schemas/Preservation'}
     Preservation:
       type: object
-      description: Present while instances stay in discovery although their checks time out.
+      description: Present while instances stay in discovery although [their checks time out](health-checks.md#limit-for-timeouts).
       required: [reason]
       properties:
         reason: {type: string}
@@ -1363,7 +1486,7 @@ components:
             properties:
               instances: {type: integer}
               healthy: {type: integer}
-        modify_index: {$ref: '#/components/schemas/Index'}
+        modify_index: {$ref: '#/components/schemas/Index', description: Of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
     MaintenanceList:
       type: object
@@ -1400,7 +1523,7 @@ components:
           hello: '#/components/schemas/HelloEvent'
     SnapshotEvent:
       type: object
-      description: All instances of one service. Replace your copy.
+      description: All instances of one service. Replace your copy. The list is empty if no instance matches or the service does not exist.
       required: [event, data]
       properties:
         event: {type: string, const: snapshot}
@@ -1424,14 +1547,18 @@ components:
         data: {$ref: '#/components/schemas/Bookmark'}
     ResetEvent:
       type: object
-      description: Discard everything. Snapshots of all watched services follow.
+      description: >-
+        Discard everything. Snapshots of all watched services follow. Sent at the start with `all=true`, and if the watch can't resume at
+        your position.
       required: [event, data]
       properties:
         event: {type: string, const: reset}
         data: {$ref: '#/components/schemas/Bookmark'}
     TransitionsEvent:
       type: object
-      description: The transitions of the watched services since the last id.
+      description: >-
+        The transitions of the watched services since the last id, the newest first, and at most 1,000. Filters for instances do not apply.
+        The first set of a watch without a position has none.
       required: [event, data]
       properties:
         event: {type: string, const: transitions}
@@ -1485,7 +1612,9 @@ components:
         index: {$ref: '#/components/schemas/Index'}
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}}
         more: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
-        complete_since: {$ref: '#/components/schemas/Time', description: Changes of a condition before this time may have been removed.}
+        complete_since:
+          $ref: '#/components/schemas/Time'
+          description: From this time on, no change of a condition is missing. Absent if none is missing since `since`.
     Transition:
       type: object
       description: '`from` and `to` are equal if only the registration or the reason of a maintenance has changed.'
@@ -1493,35 +1622,52 @@ components:
       properties:
         service: {$ref: '#/components/schemas/Name'}
         id: {$ref: '#/components/schemas/Name'}
-        index: {$ref: '#/components/schemas/Index'}
-        time: {$ref: '#/components/schemas/Time', description: By the clock of the leader.}
+        index: {$ref: '#/components/schemas/Index', description: Of the log entry with the change.}
+        time:
+          $ref: '#/components/schemas/Time'
+          description: By the clock of the leader. Two leaders may have different clocks, so order transitions by `index`.
         from: {$ref: '#/components/schemas/Condition'}
         to: {$ref: '#/components/schemas/Condition'}
         cause: {$ref: '#/components/schemas/Cause'}
-    Condition: {type: string, enum: [absent, healthy, unhealthy, unknown, maintenance]}
+    Condition:
+      type: string
+      enum: [absent, healthy, unhealthy, unknown, maintenance]
+      description: '`maintenance` applies with any status.'
     Cause:
       type: object
       required: [rule, evidence, seen_by, term]
       properties:
         rule:
           type: string
+          description: >-
+            `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
+            `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
+            also stand for the `ttl` and the `deregister_after` of a check.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
             check_silent, restored, host]
-        evidence: {type: string, description: 'The output of a report or a check, the reason of a maintenance, or the changed fields.'}
+        evidence:
+          type: string
+          description: >-
+            Up to 256 bytes of the output of a report or a check, the reason of a maintenance, or the changed fields with their old and new
+            values: `port 8080 → 8081, metadata.version 2.3.1 → 2.3.2`.
         by:
           type: object
           description: The client that has requested the change. Absent if the registry has decided.
           required: [address]
           properties:
-            address: {type: string}
-            user_agent: {type: string}
-            identity: {type: string, description: Its token or certificate in a closed cluster.}
-        seen_by: {type: array, items: {type: string}, description: The nodes that have observed the instance.}
-        term: {type: integer, format: int64}
+            address: {type: string, description: Its IP address.}
+            user_agent:
+              type: string
+              description: >-
+                Up to 100 bytes of its `User-Agent`. `muster` and the Go SDK send the names of the application, the user and the host. A
+                client can send any name.
+            identity: {type: string, description: Its token or certificate in a secure cluster.}
+        seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry decided.'}
+        term: {type: integer, format: int64, description: Of the leader.}
     MissingNodes:
       type: array
       items: {type: string}
-      description: The nodes that did not answer. Their data is missing.
+      description: The nodes that did not respond. Their data is missing.
     WatcherList:
       type: object
       required: [watchers, missing_nodes]
@@ -1549,9 +1695,15 @@ components:
       properties:
         from: {$ref: '#/components/schemas/Name'}
         to: {$ref: '#/components/schemas/Name'}
-        rate: {type: number, description: Calls per second.}
+        rate:
+          type: number
+          description: >-
+            Calls per second in the time that the reports cover. With several clients it is an estimate: up to 10% too low, and more in the
+            first minutes of a pair.
         failed: {type: number, description: 'The share of failed calls, 0 to 1.'}
-        p99: {$ref: '#/components/schemas/Duration', description: The 99th percentile of the latency. `0s` if none was reported.}
+        p99:
+          $ref: '#/components/schemas/Duration'
+          description: The 99th percentile of the latency, rounded up by at most 25%, from `100µs` to `1m40s`. `0s` if none was reported.
     CallSeries:
       type: object
       required: [step, services, missing_nodes]
@@ -1559,7 +1711,7 @@ components:
         step: {$ref: '#/components/schemas/Duration', description: The period of a point.}
         services:
           type: object
-          description: The points of each service, the oldest first. A step without a report has no point.
+          description: The points of each service, the oldest first. A step has no point if there were no calls, or their report is lost.
           additionalProperties: {type: array, items: {$ref: '#/components/schemas/CallPoint'}}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallPoint:
@@ -1567,7 +1719,11 @@ components:
       required: [time, count, rate, failed, p99]
       properties:
         time: {$ref: '#/components/schemas/Time', description: When the step begins.}
-        count: {type: number, description: 'It can be a fraction, because a report is spread over its period.'}
+        count:
+          type: number
+          description: >-
+            It can be a fraction. A report does not say when its calls were made, so they are spread evenly over its period, or over the
+            minute for which a node has added them up.
         rate: {type: number, description: Calls per second.}
         failed: {type: number, description: 'The share of failed calls, 0 to 1.'}
         p99: {$ref: '#/components/schemas/Duration'}
@@ -1578,30 +1734,45 @@ components:
       properties:
         id: {type: string, description: Empty before the node belongs to a cluster.}
         leader: {type: string, description: Its name. Absent if the node knows none.}
-        leader_since: {$ref: '#/components/schemas/Time', description: 'Since when there is this leader, or none.'}
+        leader_since:
+          $ref: '#/components/schemas/Time'
+          description: When the leader was elected, or since when the node has known none.
         term: {type: integer, format: int64}
-        commit_index: {$ref: '#/components/schemas/Index', description: Of the last write.}
+        commit_index: {$ref: '#/components/schemas/Index', description: 'Of the last write, not of Raft''s own entries.'}
         writes:
           type: object
           description: Whether writes through this node can succeed now.
           required: [available]
           properties:
             available: {type: boolean}
-            reason: {type: string, description: 'What is wrong, and what to do.'}
+            reason:
+              type: string
+              description: >-
+                What is wrong, and what to do. Writes that fail have the same reason in their `detail`. A node without a cluster says what
+                it waits for. If writes are available, a reason means that this node can't reach the leader, and another node relays its
+                writes.
         nodes: {type: array, items: {$ref: '#/components/schemas/Node'}}
-        failure_tolerance: {type: integer, description: How many more voters may fail before writes fail.}
+        failure_tolerance:
+          type: integer
+          description: >-
+            How many more voters may fail before writes fail. A voter counts only if it responds to the leader and keeps up with the log. 0
+            without a leader.
         elections: {type: integer, format: int64, description: The number of leaders since the cluster was formed.}
         state_check:
           type: object
-          description: The latest comparison of this node's state hash with those of the voters.
+          description: >-
+            The latest comparison of this node's state hash with those of the voters. The nodes compare them every 10 s. Absent before the
+            first comparison.
           required: [index, time, nodes]
           properties:
             index: {$ref: '#/components/schemas/Index'}
             time: {$ref: '#/components/schemas/Time'}
-            nodes: {type: array, items: {type: string}, description: Those with the same hash.}
+            nodes: {type: array, items: {type: string}, description: 'This node, and the voters with the same hash.'}
     Node:
       type: object
-      description: A member of the cluster. Most optional fields are absent if it does not answer.
+      description: >-
+        A member of the cluster. If it does not respond, its `state` is `unknown`, and `started_at` and the fields about its state hash and
+        its disk are absent.
       required: [id, raft_id, peer, role, state, gossip_state, health, applied_index, elections]
       properties:
         id: {type: string, description: Its name. Two nodes may have the same one for a while.}
@@ -1616,14 +1787,17 @@ components:
         role: {type: string, enum: [voter, nonvoter]}
         state: {type: string, enum: [leader, follower, candidate, shutdown, unknown]}
         gossip_state: {type: string, enum: [alive, dead]}
-        health: {type: string, enum: [healthy, catching_up, stopped, unreachable], description: As the leader sees it.}
+        health:
+          type: string
+          enum: [healthy, catching_up, stopped, unreachable]
+          description: As the leader sees it. `stopped` means an orderly stop.
         health_since: {$ref: '#/components/schemas/Time', description: Of a node that is stopped or unreachable.}
         applied_index: {$ref: '#/components/schemas/Index', description: 0 if it is unknown.}
         last_contact:
           $ref: '#/components/schemas/Duration'
-          description: The time since the leader and the node last heard from each other.
+          description: The time since the last contact between the leader and the node. Absent if it is unknown.
         elections: {type: integer, description: 'How many it has won, among the events that are kept.'}
-        state_hash: {type: string}
+        state_hash: {type: string, description: The hash of its state at `state_hash_index`.}
         state_hash_index: {$ref: '#/components/schemas/Index', description: Only hashes at the same index can be compared.}
         started_at: {$ref: '#/components/schemas/Time'}
         disk_free: {type: integer, format: int64, description: Bytes.}
@@ -1680,7 +1854,7 @@ components:
               gossip_udp_error: {type: string}
         certificates_expire:
           type: object
-          description: Of a closed node.
+          description: Of a secure node.
           required: [node, authority]
           properties:
             node: {$ref: '#/components/schemas/Time'}
@@ -1692,7 +1866,22 @@ components:
         events: {type: array, items: {$ref: '#/components/schemas/ClusterEvent'}}
     ClusterEvent:
       type: object
-      description: The type decides which of the optional fields are present.
+      description: |
+        An event has `node` and `raft_id` unless it is about the whole cluster. Its type decides the other optional fields:
+
+        | type | when | further fields |
+        | --- | --- | --- |
+        | `leader_elected` | once for each leader | `previous_leader`, `cause`: `handed_over` with a `reason`, or `lost` |
+        | `node_started` | | `version`, `started_at`, `cause`: `first_start`, `after_stop` or `after_crash`; `previous_version`, `last_seen` |
+        | `node_stopped` | an orderly stop | `version`, `started_at` |
+        | `node_unreachable` | the node has not responded to the leader for 3 s, without an orderly stop | `last_seen`, if it has responded to this leader |
+        | `node_reachable` | the same process has responded again for 5 s | |
+        | `node_joined` | | `cause`: `formed` for the first nodes of the cluster |
+        | `became_voter` | also after `lost_vote` | |
+        | `lost_vote` | the node [stayed away](../guides/change-nodes.md#when-a-node-stays-away) | |
+        | `node_removed` | | `cause`: `operator` with the client in `reason`, or `automatic` with a `reason` |
+        | `restored` | a snapshot was restored | `reason` |
+        | `recovered` | `muster recover` has formed a new cluster from the data of this node | `previous_cluster`: the id before |
       required: [type, index, time, term]
       properties:
         type:
@@ -1708,14 +1897,16 @@ components:
         reason: {type: string}
         version: {type: string}
         started_at: {$ref: '#/components/schemas/Time'}
-        last_seen: {$ref: '#/components/schemas/Time', description: 'When the node, or its previous run, was last known to run.'}
+        last_seen:
+          $ref: '#/components/schemas/Time'
+          description: When the node was last known to run. In `node_started`, when its previous run ended or was last known to run.
         previous_leader: {type: string}
         previous_version: {type: string}
         previous_cluster: {type: string}
     InitClusterRequest:
       type: object
       properties:
-        force: {type: boolean, description: 'Form a cluster even if a node has heard of another one, which may have data.'}
+        force: {type: boolean, description: 'Form a cluster even if a node has seen another one, which may have data.'}
     InitClusterResponse:
       type: object
       required: [id, voters]
@@ -1745,15 +1936,15 @@ components:
         instances: {type: integer}
         services: {type: integer}
 
-    Rights:
+    Permissions:
       type: object
-      description: Answers have all fields. A new token needs at least one of `read`, `write`, `metrics` and `operator`.
+      description: Responses have all fields. A new token needs at least one of `read`, `write`, `metrics` and `operator`.
       properties:
         read: {$ref: '#/components/schemas/Patterns', description: Discover and watch these services.}
         write: {$ref: '#/components/schemas/Patterns', description: Change the instances of these services. Includes `read`.}
         checks: {type: boolean, description: Register checks that the nodes run.}
         metrics: {type: boolean, description: Read the metrics and the events of the cluster.}
-        operator: {type: boolean, description: Includes all other rights.}
+        operator: {type: boolean, description: Includes all other permissions.}
     Patterns:
       type: array
       items: {type: string, description: 'The name of a service, a prefix such as `pay*`, or `*`.'}
@@ -1762,18 +1953,21 @@ components:
       required: [name, rights]
       properties:
         name: {type: string}
-        identity: {type: string, description: The token or the certificate in a closed cluster.}
-        rights: {$ref: '#/components/schemas/Rights', description: Includes the rights that others imply.}
+        identity: {type: string, description: The token or the certificate in a secure cluster.}
+        rights: {$ref: '#/components/schemas/Permissions', description: Includes the permissions that others imply.}
     TokenID: {type: string, pattern: '^[0-9a-f]{16}$', description: The first digits of the SHA-256 of the secret.}
     Token:
       type: object
+      description: >-
+        Both times come from the clock of the node that received the request to create it. If that clock is wrong, the token expires that
+        much too early or too late.
       required: [id, name, rights, created_at]
       properties:
         id: {$ref: '#/components/schemas/TokenID'}
         name: {$ref: '#/components/schemas/Name'}
-        rights: {$ref: '#/components/schemas/Rights'}
+        rights: {$ref: '#/components/schemas/Permissions'}
         created_at: {$ref: '#/components/schemas/Time'}
-        expires_at: {$ref: '#/components/schemas/Time'}
+        expires_at: {$ref: '#/components/schemas/Time', description: Absent if the token does not expire.}
     CreateTokenRequest:
       type: object
       required: [name, rights]
@@ -1781,7 +1975,7 @@ components:
         name:
           $ref: '#/components/schemas/Name'
           description: Identifies the client. Tokens with one name share idempotency keys and watches.
-        rights: {$ref: '#/components/schemas/Rights', description: '`read` and `write` may have 256 patterns each.'}
+        rights: {$ref: '#/components/schemas/Permissions', description: '`read` and `write` may have 256 patterns each.'}
         expires_in: {$ref: '#/components/schemas/Duration', description: At most 100 years. By default the token does not expire.}
     CreatedToken:
       allOf:
