@@ -777,8 +777,7 @@ paths:
       summary: Restore a snapshot
       description: >-
         Replaces the instances of the whole cluster, at one index, with a snapshot of this or another cluster. By default, the cluster keeps
-        its tokens. An incomplete or corrupted snapshot is refused and changes nothing. The upload fails after 15 s without data.
-        Permission: `operator`.
+        its tokens. An incomplete or corrupted snapshot is refused and changes nothing. Permission: `operator`.
       parameters:
         - name: tokens
           in: query
@@ -1139,7 +1138,7 @@ components:
       description: >-
         A random name that a process chooses at its start, with the characters of a `Name`. See
         [registration ids](api-concepts.md#registration-ids).
-    SnapshotFile: {type: string, format: binary, description: 'A snapshot, within the [size limit](api-concepts.md#limits).'}
+    SnapshotFile: {type: string, format: binary, description: 'A snapshot, within the [limits for size and time](api-concepts.md#limits).'}
 
     Problem:
       type: object
