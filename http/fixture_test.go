@@ -50,7 +50,7 @@ func newFixtureWith(t testing.TB, c Config, options ...func(*node.Config)) *fixt
 	return &fixture{t, node, server}
 }
 
-// Limits of package node that docs/reference/api.md promises, or that decide when a response comes.
+// Limits of package node that docs/reference/api-concepts.md promises, or that decide when a response comes.
 const (
 	writeTimeout        = 15 * time.Second
 	queryTimeout        = 10 * time.Second

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// contract lists the codes and their status, as in docs/reference/api.md.
+// contract lists the codes and their status, as in docs/reference/api-concepts.md.
 var contract = map[Code]int{
 	"invalid_request": 400, "unauthorized": 401, "forbidden": 403,
 	"not_found": 404, "service_not_found": 404, "instance_not_found": 404, "node_not_found": 404,

@@ -63,7 +63,7 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 	})
 }
 
-// docs/reference/api.md promises this number.
+// docs/reference/api-concepts.md promises this number.
 func TestBudgetHolds750PairsThatReportOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMonitor(singleNode{})
