@@ -22,8 +22,8 @@ import (
 	"time"
 )
 
-// AuthorityKeyFile is the key of the authority, beside its [AuthorityFile].
-const AuthorityKeyFile = "ca.key"
+// CAKeyFile is the key of the authority, beside its [CAFile].
+const CAKeyFile = "ca.key"
 
 // DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with authorities of their
 // own can all have this name.
@@ -31,24 +31,24 @@ const DefaultCluster = "muster"
 
 // How long certificates last by default.
 const (
-	operatorValidity  = 90 * 24 * time.Hour
-	nodeValidity      = 365 * 24 * time.Hour
-	authorityValidity = 10 * nodeValidity
+	operatorValidity = 90 * 24 * time.Hour
+	nodeValidity     = 365 * 24 * time.Hour
+	caValidity       = 10 * nodeValidity
 
 	// backdate is how long a certificate is valid before it is issued, for machines whose clocks are behind.
 	backdate = time.Hour
 )
 
-// roleAuthority is the role in the authority's own certificate, which keeps the name of the cluster. It has no rights.
-const roleAuthority Role = "authority"
+// roleCA is the role in the authority's own certificate, which keeps the name of the cluster. It has no rights.
+const roleCA Role = "authority"
 
 const (
 	publicMode = 0o644
 	keyMode    = 0o600
 )
 
-// Holder is a node or an operator who gets a folder with a certificate.
-type Holder struct {
+// Subject is a node or an operator who gets a folder with a certificate.
+type Subject struct {
 	Role Role
 	Name string // also that of the folder
 
@@ -60,14 +60,14 @@ type Holder struct {
 }
 
 var (
-	validHolderName  = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}$`)
+	validSubjectName = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}$`)
 	validClusterName = regexp.MustCompile(`^[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63}){0,5}$`)
 	validHostName    = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`)
 )
 
 // Validate returns an error if no certificate can be issued to the holder.
-func (h Holder) Validate() error {
-	if !validHolderName.MatchString(h.Name) || slices.Contains([]string{AuthorityFile, AuthorityKeyFile, GossipKeysFile}, h.Name) {
+func (h Subject) Validate() error {
+	if !validSubjectName.MatchString(h.Name) || slices.Contains([]string{CAFile, CAKeyFile, GossipKeysFile}, h.Name) {
 		return fmt.Errorf("%q can't be the name of a folder: use 1 to 63 letters, digits, dots, dashes or underscores", h.Name)
 	}
 	for _, host := range h.Hosts {
@@ -86,8 +86,8 @@ func ValidateCluster(name string) error {
 	return nil
 }
 
-// Authority issues certificates. Its folder has its certificate and key, the gossip keys for new nodes, and a folder for each holder.
-type Authority struct {
+// CA issues certificates. Its folder has its certificate and key, the gossip keys for new nodes, and a folder for each holder.
+type CA struct {
 	dir         string
 	cluster     string
 	certificate *x509.Certificate
@@ -96,9 +96,9 @@ type Authority struct {
 
 // Init creates an authority for a cluster in a folder, and issues a certificate to each holder. The holders and the name must be
 // valid; "" means [DefaultCluster]. If one of its files exists, Init changes nothing and returns an [fs.ErrExist].
-func Init(dir, cluster string, holders ...Holder) error {
-	names := []string{AuthorityFile, AuthorityKeyFile, GossipKeysFile}
-	for _, h := range holders {
+func Init(dir, cluster string, subjects ...Subject) error {
+	names := []string{CAFile, CAKeyFile, GossipKeysFile}
+	for _, h := range subjects {
 		names = append(names, h.Name)
 	}
 	for _, name := range names {
@@ -106,24 +106,24 @@ func Init(dir, cluster string, holders ...Holder) error {
 			return fmt.Errorf("%s: %w", filepath.Join(dir, name), fs.ErrExist)
 		}
 	}
-	a := new(Authority)
+	a := new(CA)
 	certificate, key, err := a.sign(&x509.Certificate{
 		Subject:  pkix.Name{CommonName: "Muster authority " + rand.Text()[:8]}, // People must tell two apart during a rotation.
-		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleAuthority}.uri()},
+		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleCA}.uri()},
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
-	}, authorityValidity)
+	}, caValidity)
 	if err != nil {
 		return err
 	}
 	err = writeFiles(dir,
-		file{AuthorityKeyFile, key, keyMode}, file{AuthorityFile, certificate, publicMode}, file{GossipKeysFile, newGossipKey(), keyMode})
+		file{CAKeyFile, key, keyMode}, file{CAFile, certificate, publicMode}, file{GossipKeysFile, newGossipKey(), keyMode})
 	if err != nil {
 		return err
 	}
-	if a, err = OpenAuthority(dir, cluster); err != nil {
+	if a, err = OpenCA(dir, cluster); err != nil {
 		return err
 	}
-	for _, h := range holders {
+	for _, h := range subjects {
 		if _, err := a.Issue(h); err != nil {
 			return err
 		}
@@ -131,10 +131,10 @@ func Init(dir, cluster string, holders ...Holder) error {
 	return nil
 }
 
-// OpenAuthority opens the authority in a folder to issue certificates for a cluster; "" means the one that it was created for.
-func OpenAuthority(dir, cluster string) (*Authority, error) {
-	certificatePath, keyPath := filepath.Join(dir, AuthorityFile), filepath.Join(dir, AuthorityKeyFile)
-	authorities, err := readCertificates(certificatePath)
+// OpenCA opens the authority in a folder to issue certificates for a cluster; "" means the one that it was created for.
+func OpenCA(dir, cluster string) (*CA, error) {
+	certificatePath, keyPath := filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile)
+	caPool, err := readCertificates(certificatePath)
 	if err != nil {
 		return nil, err
 	}
@@ -142,19 +142,19 @@ func OpenAuthority(dir, cluster string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := slices.IndexFunc(authorities, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
+	n := slices.IndexFunc(caPool, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
 	if n < 0 {
 		return nil, fmt.Errorf("%s is not the key of an authority in %s", keyPath, certificatePath)
 	}
-	identity, _ := IdentityOf(authorities[n]) // An authority of another program has none.
+	identity, _ := IdentityOf(caPool[n]) // An authority of another program has none.
 	cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
-	return &Authority{dir: dir, cluster: cluster, certificate: authorities[n], key: key}, nil
+	return &CA{dir: dir, cluster: cluster, certificate: caPool[n], key: key}, nil
 }
 
 // Issue writes a new key and certificate to the folder of a valid holder, and returns the certificate. A new folder also gets
 // copies of the authority's certificate and, for a node, of the gossip keys. An existing folder keeps its own, which may be in a
 // rotation.
-func (a *Authority) Issue(h Holder) (*x509.Certificate, error) {
+func (a *CA) Issue(h Subject) (*x509.Certificate, error) {
 	dir := filepath.Join(a.dir, h.Name)
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: h.Name}, URIs: []*url.URL{Identity{Cluster: a.cluster, Role: h.Role, Name: h.Name}.uri()},
@@ -166,7 +166,7 @@ func (a *Authority) Issue(h Holder) (*x509.Certificate, error) {
 		}
 		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
 	}
-	validity, copies := operatorValidity, []file{{name: AuthorityFile, mode: publicMode}}
+	validity, copies := operatorValidity, []file{{name: CAFile, mode: publicMode}}
 	if h.Role == RoleNode {
 		validity, copies = nodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
@@ -189,7 +189,7 @@ func (a *Authority) Issue(h Holder) (*x509.Certificate, error) {
 	return template, writeFiles(dir, files...)
 }
 
-// setHosts sets the names and addresses of a node's certificate; see [Holder.Hosts].
+// setHosts sets the names and addresses of a node's certificate; see [Subject.Hosts].
 func setHosts(c *x509.Certificate, hosts []string) {
 	if len(hosts) == 0 && len(c.DNSNames)+len(c.IPAddresses) > 0 {
 		return
@@ -209,7 +209,7 @@ func setHosts(c *x509.Certificate, hosts []string) {
 
 // sign completes a template, and returns its certificate and a new key in the PEM format. An authority that has no certificate yet
 // signs its own. The keys use P-256, because browsers do not accept Ed25519.
-func (a *Authority) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
+func (a *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err

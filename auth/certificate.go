@@ -17,7 +17,7 @@ import (
 
 // The files of a node's or an operator's folder. The first three have the names that a Kubernetes Secret uses.
 const (
-	AuthorityFile   = "ca.crt" // one or more authorities
+	CAFile          = "ca.crt" // one or more authorities
 	CertificateFile = "tls.crt"
 	KeyFile         = "tls.key"
 	GossipKeysFile  = "gossip.keys" // only for nodes
@@ -118,11 +118,11 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 	return certificates, nil
 }
 
-// OpenAuthorities reads a file with the certificates of one or more authorities.
-func OpenAuthorities(path string) (*Files[x509.CertPool], error) {
+// OpenCAPool reads a file with the certificates of one or more authorities.
+func OpenCAPool(path string) (*Files[x509.CertPool], error) {
 	return openFiles(func(contents [][]byte) (*x509.CertPool, error) {
-		authorities, err := parseCertificates(contents[0])
-		return poolOf(authorities), inFile(path, err)
+		caPool, err := parseCertificates(contents[0])
+		return poolOf(caPool), inFile(path, err)
 	}, path)
 }
 

@@ -11,7 +11,7 @@ import (
 // FuzzParse passes bytes to a parser of files, secrets or patterns.
 func FuzzParse(f *testing.F) {
 	dir := f.TempDir()
-	if err := Init(dir, DefaultCluster, Holder{Role: RoleNode, Name: "n1"}); err != nil {
+	if err := Init(dir, DefaultCluster, Subject{Role: RoleNode, Name: "n1"}); err != nil {
 		f.Fatal(err)
 	}
 	read := func(path ...string) []byte {
@@ -21,7 +21,7 @@ func FuzzParse(f *testing.F) {
 		}
 		return b
 	}
-	files := [][]byte{read("n1", AuthorityFile), read("n1", CertificateFile), read("n1", KeyFile)}
+	files := [][]byte{read("n1", CAFile), read("n1", CertificateFile), read("n1", KeyFile)}
 	replacing := func(n int) func(*testing.T, []byte) {
 		return func(_ *testing.T, b []byte) {
 			contents := slices.Clone(files)
@@ -36,8 +36,8 @@ func FuzzParse(f *testing.F) {
 		{files[0], replacing(0)},
 		{files[1], replacing(1)},
 		{files[2], replacing(2)},
-		{read(AuthorityKeyFile), func(t *testing.T, b []byte) {
-			path := filepath.Join(t.TempDir(), AuthorityKeyFile)
+		{read(CAKeyFile), func(t *testing.T, b []byte) {
+			path := filepath.Join(t.TempDir(), CAKeyFile)
 			if err := os.WriteFile(path, b, keyMode); err != nil {
 				t.Fatal(err)
 			}

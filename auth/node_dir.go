@@ -26,22 +26,22 @@ type NodeDir struct {
 // nodeCertificates is one version of the files ca.crt, tls.crt and tls.key. They are replaced together, so a node never uses an
 // authority that refuses its own certificate.
 type nodeCertificates struct {
-	authorities []*x509.Certificate
-	expiry      Expiry
-	api, peer   *tls.Config
+	caPool    []*x509.Certificate
+	expiry    Expiry
+	api, peer *tls.Config
 }
 
 // Expiry tells when the certificates of a node expire.
 type Expiry struct {
-	Node      time.Time `json:"node"`
-	Authority time.Time `json:"authority"` // that has issued the node's certificate; of several, the first to expire
+	Node time.Time `json:"node"`
+	CA   time.Time `json:"authority"` // that has issued the node's certificate; of several, the first to expire
 }
 
 // OpenNodeDir reads the folder of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
 // logged.
 func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	d = &NodeDir{path: path}
-	d.certificates, err = openFiles(d.parseCertificates, d.file(AuthorityFile), d.file(CertificateFile), d.file(KeyFile))
+	d.certificates, err = openFiles(d.parseCertificates, d.file(CAFile), d.file(CertificateFile), d.file(KeyFile))
 	if err == nil {
 		d.gossipKeys, err = openFiles(d.parseGossipKeys, d.file(GossipKeysFile))
 	}
@@ -56,8 +56,8 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 			log.Warn("all users of this machine may read a key: set its mode to 0600 or 0640", "file", d.file(name))
 		}
 	}
-	if _, err := os.Stat(d.file(AuthorityKeyFile)); err == nil {
-		log.Warn("a node does not need the key of the authority: keep it on another machine", "file", d.file(AuthorityKeyFile))
+	if _, err := os.Stat(d.file(CAKeyFile)); err == nil {
+		log.Warn("a node does not need the key of the authority: keep it on another machine", "file", d.file(CAKeyFile))
 	}
 	return d, nil
 }
@@ -71,15 +71,15 @@ func (d *NodeDir) Reload(log *slog.Logger) (gossipKeysChanged bool) {
 }
 
 func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error) {
-	authorities, err := parseCertificates(contents[0])
+	caPool, err := parseCertificates(contents[0])
 	if err != nil {
-		return nil, inFile(d.file(AuthorityFile), err)
+		return nil, inFile(d.file(CAFile), err)
 	}
 	pair, own, err := parseKeyPair(d.path, contents[1], contents[2])
 	if err != nil {
 		return nil, err
 	}
-	roots := poolOf(authorities)
+	roots := poolOf(caPool)
 	chain, err := d.verifyOwn(own, roots)
 	if err != nil {
 		return nil, inFile(d.file(CertificateFile), err)
@@ -94,8 +94,8 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	peer.MinVersion, peer.NextProtos, peer.ClientAuth = tls.VersionTLS13, nil, tls.RequireAndVerifyClientCert
 	peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
 	peer.VerifyConnection = func(s tls.ConnectionState) error { return VerifyNode(s.PeerCertificates, roots, d.cluster) }
-	expiry := Expiry{Node: chain[0].NotAfter, Authority: expiryOf(chain[min(1, len(chain)-1):])}
-	return &nodeCertificates{authorities: authorities, expiry: expiry, api: api, peer: peer}, nil
+	expiry := Expiry{Node: chain[0].NotAfter, CA: expiryOf(chain[min(1, len(chain)-1):])}
+	return &nodeCertificates{caPool: caPool, expiry: expiry, api: api, peer: peer}, nil
 }
 
 // verifyOwn checks the certificate of this node as other nodes will. It returns the chain to an authority.
@@ -112,7 +112,7 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 		_, err = verify(own, roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w; an authority in %s must have issued it for server and client authentication", err, AuthorityFile)
+		return nil, fmt.Errorf("%w; an authority in %s must have issued it for server and client authentication", err, CAFile)
 	}
 	return chains[0], nil
 }
@@ -131,7 +131,7 @@ func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 // its authority is still trusted.
 func (d *NodeDir) Identify(chains [][]*x509.Certificate, role Role) (Identity, error) {
 	for _, chain := range chains {
-		trusted := slices.ContainsFunc(d.certificates.Get().authorities, chain[len(chain)-1].Equal)
+		trusted := slices.ContainsFunc(d.certificates.Get().caPool, chain[len(chain)-1].Equal)
 		if trusted && !time.Now().After(expiryOf(chain)) {
 			return requireIdentity(chain[0], d.cluster, role)
 		}

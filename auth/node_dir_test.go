@@ -54,14 +54,14 @@ func TestInitAndIssue(t *testing.T) {
 	if err := auth.Init(pki, ""); !errors.Is(err, fs.ErrExist) || !bytes.Equal(key, must(os.ReadFile(pki+"/ca.key"))) {
 		t.Errorf("a second Init: %v, want ErrExist and the same key", err)
 	}
-	if _, err := must(auth.OpenAuthority(pki, "")).Issue(auth.Holder{Role: auth.RoleOperator, Name: "n1"}); err == nil {
+	if _, err := must(auth.OpenCA(pki, "")).Issue(auth.Subject{Role: auth.RoleOperator, Name: "n1"}); err == nil {
 		t.Error("an operator's certificate has replaced that of a node")
 	}
 
-	n4 := testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleNode, Name: "n4", Hosts: []string{"10.0.0.4", "muster.internal"}})
+	n4 := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"10.0.0.4", "muster.internal"}})
 	first := leafIn(n4)
 	testutil.WriteFile(t, n4+"/gossip.keys", "in a rotation")
-	renewed := leafIn(testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleNode, Name: "n4"}))
+	renewed := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"}))
 	err := errors.Join(renewed.VerifyHostname("10.0.0.4"), renewed.VerifyHostname("muster.internal"))
 	if err != nil || renewed.Equal(first) || renewed.VerifyHostname("localhost") == nil {
 		t.Errorf("the renewed certificate has %v and %v, want a new one for the same hosts", renewed.DNSNames, renewed.IPAddresses)
@@ -77,7 +77,7 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		testutil.Concatenate(t, dir+"/tls.crt", from+"/tls.crt")
 		testutil.Concatenate(t, dir+"/tls.key", from+"/tls.key")
 	}
-	for want, damage := range map[string]func(t *testing.T, pki, dir string){
+	for want, corrupt := range map[string]func(t *testing.T, pki, dir string){
 		"tls.crt: the file must contain": func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/tls.crt", "") },
 		"ca.crt: the file must contain": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/ca.crt", string(must(os.ReadFile(dir+"/ca.crt")))+"-----BEGIN CERTIFICATE-----\nMIIB")
@@ -89,7 +89,7 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		"gossip.keys has no key":  func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\n") },
 		"gossip.keys: line 2 is ": func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\nc2hvcnQ=") },
 		"tls.crt has expired": func(t *testing.T, pki, _ string) {
-			testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleNode, Name: "n1", Validity: -time.Minute})
+			testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n1", Validity: -time.Minute})
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 			dir := filepath.Join(pki, "n1")
 			d := must(auth.OpenNodeDir(dir, discard))
 			config, keys := d.PeerConfig(), d.GossipKeys()
-			damage(t, pki, dir)
+			corrupt(t, pki, dir)
 			var log bytes.Buffer
 			for range 2 {
 				d.Reload(slog.New(slog.NewTextHandler(&log, nil)))
@@ -127,7 +127,7 @@ func TestNodeFollowsSymbolicLinksButStaysInItsCluster(t *testing.T) {
 	}
 	var log bytes.Buffer
 	d := must(auth.OpenNodeDir(dir, slog.New(slog.NewTextHandler(&log, nil))))
-	for _, next := range []string{pki + "/n2", testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleNode, Name: "s1"})} {
+	for _, next := range []string{pki + "/n2", testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"})} {
 		point(next)
 		d.Reload(discard)
 		if got := d.PeerConfig().Certificates[0].Leaf.Subject.CommonName; got != "n2" || log.Len() > 0 {
@@ -139,20 +139,20 @@ func TestNodeFollowsSymbolicLinksButStaysInItsCluster(t *testing.T) {
 func TestIdentifyChecksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pki, next := testutil.NewPKI(t), testutil.NewPKI(t)
-		d, authority := must(auth.OpenNodeDir(pki+"/n1", discard)), must(tls.LoadX509KeyPair(pki+"/ca.crt", pki+"/ca.key")).Leaf
+		d, ca := must(auth.OpenNodeDir(pki+"/n1", discard)), must(tls.LoadX509KeyPair(pki+"/ca.crt", pki+"/ca.key")).Leaf
 		identify := func(dir string) error {
-			_, err := d.Identify([][]*x509.Certificate{{leafIn(dir), authority}}, auth.RoleOperator)
+			_, err := d.Identify([][]*x509.Certificate{{leafIn(dir), ca}}, auth.RoleOperator)
 			return err
 		}
 		if err := identify(pki + "/operator"); err != nil {
 			t.Fatal(err)
 		}
-		if identify(pki+"/n2") == nil || identify(testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleOperator, Name: "s"})) == nil {
+		if identify(pki+"/n2") == nil || identify(testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s"})) == nil {
 			t.Error("a node, or the operator of another cluster, is an operator")
 		}
-		brief := leafIn(testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
+		brief := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
 		time.Sleep(time.Hour)
-		if _, err := d.Identify([][]*x509.Certificate{{brief, authority}}, auth.RoleOperator); err == nil {
+		if _, err := d.Identify([][]*x509.Certificate{{brief, ca}}, auth.RoleOperator); err == nil {
 			t.Error("an expired certificate still has its rights")
 		}
 		for _, name := range []string{"/n1/ca.crt", "/n1/tls.crt", "/n1/tls.key"} {
@@ -181,11 +181,11 @@ func TestCertificateOfAnotherIssuer(t *testing.T) {
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), key
 	}
 	dir := testutil.NewPKI(t) + "/n1"
-	authority := x509.Certificate{IsCA: true}
-	authority.Subject.CommonName = "root"
-	root, _ := sign(authority)
-	authority.Subject.CommonName = "intermediate"
-	intermediate, _ := sign(authority)
+	ca := x509.Certificate{IsCA: true}
+	ca.Subject.CommonName = "root"
+	root, _ := sign(ca)
+	ca.Subject.CommonName = "intermediate"
+	intermediate, _ := sign(ca)
 	testutil.WriteFile(t, dir+"/ca.crt", root)
 	both := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	for _, c := range []struct {

@@ -7,20 +7,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Right is what an operation requires of its caller.
-type Right string
+// Permission is what an operation requires of its caller.
+type Permission string
 
 // The rights. Read and Write apply to a service.
 const (
-	Read     Right = "read"
-	Write    Right = "write"
-	Checks   Right = "checks"  // register instances with health checks, which makes the nodes connect to an address
-	Metrics  Right = "metrics" // read the metrics and the events of the cluster
-	Operator Right = "operator"
+	Read     Permission = "read"
+	Write    Permission = "write"
+	Checks   Permission = "checks"  // register instances with health checks, which makes the nodes connect to an address
+	Metrics  Permission = "metrics" // read the metrics and the events of the cluster
+	Operator Permission = "operator"
 )
 
 // On describes the right for messages, such as "read on service payments". The service is "" for rights without one.
-func (r Right) On(service string) string {
+func (r Permission) On(service string) string {
 	switch service {
 	case "":
 		return string(r)
@@ -31,8 +31,8 @@ func (r Right) On(service string) string {
 	}
 }
 
-// Rights are what a token grants.
-type Rights struct {
+// Permissions are what a token grants.
+type Permissions struct {
 	Read     Patterns `json:"read"`
 	Write    Patterns `json:"write"` // includes Read
 	Checks   bool     `json:"checks"`
@@ -41,21 +41,21 @@ type Rights struct {
 }
 
 // Allows reports whether the rights include one. Only [Read] and [Write] use the service, which may be [AllServices].
-func (r *Rights) Allows(right Right, service string) bool {
+func (r *Permissions) Allows(permission Permission, service string) bool {
 	switch {
 	case r.Operator:
 		return true
-	case right == Read:
+	case permission == Read:
 		return r.Read.Match(service) || r.Write.Match(service)
-	case right == Write:
+	case permission == Write:
 		return r.Write.Match(service)
 	default:
-		return right == Checks && r.Checks || right == Metrics && r.Metrics
+		return permission == Checks && r.Checks || permission == Metrics && r.Metrics
 	}
 }
 
 // Validate returns nil or a [registry.InvalidError].
-func (r *Rights) Validate() error {
+func (r *Permissions) Validate() error {
 	if len(r.Read)+len(r.Write) == 0 && !r.Metrics && !r.Operator {
 		return &registry.InvalidError{Field: "rights", Reason: "must include one of read, write, metrics and operator"}
 	}

@@ -32,11 +32,11 @@ func TestPatterns(t *testing.T) {
 
 func TestSecretIsNotPrinted(t *testing.T) {
 	secret := NewSecret()
-	holder := struct{ Token Secret }{secret}
+	subject := struct{ Token Secret }{secret}
 	var text bytes.Buffer
-	fmt.Fprintf(&text, "%s %v %q %+v", secret, secret, secret, holder)
-	slog.New(slog.NewJSONHandler(&text, nil)).Info("", "secret", secret, "holder", holder)
-	slog.New(slog.NewTextHandler(&text, nil)).Info("", "secret", secret, "holder", holder)
+	fmt.Fprintf(&text, "%s %v %q %+v", secret, secret, secret, subject)
+	slog.New(slog.NewJSONHandler(&text, nil)).Info("", "secret", secret, "holder", subject)
+	slog.New(slog.NewTextHandler(&text, nil)).Info("", "secret", secret, "holder", subject)
 	_, err := ParseSecret("secret " + string(secret))
 	if fmt.Fprint(&text, err); err == nil || strings.Contains(text.String(), string(secret)) {
 		t.Errorf("got %s, want an error and no secret", &text)

@@ -18,10 +18,10 @@ type Token struct {
 	// keys and watches.
 	Name string
 
-	Hash      Hash
-	Rights    Rights
-	CreatedAt int64 // in nanoseconds since 1970
-	ExpiresAt int64 // likewise; 0 means never
+	Hash        Hash
+	Permissions Permissions
+	CreatedAt   int64 // in nanoseconds since 1970
+	ExpiresAt   int64 // likewise; 0 means never
 }
 
 // ID returns the public identifier of the token.
@@ -35,7 +35,7 @@ func (t *Token) Validate() error {
 	if !registry.ValidName(t.Name) {
 		return &registry.InvalidError{Field: "name", Reason: "must be valid as the name of a service, such as web-shop"}
 	}
-	return t.Rights.Validate()
+	return t.Permissions.Validate()
 }
 
 // secretPrefix lets people and secret scanners recognize a secret.

@@ -90,7 +90,7 @@ func TestFailedAcknowledgementIsRepeated(t *testing.T) {
 		index := cluster.put("payments", "p1", registry.Healthy)
 		n := startNode(t, cluster)
 		var refused atomic.Int32
-		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 			return strings.HasSuffix(r.URL.Path, "/ack") && refused.Add(1) <= 3 && refuse(to, r)
 		})
 		c := newClient(t, nil, n)
@@ -112,7 +112,7 @@ func TestAcknowledgementsBackOff(t *testing.T) {
 		cluster.put("payments", "p1", registry.Healthy)
 		n := startNode(t, cluster)
 		var refused atomic.Int32
-		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 			if strings.HasSuffix(r.URL.Path, "/ack") {
 				refused.Add(1)
 				to.WriteHeader(http.StatusMethodNotAllowed)

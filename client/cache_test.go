@@ -153,7 +153,7 @@ func TestIncompleteEventsAreDiscarded(t *testing.T) {
 				continue // no node answers until the stream is open again
 			}
 			if told++; told == 1 {
-				n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+				n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 					if r.URL.Path != "/v1/watch" || broken.Swap(true) {
 						return false
 					}

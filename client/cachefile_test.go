@@ -30,7 +30,7 @@ func keep(t *testing.T, n *testNode, file string) {
 	}
 }
 
-func TestCacheFileAnswersWhileNoNodeDoes(t *testing.T) {
+func TestCacheFileServesReadsWhileNoNodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("payments", "p1", registry.Healthy)
@@ -132,7 +132,7 @@ func TestCacheFileOfAnotherClusterIsReplaced(t *testing.T) {
 	})
 }
 
-func TestDamagedCacheFileIsIgnored(t *testing.T) {
+func TestCorruptedCacheFileIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("payments", "p1", registry.Healthy)

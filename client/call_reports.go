@@ -82,10 +82,10 @@ func (c *Client) reportCalls(ctx context.Context) {
 func (c *Client) caller() string {
 	c.registrations.mu.Lock()
 	defer c.registrations.mu.Unlock()
-	return cmp.Or(c.config.Caller, c.registrations.firstService, programName())
+	return cmp.Or(c.config.Caller, c.registrations.firstService, applicationName())
 }
 
-func programName() string {
+func applicationName() string {
 	name := strings.ReplaceAll(filepath.Base(os.Args[0]), " ", "-")
 	if !registry.ValidName(name) {
 		return "unknown"

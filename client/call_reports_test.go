@@ -19,7 +19,7 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 		n := startNode(t, cluster)
 		reports := make(chan api.CallReport, 100)
 		var old atomic.Bool // The node names no interval.
-		n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 			var body api.HeartbeatRequest
 			if r.URL.Path == api.PathHeartbeats && json.Unmarshal(peekBody(r), &body) == nil {
 				reports <- body.Calls[0]
@@ -35,7 +35,7 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 			for _, seconds := range periods {
 				c.RecordCall(service, time.Millisecond, true)
 				r := <-reports
-				if r.From != programName() || r.To != service || r.Failed != 1 || int(time.Duration(r.Period).Seconds()) != seconds {
+				if r.From != applicationName() || r.To != service || r.Failed != 1 || int(time.Duration(r.Period).Seconds()) != seconds {
 					t.Errorf("got %+v, want one call to %s in %d s", r, service, seconds)
 				}
 			}

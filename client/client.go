@@ -212,7 +212,7 @@ func New(config Config) (*Client, error) {
 	}
 	config = config.withDefaults()
 	calls, err := apiclient.NewWith(apiclient.Options{
-		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Overlap: true,
+		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Hedge: true,
 		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
 		Credentials: apiclient.Credentials{
 			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,

@@ -63,7 +63,7 @@ func TestTLSConfig(t *testing.T) {
 func TestCloseReturnsWhileNodesHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, newCluster(t, "C1"))
-		n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 			_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
 			<-r.Context().Done()
 			return true

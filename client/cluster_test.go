@@ -125,7 +125,7 @@ type refusingLog struct {
 	cluster *testCluster
 }
 
-func (l refusingLog) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+func (l refusingLog) Propose(ctx context.Context, op fsm.Command) (fsm.Result, error) {
 	if err := l.cluster.refusal.Load(); err != nil {
 		return fsm.Result{}, *err
 	}
@@ -146,7 +146,7 @@ type testNode struct {
 
 	mu      sync.Mutex
 	handler http.Handler
-	before  func(w http.ResponseWriter, r *http.Request) (answered bool)
+	before  func(w http.ResponseWriter, r *http.Request) (handled bool)
 	asked   []string // method and URI of all requests
 	acks    []uint64 // that the node has accepted
 	ended   []string // watches that the node has ended
@@ -179,8 +179,8 @@ func (n *testNode) join(c *testCluster) {
 	n.CloseClientConnections()
 }
 
-// answers sets a handler that runs before that of the node, like a proxy. It closes all connections.
-func (n *testNode) answers(before func(w http.ResponseWriter, r *http.Request) (answered bool)) {
+// intercept sets a handler that runs before that of the node, like a proxy. It closes all connections.
+func (n *testNode) intercept(before func(w http.ResponseWriter, r *http.Request) (handled bool)) {
 	n.mu.Lock()
 	n.before = before
 	n.mu.Unlock()

@@ -62,11 +62,11 @@ func (r *Registration) deregister(ctx context.Context) (err error) {
 	ctx, end := r.group.tracer.start(ctx, "muster.Deregister", r.name.Service, r.name.ID)
 	defer end(&err)
 	return r.retryDeregistration(ctx, func() error {
-		answer, err := r.sendDeregistration(ctx, 0)
+		response, err := r.sendDeregistration(ctx, 0)
 		if err != nil && !isNotFound(err) && !isSuperseded(err) {
 			return err
 		}
-		r.deregistered(answer.Index)
+		r.deregistered(response.Index)
 		return nil
 	})
 }
@@ -97,7 +97,7 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
 		r.group.mu.Lock()
-		r.uncertain = slices.DeleteFunc(r.uncertain, func(a *attempt) bool { return a.decided }) // by another target
+		r.uncertain = slices.DeleteFunc(r.uncertain, func(a *registerCall) bool { return a.decided }) // by another target
 		if len(r.uncertain) == 0 {
 			r.group.mu.Unlock()
 			return nil
@@ -118,13 +118,13 @@ func (r *Registration) sendDeregistration(ctx context.Context, drain time.Durati
 	r.deregisterKey = cmp.Or(r.deregisterKey, call.Key())
 	key := r.deregisterKey
 	r.group.mu.Unlock()
-	answer, err := apiclient.Do(ctx, r.group.calls, call.WithKey(key))
+	response, err := apiclient.Do(ctx, r.group.calls, call.WithKey(key))
 	if isSuperseded(err) {
 		r.group.mu.Lock()
 		defer r.group.mu.Unlock()
 		r.superseded()
 	}
-	return answer.Body, err
+	return response.Body, err
 }
 
 // deregistered ends the registration. The index is 0 if this client has not deregistered the instance.

@@ -57,13 +57,13 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 // fetch asks a node for all instances of a service. If the service does not exist, the result has no instances.
 func (c *Client) fetch(ctx context.Context, service string) (*serviceData, version, error) {
 	start := time.Now()
-	answer, err := c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
-	v := version{cluster: answer.Cluster, index: answer.Index, verifiedAt: start.Add(-answer.Age)}
+	response, err := c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
+	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
 	switch {
 	case err == nil:
-		return newServiceData(service, answer.Body.Index, answer.Body.Instances), v, nil
-	case errors.Is(err, registry.ErrServiceNotFound) && answer.Index > 0:
-		return newServiceData(service, answer.Index, nil), v, nil
+		return newServiceData(service, response.Body.Index, response.Body.Instances), v, nil
+	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
+		return newServiceData(service, response.Index, nil), v, nil
 	default:
 		return nil, v, err
 	}
@@ -123,14 +123,14 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	for _, option := range options {
 		option(&q)
 	}
-	answer, err := c.askNode(ctx, service, apiclient.Query(q))
+	response, err := c.askNode(ctx, service, apiclient.Query(q))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
-		c.cache.directRead(service, answer.Cluster, answer.Index, answer.Body.Index)
+		c.cache.directRead(service, response.Cluster, response.Index, response.Body.Index)
 	}
 	if err != nil {
 		return nil, err
 	}
-	instances := valuesOf(answer.Body.Instances)
+	instances := valuesOf(response.Body.Instances)
 	if len(instances) == 0 && q.Status == "" {
 		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, service)
 	}

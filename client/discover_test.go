@@ -102,7 +102,7 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 		}
 		awaitCovered(t, c, "payments")
 		for _, code := range []api.Code{api.CodeNoLeader, api.CodeNotReady, api.CodeInternal, api.CodeUnauthorized, api.CodeInvalidRequest} {
-			n.answers(func(w http.ResponseWriter, _ *http.Request) bool {
+			n.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 				problem(w, code)
 				return true
 			})
@@ -117,7 +117,7 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 			t.Errorf("age %v, known: %v, want an age of at least 300 ms", age, ok)
 		}
 		cluster.remove("payments", "p1")
-		n.answers(nil)
+		n.intercept(nil)
 		testutil.Eventually(t, 10*time.Second, func() error {
 			if _, err := c.Discover(t.Context(), "payments"); !errors.Is(err, registry.ErrServiceNotFound) {
 				return errors.New("it is still found")
@@ -137,9 +137,9 @@ func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitCovered(t, c, "payments")
-		n.answers(refuse)
+		n.intercept(refuse)
 		time.Sleep(2 * DefaultLinger) // The service is unused and leaves the stream.
-		n.answers(nil)
+		n.intercept(nil)
 		cluster.put("payments", "p2", registry.Healthy)
 		time.Sleep(10 * time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -161,7 +161,7 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 			savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []*registry.Instance{&p1}},
 		)
 		for _, body := range []string{"", "{}", `{"code": "no_leader", "status": 503}`, `{"index": 9, "service": "payments", "instances": [null]}`} {
-			n.answers(func(to http.ResponseWriter, _ *http.Request) bool {
+			n.intercept(func(to http.ResponseWriter, _ *http.Request) bool {
 				to.Header().Set(api.HeaderCluster, "C1")
 				to.Header().Set(api.HeaderIndex, "9")
 				_, _ = fmt.Fprint(to, body)
@@ -183,7 +183,7 @@ func TestFrozenNodeDoesNotDelayEveryCall(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("payments", "p1", registry.Healthy)
 		frozen, well := startNode(t, cluster), startNode(t, cluster)
-		frozen.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+		frozen.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 			<-r.Context().Done()
 			return true
 		})
@@ -266,7 +266,7 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 		if found, err := c.DiscoverWith(limited(t), "payments"); err != nil || len(found) != 2 {
 			t.Fatalf("got %v, %v, want two instances", found, err)
 		}
-		ahead.answers(
+		ahead.intercept(
 			func(to http.ResponseWriter, r *http.Request) bool { return r.URL.Path == "/v1/watch" && refuse(to, r) },
 		)
 		time.AfterFunc(5*time.Second, func() { lags.member.Resume() })

@@ -62,7 +62,7 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 	err = r.retryDeregistration(ctx, func() error {
 		for {
 			// The last node may be asked after half of the time, and has to answer before the deadline, too.
-			answer, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
+			response, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
 			switch {
 			case isNotFound(err), isSuperseded(err):
 				if result == nil {
@@ -71,11 +71,11 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 				return nil
 			case err != nil:
 				return err
-			case answer.DrainResult == nil:
-				result = &DrainError{Index: answer.Index, Err: errors.New("the node did not report any watches")}
+			case response.DrainResult == nil:
+				result = &DrainError{Index: response.Index, Err: errors.New("the node did not report any watches")}
 				return nil
 			}
-			result = &DrainError{Index: answer.Index, Confirmed: answer.Confirmed, Unconfirmed: answer.Unconfirmed}
+			result = &DrainError{Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed}
 			if len(result.Unconfirmed) == 0 {
 				return nil
 			}

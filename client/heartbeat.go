@@ -34,18 +34,18 @@ const (
 // While no node answers, the loop starts no more calls than usual. So clients cause no burst of calls when the
 // registry comes back, and it has received all heartbeats after about a third of the TTL.
 type heartbeatLoop struct {
-	group   *registrations
-	ttl     time.Duration
-	members map[*Registration]struct{} // guarded by group.mu
-	wake    chan struct{}              // a registration is due
-	stopped chan struct{}              // closed when the last member has left
+	group         *registrations
+	ttl           time.Duration
+	registrations map[*Registration]struct{} // guarded by group.mu
+	wake          chan struct{}              // a registration is due
+	stopped       chan struct{}              // closed when the last member has left
 
 	failedAt time.Time // the end of the last round that failed; only run uses it
 }
 
 func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
 	return &heartbeatLoop{
-		group: group, ttl: ttl, members: map[*Registration]struct{}{},
+		group: group, ttl: ttl, registrations: map[*Registration]struct{}{},
 		wake: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
 }
@@ -115,7 +115,7 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	defer cancel()
 	var due []api.Heartbeat
 	l.group.mu.Lock()
-	for r := range l.members {
+	for r := range l.registrations {
 		if r.outdated == nil && r.status.State != Superseded {
 			due = append(due, api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
 		}
@@ -123,36 +123,36 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	l.group.mu.Unlock()
 	for len(due) > 0 {
 		batch := due[:min(len(due), maxHeartbeats)]
-		answer, err := apiclient.Do(ctx, l.group.calls, apiclient.SendHeartbeats(l.timeout(), batch...))
+		response, err := apiclient.Do(ctx, l.group.calls, apiclient.SendHeartbeats(l.timeout(), batch...))
 		if n, ok := failedItem(err, len(batch)); ok && errors.Is(err, ErrForbidden) { // The leases of the other services must not expire.
 			service := batch[n].Service
 			refused := slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service })
-			l.heartbeatsAnswered(refused, answer.Body, err)
+			l.handleHeartbeatResponse(refused, response.Body, err)
 			due = slices.DeleteFunc(due, func(h api.Heartbeat) bool { return h.Service == service })
 			continue
 		}
 		if err != nil {
-			l.heartbeatsAnswered(due, answer.Body, err)
+			l.handleHeartbeatResponse(due, response.Body, err)
 			return err
 		}
-		l.heartbeatsAnswered(batch, answer.Body, nil)
+		l.handleHeartbeatResponse(batch, response.Body, nil)
 		due = due[len(batch):]
 	}
 	return nil
 }
 
-// heartbeatsAnswered records the answer to heartbeats, or their error.
-func (l *heartbeatLoop) heartbeatsAnswered(heartbeats []api.Heartbeat, answer api.HeartbeatResponse, err error) {
+// handleHeartbeatResponse records the answer to heartbeats, or their error.
+func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, response api.HeartbeatResponse, err error) {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
-	outdated := make(map[api.InstanceName]error, len(answer.Missing)+len(answer.Differs))
-	for _, name := range answer.Missing {
+	outdated := make(map[api.InstanceName]error, len(response.Missing)+len(response.Differs))
+	for _, name := range response.Missing {
 		outdated[name] = ErrForgotten
 	}
-	for _, name := range answer.Differs {
+	for _, name := range response.Differs {
 		outdated[name] = ErrReplaced
 	}
-	for _, name := range answer.Conflict {
+	for _, name := range response.Conflict {
 		outdated[name] = registry.ErrSuperseded
 	}
 	for _, h := range heartbeats {

@@ -25,12 +25,12 @@ func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	if !local.IsLoopback() {
 		return local.String(), nil
 	}
-	answer, err := apiclient.Do(ctx, c.calls, apiclient.GetCluster().WithTimeout(c.config.Timeout))
+	response, err := apiclient.Do(ctx, c.calls, apiclient.GetCluster().WithTimeout(c.config.Timeout))
 	if err != nil {
 		return "", fmt.Errorf("ask for the addresses of the nodes: %w", err)
 	}
 	var advertised []string
-	for _, node := range answer.Body.Nodes {
+	for _, node := range response.Body.Nodes {
 		advertised = append(advertised, node.HTTP, node.Peer)
 	}
 	if local, err = sourceAddress(ctx, advertised); err != nil {

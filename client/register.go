@@ -183,7 +183,7 @@ func (g *registrations) startHeartbeats(r *Registration) {
 		g.loops[ttl] = loop
 		g.start(loop.run)
 	}
-	loop.members[r] = struct{}{}
+	loop.registrations[r] = struct{}{}
 	r.loop = loop
 }
 
@@ -193,8 +193,8 @@ func (g *registrations) stopHeartbeats(r *Registration) {
 		return
 	}
 	r.loop = nil
-	delete(loop.members, r)
-	if len(loop.members) == 0 {
+	delete(loop.registrations, r)
+	if len(loop.registrations) == 0 {
 		delete(g.loops, loop.ttl)
 		close(loop.stopped)
 	}
@@ -272,7 +272,7 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 func (r *Registration) register(ctx context.Context, document registry.Instance) error {
 	g := r.group
 	g.mu.Lock()
-	a := newAttempt(g.calls, target{r, g.nextVersion(), document})
+	a := newRegisterCall(g.calls, target{r, g.nextVersion(), document})
 	g.mu.Unlock()
 	err := retry(ctx, func() error { return g.try(ctx, a) })
 	g.mu.Lock()
@@ -296,7 +296,7 @@ func (r *Registration) register(ctx context.Context, document registry.Instance)
 	return err
 }
 
-// target is an instance in an [attempt].
+// target is an instance in an [registerCall].
 type target struct {
 	*Registration
 	version  uint64
@@ -311,23 +311,23 @@ type registered struct {
 	index    uint64
 }
 
-// attempt is a registration of one or more instances with an idempotency key. It can be repeated, but is applied only
+// registerCall is a registration of one or more instances with an idempotency key. It can be repeated, but is applied only
 // once. Once it is decided, copies that are still on their way have no effect.
-type attempt struct {
+type registerCall struct {
 	targets []target
 	send    func(ctx context.Context) ([]registered, error)
 	decided bool // guarded by registrations.mu
 }
 
-// newAttempt returns an attempt for targets of which all or none were registered before. The caller must hold the lock of
+// newRegisterCall returns an attempt for targets of which all or none were registered before. The caller must hold the lock of
 // the registrations.
-func newAttempt(calls *apiclient.Client, targets ...target) *attempt {
-	a, again := &attempt{targets: targets}, targets[0].wasRegistered()
+func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
+	a, again := &registerCall{targets: targets}, targets[0].wasRegistered()
 	if len(targets) == 1 {
 		call := apiclient.Register(targets[0].document).Again(again)
 		a.send = func(ctx context.Context) ([]registered, error) {
-			answer, err := apiclient.Do(ctx, calls, call)
-			return []registered{{answer.Body, answer.Digest, answer.Created, answer.Index}}, err
+			response, err := apiclient.Do(ctx, calls, call)
+			return []registered{{response.Body, response.Digest, response.Created, response.Index}}, err
 		}
 		return a
 	}
@@ -337,13 +337,13 @@ func newAttempt(calls *apiclient.Client, targets ...target) *attempt {
 	}
 	call := apiclient.RegisterAll(documents...).Again(again)
 	a.send = func(ctx context.Context) ([]registered, error) {
-		answer, err := apiclient.Do(ctx, calls, call)
+		response, err := apiclient.Do(ctx, calls, call)
 		if err != nil {
 			return nil, err
 		}
 		results := make([]registered, len(targets))
-		for n, result := range answer.Body.Results {
-			results[n] = registered{documents[n], result.Digest, result.Created, answer.Body.Index}
+		for n, result := range response.Body.Results {
+			results[n] = registered{documents[n], result.Digest, result.Created, response.Body.Index}
 			if result.Instance != nil {
 				results[n].instance = *result.Instance
 			}
@@ -354,7 +354,7 @@ func newAttempt(calls *apiclient.Client, targets ...target) *attempt {
 }
 
 // try sends an attempt and records the result. The caller must have locked all targets.
-func (g *registrations) try(ctx context.Context, a *attempt) error {
+func (g *registrations) try(ctx context.Context, a *registerCall) error {
 	results, err := a.send(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -369,14 +369,14 @@ func (g *registrations) try(ctx context.Context, a *attempt) error {
 				t.uncertain = append(t.uncertain, a)
 			}
 		}
-		t.uncertain = slices.DeleteFunc(t.uncertain, func(a *attempt) bool { return a.decided })
+		t.uncertain = slices.DeleteFunc(t.uncertain, func(a *registerCall) bool { return a.decided })
 	}
 	return err
 }
 
 // isCurrent reports whether all targets still have to be registered with the documents of the attempt. The caller
 // must hold the lock of the registrations.
-func (a *attempt) isCurrent() bool {
+func (a *registerCall) isCurrent() bool {
 	return !a.decided && !slices.ContainsFunc(a.targets, func(t target) bool {
 		return t.closing || t.outdated == nil || t.Registration.version != t.version
 	})

@@ -67,11 +67,11 @@ type Registration struct {
 	digest   string            // of the last registration; empty before
 	loop     *heartbeatLoop    // nil if no heartbeats are sent
 
-	uncertain     []*attempt // attempts with an unknown outcome
-	mayExist      bool       // an attempt succeeded or has an unknown outcome
-	closing       bool       // the instance is to be deregistered
-	done          bool       // the instance is deregistered, or another Registration has taken over
-	deregisterKey string     // idempotency key of the deregistration
+	uncertain     []*registerCall // attempts with an unknown outcome
+	mayExist      bool            // an attempt succeeded or has an unknown outcome
+	closing       bool            // the instance is to be deregistered
+	done          bool            // the instance is deregistered, or another Registration has taken over
+	deregisterKey string          // idempotency key of the deregistration
 
 	report        *api.HealthReport // the last report; to change it, also hold writing
 	reportPending bool              // the registry does not have the report

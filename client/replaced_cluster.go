@@ -30,9 +30,9 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 	for ctx.Err() == nil {
 		c.logCacheState(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
-		answer, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
+		response, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
 		missing := c.cache.healthyCounts(sub)
-		for _, s := range answer.Body.Services {
+		for _, s := range response.Body.Services {
 			missing[s.Name] -= s.Healthy
 		}
 		maps.DeleteFunc(missing, func(_ string, count int) bool { return count <= 0 })

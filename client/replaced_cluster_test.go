@@ -25,22 +25,22 @@ func down(w http.ResponseWriter, _ *http.Request) bool {
 
 func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own, stranger := newCluster(t, ownCluster), newCluster(t, api.RecoveredClusterID(ownCluster)) // from a copy, for a drill
-		stranger.put("payments", "q1", registry.Healthy)
+		own, foreign := newCluster(t, ownCluster), newCluster(t, api.RecoveredClusterID(ownCluster)) // from a copy, for a drill
+		foreign.put("payments", "q1", registry.Healthy)
 		configured, learned := startNode(t, own), startNode(t, own)
 		c := newClient(t, nil, configured)
 		mustRegister(t, c, payments("p1"))
 		awaitEndpoints()
 
-		configured.answers(down)
-		learned.join(stranger)
+		configured.intercept(down)
+		learned.join(foreign)
 		for range 60 {
-			if found, err := c.DiscoverWith(t.Context(), "payments"); err == nil || stranger.has("p1") {
-				t.Fatalf("got %v, and the other cluster has p1: %v; want an error, and no registration", idsOf(found), stranger.has("p1"))
+			if found, err := c.DiscoverWith(t.Context(), "payments"); err == nil || foreign.has("p1") {
+				t.Fatalf("got %v, and the other cluster has p1: %v; want an error, and no registration", idsOf(found), foreign.has("p1"))
 			}
 			time.Sleep(2 * time.Second)
 		}
-		configured.answers(nil)
+		configured.intercept(nil)
 		time.Sleep(DefaultTTL)
 		if found, err := c.DiscoverWith(t.Context(), "payments"); !slices.Equal(idsOf(found), []string{"p1"}) {
 			t.Errorf("after the return of its cluster: %v, %v, want p1", idsOf(found), err)

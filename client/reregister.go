@@ -27,14 +27,14 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	defer cancel()
 	end := time.Now().Add(l.interval() / 2)
 	for {
-		a := l.nextAttempt()
+		a := l.nextCall()
 		if a == nil {
-			return l.repairMembers(ctx)
+			return l.repairRegistrations(ctx)
 		}
 		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", a.targets[0].name.Service, a.targets[0].name.ID)
 		err := l.group.try(traced, a)
 		endSpan(&err)
-		l.attemptDone(a, err)
+		l.callDone(a, err)
 		for _, t := range a.targets {
 			t.unlock()
 		}
@@ -48,15 +48,15 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	}
 }
 
-// nextAttempt locks members that have to be registered and returns an attempt for them, or nil. If the outcome of an
+// nextCall locks members that have to be registered and returns an attempt for them, or nil. If the outcome of an
 // attempt is unknown, it is repeated first: with its key, it is applied only once.
-func (l *heartbeatLoop) nextAttempt() *attempt {
+func (l *heartbeatLoop) nextCall() *registerCall {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
 	now := time.Now()
 	var targets []target
 	size := 0
-	for r := range l.members {
+	for r := range l.registrations {
 		if len(targets) > 0 && r.wasRegistered() != targets[0].wasRegistered() {
 			continue
 		}
@@ -82,11 +82,11 @@ func (l *heartbeatLoop) nextAttempt() *attempt {
 	if len(targets) == 0 {
 		return nil
 	}
-	return newAttempt(l.group.calls, targets...)
+	return newRegisterCall(l.group.calls, targets...)
 }
 
 // tryLockOthers locks all targets except r, or none.
-func (a *attempt) tryLockOthers(r *Registration) bool {
+func (a *registerCall) tryLockOthers(r *Registration) bool {
 	var locked []*Registration
 	for _, t := range a.targets {
 		if t.Registration == r {
@@ -103,9 +103,9 @@ func (a *attempt) tryLockOthers(r *Registration) bool {
 	return true
 }
 
-// attemptDone records the error of an attempt. If a batch was refused because of one instance, only that one has
+// callDone records the error of an attempt. If a batch was refused because of one instance, only that one has
 // failed.
-func (l *heartbeatLoop) attemptDone(a *attempt, err error) {
+func (l *heartbeatLoop) callDone(a *registerCall, err error) {
 	if err == nil {
 		return
 	}
@@ -124,12 +124,12 @@ func (l *heartbeatLoop) attemptDone(a *attempt, err error) {
 	}
 }
 
-// repairMembers calls [Registration.repair] for all members that no other call changes.
-func (l *heartbeatLoop) repairMembers(ctx context.Context) error {
+// repairRegistrations calls [Registration.repair] for all members that no other call changes.
+func (l *heartbeatLoop) repairRegistrations(ctx context.Context) error {
 	l.group.mu.Lock()
-	members := slices.Collect(maps.Keys(l.members))
+	registrations := slices.Collect(maps.Keys(l.registrations))
 	l.group.mu.Unlock()
-	for _, r := range members {
+	for _, r := range registrations {
 		if !r.tryLock() {
 			continue
 		}
@@ -164,11 +164,11 @@ func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 // outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A process that still
 // runs registers again within this time. The time starts again after a failed call, at failedAt.
 func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
-	answer, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
+	response, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
 	if err != nil && !isNotFound(err) {
 		return err
 	}
-	newer, exists := answer.Body, err == nil
+	newer, exists := response.Body, err == nil
 	if newer.Lease != nil {
 		r.successorTTL = time.Duration(newer.Lease.TTL)
 	}

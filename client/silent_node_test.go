@@ -86,8 +86,8 @@ func TestEveryCallPassesSilentNodes(t *testing.T) {
 	for name, call := range everyCall {
 		for _, deadline := range []time.Duration{time.Second, 3 * time.Second, 0} {
 			withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, r *Registration) {
-				cluster.nodes[0].answers(silent)
-				cluster.nodes[1].answers(silent)
+				cluster.nodes[0].intercept(silent)
+				cluster.nodes[1].intercept(silent)
 				ctx, cancel := context.WithCancel(t.Context())
 				time.AfterFunc(5*time.Second, cancel)
 				if deadline > 0 {
@@ -106,7 +106,7 @@ func TestEveryCallCompletesInASlowCluster(t *testing.T) {
 	for name, call := range everyCall {
 		withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, r *Registration) {
 			for _, n := range cluster.nodes {
-				n.answers(delayed(2500 * time.Millisecond))
+				n.intercept(delayed(2500 * time.Millisecond))
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
@@ -121,8 +121,8 @@ func TestHeartbeatsPassSilentNodesWithinTheTTL(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, _ *Registration) {
 		const ttl = 2 * time.Second
 		r := mustRegister(t, c, payments("p2"), WithTTL(ttl))
-		cluster.nodes[0].answers(silent)
-		cluster.nodes[1].answers(silent)
+		cluster.nodes[0].intercept(silent)
+		cluster.nodes[1].intercept(silent)
 		for range 600 {
 			time.Sleep(100 * time.Millisecond)
 			if gap := time.Since(r.Status().LastHeartbeat); gap > ttl*3/4 {
@@ -136,7 +136,7 @@ func TestHeartbeatsPassSilentNodesWithinTheTTL(t *testing.T) {
 func TestCloseReportsNoLeader(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, _ *Client, r *Registration) {
 		for _, n := range cluster.nodes {
-			n.answers(func(w http.ResponseWriter, r *http.Request) bool { return delayed(7*time.Second)(w, r) || refuse(w, r) })
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool { return delayed(7*time.Second)(w, r) || refuse(w, r) })
 		}
 		if err := r.Close(t.Context()); !errors.Is(err, ErrNoLeader) {
 			t.Errorf("got %v, want %v", err, ErrNoLeader)
@@ -149,8 +149,8 @@ func TestWatchUsesTheCacheFileWithinASecond(t *testing.T) {
 		cluster, file := newCluster(t, "C1"), filepath.Join(t.TempDir(), "cache")
 		cluster.put("payments", "p1", registry.Healthy)
 		keep(t, startNode(t, cluster), file)
-		startNode(t, cluster).answers(silent)
-		cluster.nodes[0].answers(silent)
+		startNode(t, cluster).intercept(silent)
+		cluster.nodes[0].intercept(silent)
 		var log levels
 		c := newClient(t, func(c *Config) { c.CacheFile, c.Logger = file, slog.New(slog.NewTextHandler(&log, nil)) }, cluster.nodes...)
 		began := time.Now()
@@ -173,7 +173,7 @@ func TestMembersAreLearnedAtTheFirstUse(t *testing.T) {
 				t.Fatalf("got %v, want an answer of any member", err)
 			}
 			synctest.Wait()
-			configured.answers(down)
+			configured.intercept(down)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func (l *levels) want(t *testing.T, want ...string) {
 
 func TestOldCacheIsLoggedOnce(t *testing.T) {
 	for name, fail := range map[string]func(*testNode){
-		"down":    func(n *testNode) { n.answers(down) },
+		"down":    func(n *testNode) { n.intercept(down) },
 		"frozen":  func(n *testNode) { n.frozen.Store(true) },
 		"cut off": func(n *testNode) { n.member.Pause() },
 	} {
@@ -226,7 +226,7 @@ func TestOldCacheIsLoggedOnce(t *testing.T) {
 				time.Sleep(5 * time.Minute)
 				n.frozen.Store(false)
 				n.member.Resume()
-				n.answers(nil)
+				n.intercept(nil)
 				time.Sleep(time.Minute)
 				log.want(t, "WARN", "INFO")
 			})
@@ -241,7 +241,7 @@ func TestWatchShowsOwnWritesWhileItsStreamIsSlow(t *testing.T) {
 		_, _ = c.Discover(t.Context(), "payments")
 		time.Sleep(time.Minute)
 		for _, n := range cluster.nodes {
-			n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 				return r.URL.Path == "/v1/watch" && delayed(1500*time.Millisecond)(w, r)
 			})
 		}
@@ -259,7 +259,7 @@ func TestSlowClusterGetsNoAdditionalTries(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, _ *Registration) {
 		var reads atomic.Int64
 		for _, n := range cluster.nodes {
-			n.answers(func(w http.ResponseWriter, r *http.Request) bool {
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 				if r.URL.Path == "/v1/services/payments" {
 					reads.Add(1)
 				}

@@ -74,15 +74,15 @@ func (c *Client) logCacheState(reason error) {
 // in its cache; otherwise it would wait for that index forever.
 func (c *Client) checkHistory(sub *subscription) {
 	call := apiclient.Discover(sub.names[0], apiclient.Query{Status: registry.StatusAny, Linearizable: true})
-	answer, err := apiclient.Do(sub.ctx, c.calls, call)
+	response, err := apiclient.Do(sub.ctx, c.calls, call)
 	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 		return
 	}
-	if answer.Index == 0 || answer.Index >= sub.minIndex || answer.Cluster != sub.after.Cluster {
+	if response.Index == 0 || response.Index >= sub.minIndex || response.Cluster != sub.after.Cluster {
 		return
 	}
-	c.config.Logger.Warn("the cluster was restored from older data", "index", answer.Index, "seen", sub.minIndex)
-	c.calls.Reset(answer.Index)
+	c.config.Logger.Warn("the cluster was restored from older data", "index", response.Index, "seen", sub.minIndex)
+	c.calls.Reset(response.Index)
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	c.cache.invalidate(sub.names)

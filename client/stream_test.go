@@ -65,8 +65,8 @@ func TestWatchWaitsForNodesThatAreBehind(t *testing.T) {
 				t.Fatal("unexpected ErrNewHistory")
 			}
 			if told++; told == 1 {
-				ahead.answers(refuse)
-				time.AfterFunc(15*time.Second, func() { ahead.answers(nil) })
+				ahead.intercept(refuse)
+				time.AfterFunc(15*time.Second, func() { ahead.intercept(nil) })
 				time.AfterFunc(time.Second, func() { cluster.put("a", "a3", registry.Healthy) })
 			}
 			if found, _ := c.Discover(t.Context(), "a"); len(found) == 3 {
@@ -87,7 +87,7 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 		}
 		n := startNode(t, cluster)
 		c := newClient(t, nil, n)
-		n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 			if query := r.URL.Query(); r.URL.Path == api.PathWatch {
 				query.Del(api.ParamMinIndex) // With it, the node would refuse the stream instead of resetting it.
 				query.Del(api.ParamWait)

@@ -89,7 +89,7 @@ func TestServiceJoinsTheStreamAfterFailedFetch(t *testing.T) {
 		}
 		awaitCovered(t, c, "a")
 		began := time.Now()
-		n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 			return r.URL.Path == "/v1/services/b" && time.Since(began) < 10*time.Second && refuse(to, r)
 		})
 		for s, err := range watchUntilBreak(t, c, "b") {

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// closedCluster is a cluster whose one reachable node needs tokens, and a client with a token file.
-type closedCluster struct {
+// secureCluster is a cluster whose one reachable node needs tokens, and a client with a token file.
+type secureCluster struct {
 	*testCluster
 	client *Client
 	file   string
@@ -27,8 +27,8 @@ type closedCluster struct {
 	log    testutil.LogBuffer
 }
 
-func newClosedCluster(t *testing.T, services ...string) *closedCluster {
-	c := &closedCluster{testCluster: newCluster(t, "A"), file: filepath.Join(t.TempDir(), "token")}
+func newSecureCluster(t *testing.T, services ...string) *secureCluster {
+	c := &secureCluster{testCluster: newCluster(t, "A"), file: filepath.Join(t.TempDir(), "token")}
 	c.access = &node.Access{}
 	n := startNode(t, c.testCluster)
 	c.writeToken(services...)
@@ -39,24 +39,24 @@ func newClosedCluster(t *testing.T, services ...string) *closedCluster {
 }
 
 // writeToken writes a new token for services to the file, and then revokes the one that was there.
-func (c *closedCluster) writeToken(services ...string) {
+func (c *secureCluster) writeToken(services ...string) {
 	secret := auth.NewSecret()
-	token := &auth.Token{Name: "shop", Hash: secret.Hash(), Rights: auth.Rights{Write: services}}
+	token := &auth.Token{Name: "shop", Hash: secret.Hash(), Permissions: auth.Permissions{Write: services}}
 	c.propose(fsm.CreateToken(token))
 	testutil.WriteFile(c.t, c.file, string(secret)+"\n")
 	c.revoke()
 	c.token = token.ID()
 }
 
-func (c *closedCluster) revoke() { c.propose(fsm.RevokeToken(c.token)) }
+func (c *secureCluster) revoke() { c.propose(fsm.RevokeToken(c.token)) }
 
-func (c *closedCluster) propose(op fsm.Operation) {
+func (c *secureCluster) propose(op fsm.Command) {
 	if _, err := c.leader.Propose(c.t.Context(), op); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *closedCluster) register(service string) *Registration {
+func (c *secureCluster) register(service string) *Registration {
 	c.t.Helper()
 	instance := registry.Instance{Service: service, ID: "own", Address: "127.0.0.1", Port: 80}
 	r, err := c.client.Register(limited(c.t), instance, WithTTL(3*time.Second))
@@ -66,7 +66,7 @@ func (c *closedCluster) register(service string) *Registration {
 	return r
 }
 
-func (c *closedCluster) wantDiscovered(service string, want int) {
+func (c *secureCluster) wantDiscovered(service string, want int) {
 	c.t.Helper()
 	if instances, err := c.client.Discover(limited(c.t), service); len(instances) != want {
 		c.t.Errorf("%s has %d instances, %v, want %d", service, len(instances), err, want)
@@ -75,7 +75,7 @@ func (c *closedCluster) wantDiscovered(service string, want int) {
 
 func TestTokenIsRotatedWithoutAFailedCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClosedCluster(t, "payments")
+		c := newSecureCluster(t, "payments")
 		r := c.register("payments")
 		for n := range 5 {
 			c.writeToken("payments")
@@ -94,7 +94,7 @@ func TestTokenIsRotatedWithoutAFailedCall(t *testing.T) {
 
 func TestClientOutlastsARevokedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClosedCluster(t, "payments")
+		c := newSecureCluster(t, "payments")
 		r := c.register("payments")
 		c.wantDiscovered("payments", 1)
 		time.Sleep(time.Second)
@@ -125,7 +125,7 @@ func TestClientOutlastsARevokedToken(t *testing.T) {
 
 func TestForbiddenServiceDoesNotAffectOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClosedCluster(t, "payments", "orders")
+		c := newSecureCluster(t, "payments", "orders")
 		c.register("orders")
 		c.register("payments")
 		c.wantDiscovered("orders", 1)
@@ -163,7 +163,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 	if _, err := New(remote); err == nil || !strings.Contains(err.Error(), "without encryption") {
 		t.Errorf("a token for plain HTTP: %v, want a refusal", err)
 	}
-	t.Setenv(apiclient.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.AuthorityFile))
+	t.Setenv(apiclient.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.CAFile))
 	c, err := New(remote)
 	if err != nil {
 		t.Fatalf("with an authority, the address should be for HTTPS: %v", err)

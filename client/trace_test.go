@@ -16,7 +16,7 @@ import (
 func TestEachCallHasASpanWithItsTries(t *testing.T) {
 	cluster := newCluster(t, "c1")
 	refusing, working := startNode(t, cluster), startNode(t, cluster)
-	refusing.answers(refuse)
+	refusing.intercept(refuse)
 	recorder := tracetest.NewSpanRecorder()
 	c := newClient(t, func(c *Config) {
 		c.InOrder, c.TracerProvider = true, sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder))
@@ -51,7 +51,7 @@ func TestEachCallHasASpanWithItsTries(t *testing.T) {
 func TestNodeLearnsThatACallIsNotSampled(t *testing.T) {
 	n := startNode(t, newCluster(t, "c1"))
 	var got atomic.Value
-	n.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+	n.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == http.MethodPut {
 			got.Store(r.Header.Get("Traceparent"))
 		}

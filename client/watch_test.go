@@ -61,13 +61,13 @@ func TestWatchReportsLossOnce(t *testing.T) {
 				lost++
 				time.Sleep(300 * time.Millisecond) // more attempts fail
 				cluster.put("payments", "p2", registry.Healthy)
-				n.answers(nil)
+				n.intercept(nil)
 				continue
 			case err != nil:
 				t.Fatal(err)
 			}
 			if snapshots++; snapshots == 1 {
-				n.answers(refuse)
+				n.intercept(refuse)
 			}
 			if len(s.Instances) == 2 {
 				break
@@ -84,7 +84,7 @@ func TestWatchLeavesNodeWithInvalidEvents(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("payments", "p1", registry.Healthy)
 		broken, well := startNode(t, cluster), startNode(t, cluster)
-		broken.answers(func(to http.ResponseWriter, r *http.Request) bool {
+		broken.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 			if r.URL.Path == "/v1/watch" {
 				_, _ = fmt.Fprintln(to, `{"event":"hello","data":{"watch":"w1"}}`)
 				_, _ = fmt.Fprintln(
@@ -112,7 +112,7 @@ func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNode(t, newCluster(t, "C1")), startNode(t, newCluster(t, "C1"))
 		for _, n := range []*testNode{a, b} {
-			n.answers(func(to http.ResponseWriter, r *http.Request) bool {
+			n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
 				_, _ = fmt.Fprintln(to, `{"event":"hello","data":{"watch":"w1"}}`)
 				_, _ = fmt.Fprintln(to, `{"event":"delta","id":2,"data":null}`)
 				return true

@@ -121,14 +121,14 @@ func (a *admission) check(ctx context.Context, p peer.Process, s Server) error {
 func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Process, err error) {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	answer, err := a.port.Call(ctx, at, callProcess, nil)
-	for errors.Is(err, peer.ErrNoAnswer) && concurrent.Sleep(ctx, leaderRetryInterval) { // The connection may have been an old one.
-		answer, err = a.port.Call(ctx, at, callProcess, nil)
+	response, err := a.port.Call(ctx, at, callProcess, nil)
+	for errors.Is(err, peer.ErrNoResponse) && concurrent.Sleep(ctx, leaderRetryInterval) { // The connection may have been an old one.
+		response, err = a.port.Call(ctx, at, callProcess, nil)
 	}
 	if err != nil {
 		return p, err
 	}
-	if json.Unmarshal(answer, &p) != nil || p.RaftID != at.RaftID {
+	if json.Unmarshal(response, &p) != nil || p.RaftID != at.RaftID {
 		return peer.Process{}, fmt.Errorf("the answer from %s does not confirm node %s", at.HostPort, at.RaftID)
 	}
 	return p, nil

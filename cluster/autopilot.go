@@ -34,25 +34,25 @@ const (
 	nodeReplica autopilot.NodeType = "replica"
 )
 
-// pilot decides which servers have a vote. A server without a vote stays in the configuration. So a node that returns with
+// voterManager decides which servers have a vote. A server without a vote stays in the configuration. So a node that returns with
 // its disk, after whatever time, gets its vote back. Only an operator or a replacement removes a node, and that is final.
 //
 // Package raft-autopilot decides when a server is healthy and stable. Its own promoter would promote read replicas as well,
 // and new nodes at the start of a leadership.
-type pilot struct {
-	raft       *raftNode
-	contacts   *contacts
-	membership *membership
-	deadAfter  time.Duration
-	log        *slog.Logger
+type voterManager struct {
+	raft           *raftNode
+	contactTracker *contactTracker
+	membership     *membership
+	deadAfter      time.Duration
+	log            *slog.Logger
 
 	*autopilot.StablePromoter
 	health atomic.Pointer[autopilot.State] // nil unless this node is the leader
 }
 
 // run runs autopilot until ctx ends.
-func (p *pilot) run(ctx context.Context) {
-	d := &autopilotDelegate{pilot: p, ctx: ctx}
+func (p *voterManager) run(ctx context.Context) {
+	d := &autopilotDelegate{voterManager: p, ctx: ctx}
 	running := autopilot.New(autopilotRaft{p.raft.Raft, ctx, p.membership}, d,
 		autopilot.WithUpdateInterval(checkInterval),
 		autopilot.WithReconcileInterval(checkInterval),
@@ -70,11 +70,11 @@ func (p *pilot) run(ctx context.Context) {
 // A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead one
 // among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
 // more of the other voters than before.
-func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
+func (p *voterManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
 	ready := p.readyServers(c, s)
 	voters := p.raft.voters()
 	for _, v := range voters {
-		silent, _ := p.contacts.silentFor(v.ID)
+		silent, _ := p.contactTracker.silentFor(v.ID)
 		dead := silent >= p.deadAfter && len(voters) > minVoters
 		replaceable := silent >= replaceAfter && len(ready) > 0
 		if (dead || replaceable) && string(v.ID) != p.raft.id {
@@ -82,7 +82,7 @@ func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilo
 			return changes
 		}
 	}
-	if !slices.ContainsFunc(voters, func(v raft.Server) bool { return !p.contacts.answers(v.ID) }) {
+	if !slices.ContainsFunc(voters, func(v raft.Server) bool { return !p.contactTracker.responds(v.ID) }) {
 		changes.Promotions = ready
 	}
 	return changes
@@ -90,13 +90,13 @@ func (p *pilot) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilo
 
 // readyServers returns the nonvoters that can become voters: they keep up with the log, are no read replicas, and their names
 // are not taken.
-func (p *pilot) readyServers(c *autopilot.Config, s *autopilot.State) (ready []raft.ServerID) {
+func (p *voterManager) readyServers(c *autopilot.Config, s *autopilot.State) (ready []raft.ServerID) {
 	servers := p.raft.servers()
 	for id, server := range s.Servers {
 		if server.State != autopilot.RaftNonVoter || !server.Health.IsStable(time.Now(), c.ServerStabilizationTime) {
 			continue
 		}
-		if last, ok := p.contacts.lastStatus(id); ok && !last.Replica && !p.membership.nameTaken(servers, id) {
+		if last, ok := p.contactTracker.lastStatus(id); ok && !last.Replica && !p.membership.nameTaken(servers, id) {
 			ready = append(ready, id)
 		}
 	}
@@ -105,7 +105,7 @@ func (p *pilot) readyServers(c *autopilot.Config, s *autopilot.State) (ready []r
 }
 
 // GetNodeTypes keeps the types that the delegate has set.
-func (*pilot) GetNodeTypes(*autopilot.Config, *autopilot.State) map[raft.ServerID]autopilot.NodeType {
+func (*voterManager) GetNodeTypes(*autopilot.Config, *autopilot.State) map[raft.ServerID]autopilot.NodeType {
 	return nil
 }
 
@@ -138,7 +138,7 @@ func (result) Index() uint64  { return 0 }
 // autopilotDelegate tells autopilot about the servers. Autopilot removes servers immediately that the delegate does not know
 // or calls failed. So the delegate knows all servers of the configuration, and only calls those failed that were replaced.
 type autopilotDelegate struct {
-	*pilot
+	*voterManager
 	ctx      context.Context // of the leadership
 	removals sync.WaitGroup
 	removing sync.Mutex // one removal at a time
@@ -181,10 +181,10 @@ func (d *autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 func (d *autopilotDelegate) FetchServerStats(
 	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
 ) map[raft.ServerID]*autopilot.ServerStats {
-	d.contacts.checkServers(ctx)
+	d.contactTracker.checkServers(ctx)
 	stats := map[raft.ServerID]*autopilot.ServerStats{}
 	for id := range servers {
-		if last, ok := d.contacts.lastStatus(id); ok {
+		if last, ok := d.contactTracker.lastStatus(id); ok {
 			stats[id] = &autopilot.ServerStats{
 				LastContact: last.LastContact + last.age(), LastTerm: last.LastTerm, LastIndex: last.LastIndex,
 			}
@@ -226,14 +226,14 @@ func (m *Member) Health(ctx context.Context) (h Health, err error) {
 	if m.LeaderName() == "" {
 		return h, fault.ErrNoLeader
 	}
-	answer, err := m.CallLeaderIdempotent(ctx, callHealth, nil)
+	response, err := m.CallLeaderIdempotent(ctx, callHealth, nil)
 	if err == nil {
-		err = json.Unmarshal(answer, &h)
+		err = json.Unmarshal(response, &h)
 	}
 	return h, err
 }
 
-func (p *pilot) handleHealth(context.Context, []byte) ([]byte, error) {
+func (p *voterManager) handleHealth(context.Context, []byte) ([]byte, error) {
 	state := p.health.Load()
 	if !p.raft.isLeader() || state == nil {
 		return nil, fault.ErrNotLeader

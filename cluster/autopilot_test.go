@@ -94,12 +94,12 @@ func TestNewNodeTakesTheVoteOfADeadOneUntilItReturns(t *testing.T) {
 	})
 }
 
-// sinceAnswer returns the time since this leader got an answer from another node.
-func (n *testNode) sinceAnswer(other *testNode) time.Duration {
-	n.contacts.mu.Lock()
-	defer n.contacts.mu.Unlock()
-	since := n.contacts.since
-	if last, ok := n.contacts.statuses[raft.ServerID(other.RaftID())]; ok {
+// sinceResponse returns the time since this leader got an answer from another node.
+func (n *testNode) sinceResponse(other *testNode) time.Duration {
+	n.contactTracker.mu.Lock()
+	defer n.contactTracker.mu.Unlock()
+	since := n.contactTracker.since
+	if last, ok := n.contactTracker.statuses[raft.ServerID(other.RaftID())]; ok {
 		since = last.at
 	}
 	return time.Since(since)
@@ -115,7 +115,7 @@ func TestNodeThatGossipReachesKeepsItsVote(t *testing.T) {
 			w.disconnect(n.config.Name, cut.config.Name)
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := c.leaderOf(others...).sinceAnswer(cut); silent < 2*cut.config.DeadAfter {
+			if silent := c.leaderOf(others...).sinceResponse(cut); silent < 2*cut.config.DeadAfter {
 				return fmt.Errorf("the node has been disconnected for %s", silent)
 			}
 			return nil
@@ -140,7 +140,7 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 		c.waitForServers(rest, c.serversWith(dead[:2]...)...)
 		dead[2].stop()
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := c.leaderOf(rest...).sinceAnswer(dead[2]); silent < 2*dead[2].config.DeadAfter {
+			if silent := c.leaderOf(rest...).sinceResponse(dead[2]); silent < 2*dead[2].config.DeadAfter {
 				return fmt.Errorf("the node has been dead for %s", silent)
 			}
 			return nil

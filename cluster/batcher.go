@@ -49,7 +49,7 @@ type batcher struct {
 
 // proposal is a command that waits for its result.
 type proposal struct {
-	Command
+	EncodedCommand
 	taken bool // it is in a batch, or its caller gave up before that
 	done  chan proposalResult
 }
@@ -69,17 +69,17 @@ func newBatcher(send func(context.Context, []*proposal), maxKeys, maxBytes int, 
 }
 
 // propose waits until a command is applied, and returns its result.
-func (b *batcher) propose(ctx context.Context, c Command) (any, error) {
+func (b *batcher) propose(ctx context.Context, c EncodedCommand) (any, error) {
 	return b.await(ctx, b.enqueue(c.traced(ctx))[0])
 }
 
 // enqueue adds commands to the queue at the same time, so that they can share a batch. It returns a proposal for each.
-func (b *batcher) enqueue(commands ...Command) []*proposal {
+func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 	proposals := make([]*proposal, len(commands))
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, c := range commands {
-		p := &proposal{Command: c, done: make(chan proposalResult, 1)}
+		p := &proposal{EncodedCommand: c, done: make(chan proposalResult, 1)}
 		room := b.maxBytes - b.bytes
 		if len(c.Data) > smallCommand {
 			room -= b.maxBytes / 4

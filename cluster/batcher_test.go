@@ -67,8 +67,8 @@ func batching(t *testing.T, log *batchLog, f func(t *testing.T, b *batcher)) {
 	})
 }
 
-func commandOf(name string) Command {
-	return Command{Data: []byte(name), Keys: []string{name}, Version: 1}
+func commandOf(name string) EncodedCommand {
+	return EncodedCommand{Data: []byte(name), Keys: []string{name}, Version: 1}
 }
 
 func TestBatcherSharesEntriesWithoutDelayingSingleCommands(t *testing.T) {
@@ -139,12 +139,12 @@ func TestWaitForCallersThatDoNotWriteAgain(t *testing.T) {
 	const delay = 10 * time.Millisecond
 	for _, c := range []struct {
 		name  string
-		first []Command
+		first []EncodedCommand
 		wait  time.Duration
 	}{
-		{"a batch", []Command{commandOf("a"), commandOf("b")}, delay / 2},
-		{"a single command", []Command{commandOf("a")}, 0},
-		{"a batch that leaves a backlog", []Command{commandOf("a"), commandOf("b"), commandOf("a")}, 0},
+		{"a batch", []EncodedCommand{commandOf("a"), commandOf("b")}, delay / 2},
+		{"a single command", []EncodedCommand{commandOf("a")}, 0},
+		{"a batch that leaves a backlog", []EncodedCommand{commandOf("a"), commandOf("b"), commandOf("a")}, 0},
 	} {
 		batching(t, &batchLog{delay: delay}, func(t *testing.T, b *batcher) {
 			b.enqueue(c.first...)
@@ -166,7 +166,7 @@ func TestBatcherNeverPutsTwoCommandsWithACommonKeyInOneEntry(t *testing.T) {
 		batching(t, log, func(t *testing.T, b *batcher) {
 			var proposals sync.WaitGroup
 			for i, name := range names {
-				c := Command{Data: fmt.Appendf(nil, "%s%02d", name, i), Version: 1}
+				c := EncodedCommand{Data: fmt.Appendf(nil, "%s%02d", name, i), Version: 1}
 				for _, key := range name {
 					c.Keys = append(c.Keys, string(key))
 				}
@@ -234,8 +234,8 @@ func TestBatcherWithdrawsAQueuedCommandWhoseCallerGivesUp(t *testing.T) {
 func TestWithdrawnCommandDoesNotBlockOthersWithItsKey(t *testing.T) {
 	t.Parallel()
 	b := new(batchLog).newBatcher()
-	waiting := &proposal{Command: commandOf("same")}
-	b.queue = []*proposal{{Command: commandOf("same"), taken: true}, waiting}
+	waiting := &proposal{EncodedCommand: commandOf("same")}
+	b.queue = []*proposal{{EncodedCommand: commandOf("same"), taken: true}, waiting}
 	if batch := b.next(); len(batch) != 1 || batch[0] != waiting || len(b.queue) != 0 {
 		t.Errorf("%d commands are in the next entry, %d stay in the queue, want 1 and 0", len(batch), len(b.queue))
 	}
@@ -294,7 +294,7 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 			i := registry.Instance{Service: "orders", ID: "i1", Address: "10.0.0.1", Port: port}
 			op := operation.Register{Instance: i.Normalize(), If: operation.Precondition{Match: seen}}
 			w := fsm.Write{Operations: []operation.Operation{op}}
-			return b.propose(t.Context(), Command{Data: w.Command(), Keys: w.Keys(), Version: w.MinVersion()})
+			return b.propose(t.Context(), EncodedCommand{Data: w.Encode(), Keys: w.Keys(), Version: w.MinVersion()})
 		}
 		created, err := register(1000, 0)
 		if err != nil {
@@ -324,7 +324,7 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 func TestQueueIsLimitedInBytesAndKeepsRoomForSmallCommands(t *testing.T) {
 	t.Parallel()
 	b := new(batchLog).newBatcher() // 1 MiB
-	large := Command{Data: make([]byte, 256<<10)}
+	large := EncodedCommand{Data: make([]byte, 256<<10)}
 	refused := b.enqueue(large, large, large, large, commandOf("small"))[3]
 	if len(b.queue) != 4 || len(refused.done) != 1 || b.refusals.Load() != 1 {
 		t.Fatalf("%d commands are queued and %d refused, want all but the fourth", len(b.queue), b.refusals.Load())

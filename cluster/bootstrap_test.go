@@ -118,7 +118,7 @@ func TestBootstrapContinuesAfterARestart(t *testing.T) {
 		if clusterID == "" || first.identity.ClusterID() != clusterID {
 			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.identity.ClusterID(), clusterID)
 		}
-		err := second.finder.tryFindCluster(t.Context())
+		err := second.clusterSearch.tryFindCluster(t.Context())
 		if _, waiting := errors.AsType[waitingError](err); !waiting || !strings.Contains(err.Error(), `node "n1"`) {
 			t.Errorf("the second node does not wait for the first: %v", err)
 		}
@@ -190,7 +190,7 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 				return nil
 			})
 		}
-		if !second.identity.hear("GONE") {
+		if !second.identity.recordCluster("GONE") {
 			t.Fatal("the second node knows the cluster already")
 		}
 		if _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||

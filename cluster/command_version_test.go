@@ -18,7 +18,7 @@ func supporting(version int) func(*Config) {
 func (c *testCluster) waitForCommands(want int) {
 	c.t.Helper()
 	testutil.Eventually(c.t, testTimeout, func() error {
-		if got := c.leader().contacts.supportedCommands(); got != want {
+		if got := c.leader().contactTracker.supportedCommands(); got != want {
 			return fmt.Errorf("all nodes support command version %d, want %d", got, want)
 		}
 		return nil
@@ -53,7 +53,7 @@ func TestLeaderRefusesItsOwnCommandThatIsTooNew(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		leader := w.startCluster(1, supporting(2)).leader()
-		_, err := leader.Propose(testContext(t), Command{Data: []byte("x"), Version: 3})
+		_, err := leader.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 3})
 		if !errors.Is(err, fault.ErrNodeTooOld) || fault.IsUnknown(err) {
 			t.Errorf("error %v, want ErrNodeTooOld with a known outcome", err)
 		}
@@ -66,7 +66,7 @@ func TestFollowerDoesNotForwardACommandThatIsTooNew(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3, supporting(2))
 		follower := c.others(c.leader())[0]
-		if _, err := follower.Propose(testContext(t), Command{Data: []byte("x"), Version: 3}); !errors.Is(err, fault.ErrNodeTooOld) {
+		if _, err := follower.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 3}); !errors.Is(err, fault.ErrNodeTooOld) {
 			t.Errorf("error %v, want ErrNodeTooOld", err)
 		}
 	})

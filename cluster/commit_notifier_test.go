@@ -48,11 +48,11 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 			{"earlier term", raft.Log{Index: index, Term: leader.Term() - 1}, false},
 			{"unknown entry", raft.Log{Index: index + 1000, Term: leader.Term()}, false},
 		} {
-			var answer raft.AppendEntriesResponse
+			var response raft.AppendEntriesResponse
 			id := raft.ServerID(follower.RaftID())
-			err := leader.raft.transport.NetworkTransport.AppendEntries(id, follower.self.address(), leader.notifier.request(a.entry), &answer)
-			if err != nil || answer.Success != a.success {
-				t.Errorf("%s: success %v, %v, want %t", a.name, answer.Success, err, a.success)
+			err := leader.raft.transport.NetworkTransport.AppendEntries(id, follower.self.address(), leader.notifier.request(a.entry), &response)
+			if err != nil || response.Success != a.success {
+				t.Errorf("%s: success %v, %v, want %t", a.name, response.Success, err, a.success)
 			}
 		}
 		if commit := follower.raft.CommitIndex(); commit >= index+1000 {

@@ -57,7 +57,7 @@ type Config struct {
 	// defaults.
 	SnapshotThreshold, TrailingLogs uint64
 
-	MemoryLimit budget.Memory // of this node
+	MemoryLimit budget.Node // of this node
 
 	// Events keeps the events of the cluster. Nil keeps none.
 	Events EventLog
@@ -77,9 +77,9 @@ type Config struct {
 
 	CommandVersion int // the highest version of commands that Machine supports
 
-	// Unfit returns why this node should not be the leader at present, for example because its disk is full. It returns nil
+	// CheckCanLead returns why this node should not be the leader at present, for example because its disk is full. It returns nil
 	// if the node is fit. While it is unfit, the node hands leadership over. Nil means always fit.
-	Unfit func() error
+	CheckCanLead func() error
 
 	// GossipTransport replaces UDP and TCP on GossipAddr, in simulations.
 	GossipTransport memberlist.Transport
@@ -135,8 +135,8 @@ func (c Config) withDefaults() Config {
 	if c.Stalls == nil {
 		c.Stalls = diskstall.NewMonitor(c.RaftMultiplier, c.Log)
 	}
-	if c.Unfit == nil {
-		c.Unfit = func() error { return nil }
+	if c.CheckCanLead == nil {
+		c.CheckCanLead = func() error { return nil }
 	}
 	if c.Disk == nil {
 		c.Disk = func() diskspace.Usage { return diskspace.Usage{} }

@@ -11,9 +11,9 @@ import (
 // checkInterval is the time between two checks of all servers.
 const checkInterval = time.Second
 
-// contacts records when this leader last heard from each server, by an answer to a call or by gossip. A new leader starts
+// contactTracker records when this leader last heard from each server, by an answer to a call or by gossip. A new leader starts
 // anew, so an election gives an unreachable node more time.
-type contacts struct {
+type contactTracker struct {
 	raft      *raftNode
 	gossip    *gossip
 	directory *directory
@@ -34,7 +34,7 @@ type statusReport struct {
 func (r statusReport) age() time.Duration { return time.Since(r.at) }
 
 // begin starts anew for a term.
-func (c *contacts) begin(term uint64) {
+func (c *contactTracker) begin(term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.term, c.since = term, time.Now()
@@ -43,7 +43,7 @@ func (c *contacts) begin(term uint64) {
 }
 
 // seen records a sign of life. Without it, a new server would seem unreachable since the start of the leadership.
-func (c *contacts) seen(id raft.ServerID) {
+func (c *contactTracker) seen(id raft.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.seenAt != nil {
@@ -52,20 +52,20 @@ func (c *contacts) seen(id raft.ServerID) {
 }
 
 // begun returns when the leadership began.
-func (c *contacts) begun() time.Time {
+func (c *contactTracker) begun() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.since
 }
 
-func (c *contacts) answered(id raft.ServerID, st status) {
+func (c *contactTracker) recordResponse(id raft.ServerID, st status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
 	c.seenAt[id], c.statuses[id] = now, statusReport{st, now}
 }
 
-func (c *contacts) lastStatus(id raft.ServerID) (statusReport, bool) {
+func (c *contactTracker) lastStatus(id raft.ServerID) (statusReport, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r, ok := c.statuses[id]
@@ -73,7 +73,7 @@ func (c *contacts) lastStatus(id raft.ServerID) (statusReport, bool) {
 }
 
 // silentInTerm returns the time since the last contact with a server in a term, and whether there was one.
-func (c *contacts) silentInTerm(id raft.ServerID, term uint64) (silent time.Duration, ever bool) {
+func (c *contactTracker) silentInTerm(id raft.ServerID, term uint64) (silent time.Duration, ever bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.term != term {
@@ -86,18 +86,18 @@ func (c *contacts) silentInTerm(id raft.ServerID, term uint64) (silent time.Dura
 	return time.Since(at), ever
 }
 
-func (c *contacts) silentFor(id raft.ServerID) (silent time.Duration, ever bool) {
+func (c *contactTracker) silentFor(id raft.ServerID) (silent time.Duration, ever bool) {
 	return c.silentInTerm(id, c.raft.CurrentTerm())
 }
 
-// answers reports whether a server has answered one of the last two checks.
-func (c *contacts) answers(id raft.ServerID) bool {
+// responds reports whether a server has answered one of the last two checks.
+func (c *contactTracker) responds(id raft.ServerID) bool {
 	last, ok := c.lastStatus(id)
 	return ok && last.age() < 2*checkInterval
 }
 
 // unreachable returns the servers that missed two checks, and since when.
-func (c *contacts) unreachable() map[raft.ServerID]time.Duration {
+func (c *contactTracker) unreachable() map[raft.ServerID]time.Duration {
 	unreachable := map[raft.ServerID]time.Duration{}
 	for _, s := range c.raft.servers() {
 		if silent, _ := c.silentFor(s.ID); silent > 2*checkInterval {
@@ -108,12 +108,12 @@ func (c *contacts) unreachable() map[raft.ServerID]time.Duration {
 }
 
 // checkServers asks all servers for their status. Gossip counts as a contact with those that do not answer.
-func (c *contacts) checkServers(ctx context.Context) {
+func (c *contactTracker) checkServers(ctx context.Context) {
 	servers := c.raft.servers()
 	statuses := c.directory.fetchStatuses(ctx, servers)
 	for _, s := range servers {
 		if st, ok := statuses[s.ID]; ok {
-			c.answered(s.ID, st)
+			c.recordResponse(s.ID, st)
 		} else if c.gossip.isAlive(string(s.ID)) {
 			c.seen(s.ID)
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestContactsMeasureTheTimeSinceTheLastContact(t *testing.T) {
+func TestTrackerMeasuresTheTimeSinceTheLastContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c contacts
+		var c contactTracker
 		c.seen("early")
 		if silent, ever := c.silentInTerm("early", 1); silent != 0 || ever {
 			t.Errorf("before the first term: %s, %v, want 0, false", silent, ever)
@@ -20,7 +20,7 @@ func TestContactsMeasureTheTimeSinceTheLastContact(t *testing.T) {
 		if silent, ever := c.silentInTerm("never", 1); silent != time.Minute || ever {
 			t.Errorf("without a contact: %s, %v, want 1m, false", silent, ever)
 		}
-		c.answered("a", status{Name: "n1"})
+		c.recordResponse("a", status{Name: "n1"})
 		c.seen("b")
 		time.Sleep(time.Second)
 		for _, id := range []raft.ServerID{"a", "b"} {
@@ -37,11 +37,11 @@ func TestContactsMeasureTheTimeSinceTheLastContact(t *testing.T) {
 	})
 }
 
-func TestContactsStartAnewInEachTerm(t *testing.T) {
+func TestContactTrackerIsResetInEachTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c contacts
+		var c contactTracker
 		c.begin(1)
-		c.answered("a", status{})
+		c.recordResponse("a", status{})
 		time.Sleep(time.Hour)
 		if silent, _ := c.silentInTerm("a", 2); silent != 0 {
 			t.Errorf("before the next term has begun: %s, want 0", silent)

@@ -127,11 +127,11 @@ func (d *directory) Call(ctx context.Context, raftID, name string, request []byt
 	if err != nil {
 		return nil, err
 	}
-	answer, err := d.port.Call(ctx, to, name, request)
+	response, err := d.port.Call(ctx, to, name, request)
 	if errors.Is(err, peer.ErrRefused) && errors.Is(err, fault.ErrConflict) {
 		d.refusedAsCopy.CompareAndSwap(nil, &err)
 	}
-	return answer, err
+	return response, err
 }
 
 // Stream is like [Member.Call], for an answer of any length. The caller must close it.
@@ -144,16 +144,16 @@ func (d *directory) Stream(ctx context.Context, raftID, name string, request []b
 }
 
 // callJSON is like [Member.Call], for a request and an answer in JSON. It ignores the answer if that parameter is nil.
-func (d *directory) callJSON(ctx context.Context, raftID, name string, request, answer any) error {
+func (d *directory) callJSON(ctx context.Context, raftID, name string, request, response any) error {
 	b, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
 	b, err = d.Call(ctx, raftID, name, b)
-	if err != nil || answer == nil {
+	if err != nil || response == nil {
 		return err
 	}
-	return json.Unmarshal(b, answer)
+	return json.Unmarshal(b, response)
 }
 
 // rpcHeader returns the header of a Raft message from this node.

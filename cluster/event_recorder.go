@@ -45,10 +45,10 @@ const (
 	// stopEventTimeout limits how long the record of a stop may delay it.
 	stopEventTimeout = 500 * time.Millisecond
 
-	// missedChecks and answeredChecks are how many checks a server must miss or answer until the leader records that it is
+	// missedChecks and passedChecks are how many checks a server must miss or answer until the leader records that it is
 	// unreachable or reachable again.
-	missedChecks   = 3
-	answeredChecks = 5
+	missedChecks = 3
+	passedChecks = 5
 
 	// maxEventText limits the bytes of a text in an event whose length is not limited otherwise.
 	maxEventText = 200
@@ -56,18 +56,18 @@ const (
 
 // eventRecorder writes the events of the cluster to the log.
 type eventRecorder struct {
-	raft        *raftNode
-	gossip      *gossip
-	leadership  *leadership
-	directory   *directory
-	contacts    *contacts
-	transferrer *transferrer
-	proposer    *proposer
-	membership  *membership
-	pilot       *pilot
-	process     Run
-	events      EventLog
-	log         *slog.Logger
+	raft           *raftNode
+	gossip         *gossip
+	leadership     *leadership
+	directory      *directory
+	contactTracker *contactTracker
+	transferrer    *transferrer
+	proposer       *proposer
+	membership     *membership
+	voterManager   *voterManager
+	process        Run
+	events         EventLog
+	log            *slog.Logger
 
 	recoveredFrom string // see [identityRecord]
 }
@@ -102,7 +102,7 @@ func (r *eventRecorder) recordMissingEvents(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
 	defer cancel()
-	_, err = r.proposer.ProposeAsLeader(ctx, Command{Data: command, Version: 1})
+	_, err = r.proposer.ProposeAsLeader(ctx, EncodedCommand{Data: command, Version: 1})
 	return err
 }
 
@@ -121,7 +121,7 @@ func (r *eventRecorder) RecordStop(ctx context.Context) {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, stopEventTimeout)
 		defer cancel()
-		_, err = r.proposer.Propose(ctx, Command{Data: command, Version: 1})
+		_, err = r.proposer.Propose(ctx, EncodedCommand{Data: command, Version: 1})
 	}
 	if err != nil {
 		r.log.Debug("the stop of this node could not be recorded", "error", err)
@@ -139,11 +139,11 @@ func (r *eventRecorder) hasStopped(id raft.ServerID) bool {
 
 // observation is what a leader knows of the cluster.
 type observation struct {
-	term     uint64
-	leader   Server
-	handover handover
-	servers  []observedServer
-	removals *removals
+	term           uint64
+	leader         Server
+	transferNotice transferNotice
+	servers        []observedServer
+	removals       *removals
 
 	recoveredFrom string // the former cluster, if this leader has formed its cluster by a recovery
 }
@@ -157,29 +157,29 @@ type observedServer struct {
 	// Since when the server has not answered, and since when it has been healthy. One of them is zero, or both.
 	silentSince, healthySince time.Time
 
-	lastAnswer time.Time // zero if the server has not answered this leader yet
+	lastResponse time.Time // zero if the server has not answered this leader yet
 }
 
 func (r *eventRecorder) observe() observation {
 	o := observation{
 		term: r.leadership.ReadyTerm(), leader: r.directory.self, removals: &r.membership.removals, recoveredFrom: r.recoveredFrom,
 	}
-	if h := r.transferrer.handover.Load(); h != nil && time.Since(h.at) < handoverValidity {
-		o.handover = *h
+	if h := r.transferrer.transferNotice.Load(); h != nil && time.Since(h.at) < transferNoticeValidity {
+		o.transferNotice = *h
 	}
-	health := r.pilot.health.Load()
+	health := r.voterManager.health.Load()
 	for _, s := range r.raft.servers() {
 		server := observedServer{id: s.ID, name: r.directory.nameOf(string(s.ID)), voter: s.Suffrage == raft.Voter}
-		last, answered := r.contacts.lastStatus(s.ID)
-		server.run, server.lastAnswer = last.Run, last.at
-		if !answered {
-			last.at = r.contacts.begun()
+		last, responded := r.contactTracker.lastStatus(s.ID)
+		server.run, server.lastResponse = last.Run, last.at
+		if !responded {
+			last.at = r.contactTracker.begun()
 		}
 		if last.age() > missedChecks*checkInterval {
 			server.silentSince = last.at
 		} else if health != nil && health.Servers[s.ID] != nil {
 			h := health.Servers[s.ID].Health
-			if h.Healthy && time.Since(h.StableSince) > answeredChecks*checkInterval {
+			if h.Healthy && time.Since(h.StableSince) > passedChecks*checkInterval {
 				server.healthySince = h.StableSince
 			}
 		}
@@ -230,8 +230,8 @@ func (o observation) election(previous store.ClusterEvent) store.ClusterEvent {
 	e := store.ClusterEvent{Type: store.LeaderElected, Node: o.leader.Name, RaftID: o.leader.RaftID, PreviousLeader: previous.Node}
 	switch {
 	case previous.Node == "":
-	case o.handover.Term == previous.Term:
-		e.Cause, e.Reason = store.CauseHandedOver, shorten(o.handover.Reason)
+	case o.transferNotice.Term == previous.Term:
+		e.Cause, e.Reason = store.CauseTransferred, shorten(o.transferNotice.Reason)
 	default:
 		e.Cause = store.CauseLost
 	}
@@ -271,7 +271,7 @@ func (s observedServer) missingEvents(recorded store.ClusterEvents, forming bool
 	last, _ := recorded.Latest(id, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
 	switch {
 	case !s.silentSince.IsZero() && last.Type != store.NodeStopped && last.Type != store.NodeUnreachable:
-		add(store.ClusterEvent{Type: store.NodeUnreachable, LastSeen: s.lastAnswer.UTC()})
+		add(store.ClusterEvent{Type: store.NodeUnreachable, LastSeen: s.lastResponse.UTC()})
 	case !s.healthySince.IsZero() && last.Type == store.NodeUnreachable:
 		add(store.ClusterEvent{Type: store.NodeReachable})
 	}

@@ -69,7 +69,7 @@ func TestMissingEvents(t *testing.T) {
 		t.Errorf("n1 has never answered this leader, but was last seen at %s", event.LastSeen)
 	}
 	e.elect("n3")
-	e.handover = handover{Term: e.term - 1, Reason: "the node is stopping"}
+	e.transferNotice = transferNotice{Term: e.term - 1, Reason: "the node is stopping"}
 	e.want("leader_elected n3 handed_over")
 	e.server("n1").silentSince = time.Time{}
 	e.want()

@@ -20,7 +20,7 @@ import (
 )
 
 // callLeaderGone asks a voter to confirm that a leader is gone. The request is a [leaderTerm]. The voter sends a
-// [pollAnswer] as soon as it agrees or is in a later term, and otherwise none.
+// [pollResponse] as soon as it agrees or is in a later term, and otherwise none.
 const callLeaderGone = "leader-gone"
 
 const (
@@ -51,8 +51,8 @@ type leaderTerm struct {
 	Term   uint64 `json:"term"`
 }
 
-// pollAnswer has the current term of a voter, and the last entry of its log.
-type pollAnswer struct {
+// pollResponse has the current term of a voter, and the last entry of its log.
+type pollResponse struct {
 	Term      uint64 `json:"term"`
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
@@ -81,9 +81,9 @@ func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(consensus.HeartbeatTimeout))
 	defer cancel()
 	for e.currentLeader() == l && !e.port.HasRaftConnection(l.Leader) {
-		answers := e.poll(ctx, l)
-		if _, own := answers[e.raft.id]; own && len(answers) > len(e.raft.voters())/2 {
-			if chooseCandidate(answers, l.Term) == e.raft.id && e.currentLeader() == l {
+		responses := e.poll(ctx, l)
+		if _, own := responses[e.raft.id]; own && len(responses) > len(e.raft.voters())/2 {
+			if chooseCandidate(responses, l.Term) == e.raft.id && e.currentLeader() == l {
 				e.becomeCandidate(l)
 			}
 			return
@@ -95,24 +95,24 @@ func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 }
 
 // poll returns the answers of the voters by Raft id. It waits for all of them, so that they all choose the same candidate.
-func (e *fastElector) poll(ctx context.Context, l leaderTerm) map[string]pollAnswer {
+func (e *fastElector) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(pollTimeout))
 	defer cancel()
 	followers := slices.DeleteFunc(e.directory.Voters(), func(id string) bool { return id == l.Leader })
-	return concurrent.AskAll(followers, func(id string) (answer pollAnswer, err error) {
-		err = e.directory.callJSON(ctx, id, callLeaderGone, l, &answer)
-		return answer, err
+	return concurrent.AskAll(followers, func(id string) (response pollResponse, err error) {
+		err = e.directory.callJSON(ctx, id, callLeaderGone, l, &response)
+		return response, err
 	})
 }
 
 // chooseCandidate returns the voter with the most recent log, and among those the one with the highest Raft id. It returns "" if
 // a voter is in a later term: an election has begun, and a second candidate would split the votes.
-func chooseCandidate(answers map[string]pollAnswer, term uint64) (candidate string) {
-	for id, a := range answers {
+func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
+	for id, a := range responses {
 		if a.Term > term {
 			return ""
 		}
-		best := answers[candidate]
+		best := responses[candidate]
 		if cmp.Or(cmp.Compare(a.LastTerm, best.LastTerm), cmp.Compare(a.LastIndex, best.LastIndex), cmp.Compare(id, candidate)) > 0 {
 			candidate = id
 		}
@@ -126,7 +126,7 @@ func (e *fastElector) handleLeaderGone(ctx context.Context, l leaderTerm) ([]byt
 			return nil, ctx.Err()
 		}
 	}
-	return json.Marshal(pollAnswer{e.raft.CurrentTerm(), consensus.LastTerm(e.raft.Raft), e.raft.LastIndex()})
+	return json.Marshal(pollResponse{e.raft.CurrentTerm(), consensus.LastTerm(e.raft.Raft), e.raft.LastIndex()})
 }
 
 // isGone reports whether the process that was the leader has ended. A closed port is not enough: a firewall may reject this node's

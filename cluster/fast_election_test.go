@@ -81,15 +81,15 @@ func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 func TestChooseCandidate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		a, b pollAnswer
+		a, b pollResponse
 		want string
 	}{
-		"equal logs":             {pollAnswer{3, 3, 9}, pollAnswer{3, 3, 9}, "b"},
-		"a longer log":           {pollAnswer{3, 3, 10}, pollAnswer{3, 3, 9}, "a"},
-		"an entry of a new term": {pollAnswer{3, 3, 9}, pollAnswer{3, 2, 10}, "a"},
-		"an election has begun":  {pollAnswer{4, 3, 9}, pollAnswer{3, 3, 9}, ""},
+		"equal logs":             {pollResponse{3, 3, 9}, pollResponse{3, 3, 9}, "b"},
+		"a longer log":           {pollResponse{3, 3, 10}, pollResponse{3, 3, 9}, "a"},
+		"an entry of a new term": {pollResponse{3, 3, 9}, pollResponse{3, 2, 10}, "a"},
+		"an election has begun":  {pollResponse{4, 3, 9}, pollResponse{3, 3, 9}, ""},
 	} {
-		if got := chooseCandidate(map[string]pollAnswer{"a": c.a, "b": c.b}, 3); got != c.want {
+		if got := chooseCandidate(map[string]pollResponse{"a": c.a, "b": c.b}, 3); got != c.want {
 			t.Errorf("%s: the candidate is %q, want %q", name, got, c.want)
 		}
 	}

@@ -21,12 +21,12 @@ const (
 	joinTimeout  = 5 * time.Second        // for the answer of another node
 )
 
-// finder decides whether a node without a cluster joins one, forms one, or waits.
-type finder struct {
+// clusterSearch decides whether a node without a cluster joins one, forms one, or waits.
+type clusterSearch struct {
 	identity     *identity
 	raft         *raftNode
 	gossip       *gossip
-	heard        *heardClusters
+	seenClusters *seenClusters
 	directory    *directory
 	joiner       *gossipJoiner
 	bootstrapper *bootstrapper
@@ -39,7 +39,7 @@ type finder struct {
 }
 
 // run joins a cluster, or forms a new one with other nodes. It returns when the node is a member.
-func (f *finder) run(ctx context.Context) {
+func (f *clusterSearch) run(ctx context.Context) {
 	f.joiner.awaitFirstJoin(ctx)
 	reasons := reasonFilter{start: time.Now()}
 	for f.identity.joinedCluster() == "" {
@@ -60,7 +60,7 @@ func (f *finder) run(ctx context.Context) {
 	}
 }
 
-func (f *finder) tryFindCluster(ctx context.Context) error {
+func (f *clusterSearch) tryFindCluster(ctx context.Context) error {
 	identity := f.identity.get()
 	vote := identity.Vote
 	if identity.ClusterID != "" {
@@ -81,8 +81,8 @@ func (f *finder) tryFindCluster(ctx context.Context) error {
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return f.joinVia(ctx, members)
-	case len(identity.Heard) > 0 && f.rejoin.ClusterID == "":
-		return waitingError{f.heard.describe(identity.Heard)}
+	case len(identity.SeenClusters) > 0 && f.rejoin.ClusterID == "":
+		return waitingError{f.seenClusters.describe(identity.SeenClusters)}
 	case f.bootstrapper.expect > 0:
 		f.waitedWith = nodes
 		return f.bootstrapper.tryBootstrap(ctx, nodes)
@@ -97,7 +97,7 @@ func (f *finder) tryFindCluster(ctx context.Context) error {
 
 // joinableClusters returns the clusters of those nodes that this node may join. It is not enough that gossip has found a node: this
 // node may have an address that a member of any cluster had before. An operator must have connected the two.
-func (f *finder) joinableClusters(nodes []gossipNode) (clusters []string) {
+func (f *clusterSearch) joinableClusters(nodes []gossipNode) (clusters []string) {
 	if f.rejoin.ClusterID != "" {
 		return []string{f.rejoin.ClusterID}
 	}
@@ -116,7 +116,7 @@ func membersOf(nodes []gossipNode, clusters ...string) []gossipNode {
 }
 
 // waitsFor returns why this node has no servers yet, and what can be done about it.
-func (f *finder) waitsFor() string {
+func (f *clusterSearch) waitsFor() string {
 	if id := f.identity.joinedCluster(); id != "" {
 		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: if this persists, the leader can't "+
 			"connect to %s; check the firewall, and --peer-addr or --advertise-peer", id, f.directory.self.PeerAddr)
@@ -164,7 +164,7 @@ func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 }
 
 // warnLoopback warns if a member of a cluster on several machines was started again without its addresses.
-func (f *finder) warnLoopback() {
+func (f *clusterSearch) warnLoopback() {
 	own, _ := netip.ParseAddrPort(f.directory.self.PeerAddr)
 	for _, s := range f.raft.servers() {
 		other, err := netip.ParseAddrPort(serverOf(s).PeerAddr)

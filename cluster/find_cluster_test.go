@@ -19,7 +19,7 @@ func TestWaitingForVotersIsLoggedOnceAfterADelay(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
-			m.finder.run(ctx)
+			m.clusterSearch.run(ctx)
 			close(done)
 		}()
 		time.Sleep(joinWarningDelay - joinInterval)
@@ -40,9 +40,9 @@ func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 	t.Parallel()
 	const reason = "of the 3 expected voters have met" // logged joinWarningDelay after the decision
 	for name, c := range map[string]struct {
-		join     []string
-		answered time.Duration // when all addresses have answered; 0 means never
-		decides  time.Duration
+		join      []string
+		responded time.Duration // when all addresses have answered; 0 means never
+		decides   time.Duration
 	}{
 		"all have answered":    {[]string{"127.0.0.1:1"}, firstJoinWait / 2, firstJoinWait / 2},
 		"one does not answer":  {[]string{"127.0.0.1:1"}, 0, firstJoinWait},
@@ -53,11 +53,11 @@ func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
 			go func() {
-				m.finder.run(ctx)
+				m.clusterSearch.run(ctx)
 				close(done)
 			}()
-			if c.answered > 0 {
-				time.AfterFunc(c.answered, func() { m.joiner.failures.Store(new([]joinFailure)) })
+			if c.responded > 0 {
+				time.AfterFunc(c.responded, func() { m.joiner.failures.Store(new([]joinFailure)) })
 			}
 			time.Sleep(c.decides + joinWarningDelay - joinInterval)
 			if early := logs.lines(reason); len(early) > 0 {

@@ -166,11 +166,11 @@ func (n *testNode) waitForCluster() *testNode {
 // commit appends an entry on this node, which must be the leader, and returns the index.
 func (n *testNode) commit(entry string) uint64 {
 	n.t.Helper()
-	answer, err := n.appender.appendEntry(testContext(n.t), []byte(entry))
+	response, err := n.appender.appendEntry(testContext(n.t), []byte(entry))
 	if err != nil {
 		n.t.Fatalf("commit %q on %s: %v", entry, n.config.Name, err)
 	}
-	return answer.(uint64)
+	return response.(uint64)
 }
 
 // testCluster is a cluster of test nodes.
@@ -242,9 +242,9 @@ func (c *testCluster) commit(entry string) uint64 { return c.commitOn(c.nodes, e
 func (c *testCluster) commitOn(nodes []*testNode, entry string) (index uint64) {
 	c.t.Helper()
 	testutil.Eventually(c.t, testTimeout, func() error {
-		answer, err := c.leaderOf(nodes...).appender.appendEntry(testContext(c.t), []byte(entry))
+		response, err := c.leaderOf(nodes...).appender.appendEntry(testContext(c.t), []byte(entry))
 		if err == nil {
-			index = answer.(uint64)
+			index = response.(uint64)
 		}
 		return err
 	})

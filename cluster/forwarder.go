@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// callPropose asks the leader to apply a command. The request is its [Command.Data], and the answer its encoded result.
+	// callPropose asks the leader to apply a command. The request is its [EncodedCommand.Data], and the answer its encoded result.
 	callPropose = "propose"
 
 	// callProposeBatch does so for several commands. The request is a [commandBatch], and the answer an [outcomeBatch].
@@ -73,9 +73,9 @@ func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposa
 		}
 	}
 	var outcomes outcomeBatch
-	answer, err := f.router.send(ctx, to, callProposeBatch, codec.Append(nil, commands.fields))
+	response, err := f.router.send(ctx, to, callProposeBatch, codec.Append(nil, commands.fields))
 	if err == nil {
-		outcomes, err = decodeOutcomes(answer, len(batch))
+		outcomes, err = decodeOutcomes(response, len(batch))
 	}
 	for i, p := range batch {
 		if err != nil {
@@ -88,15 +88,15 @@ func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposa
 
 // sendOne finishes a command with a call of its own.
 func (f *forwarder) sendOne(ctx context.Context, to route, p *proposal) {
-	answer, err := f.router.send(ctx, to, callPropose, p.Data)
+	response, err := f.router.send(ctx, to, callPropose, p.Data)
 	if err != nil {
 		p.finish(nil, err)
 		return
 	}
-	p.finish(outcome{result: answer}.decode(f.codec))
+	p.finish(outcome{result: response}.decode(f.codec))
 }
 
-func unreadableAnswer(err error) error {
+func unreadableResponse(err error) error {
 	return fault.Unknown(fmt.Errorf("can't read the leader's answer: %w", err))
 }
 
@@ -105,7 +105,7 @@ type forwardReceiver struct {
 	raft     *raftNode
 	batcher  *batcher
 	codec    CommandCodec
-	versions func() int   // [contacts.supportedCommands]
+	versions func() int   // [contactTracker.supportedCommands]
 	tracer   trace.Tracer // may be nil
 }
 
@@ -133,7 +133,7 @@ func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte
 			span.End(s, api.Failure(err))
 		}
 	}
-	var valid []Command
+	var valid []EncodedCommand
 	var positions []int // of the valid commands in the request
 	for i, sent := range commands {
 		s := r.startSpan(ctx, sent.traceparent)
@@ -152,7 +152,7 @@ func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte
 }
 
 // check returns a command of another node, or why this node does not accept it.
-func (r *forwardReceiver) check(data []byte) (c Command, err error) {
+func (r *forwardReceiver) check(data []byte) (c EncodedCommand, err error) {
 	if !r.raft.isLeader() {
 		return c, fault.ErrNotLeader
 	}
@@ -165,7 +165,7 @@ func (r *forwardReceiver) check(data []byte) (c Command, err error) {
 
 // sentCommand is a command on its way to the leader.
 type sentCommand struct {
-	data        []byte // [Command.Data]
+	data        []byte // [EncodedCommand.Data]
 	traceparent string // "" if the command is not traced
 }
 
@@ -174,7 +174,7 @@ type commandBatch []sentCommand
 func (b *commandBatch) fields(c *codec.Coder) {
 	codec.List(c, 1, "commands", (*[]sentCommand)(b), func(sent *sentCommand) {
 		codec.Bytes(c, 1, "data", &sent.data)
-		codec.Text(c, 2, "traceparent", &sent.traceparent)
+		codec.String(c, 2, "traceparent", &sent.traceparent)
 	})
 }
 
@@ -196,12 +196,12 @@ func (b *outcomeBatch) fields(c *codec.Coder) {
 	})
 }
 
-func decodeOutcomes(answer []byte, want int) (outcomes outcomeBatch, err error) {
-	if err := codec.Decode(answer, outcomes.fields); err != nil {
-		return nil, unreadableAnswer(err)
+func decodeOutcomes(response []byte, want int) (outcomes outcomeBatch, err error) {
+	if err := codec.Decode(response, outcomes.fields); err != nil {
+		return nil, unreadableResponse(err)
 	}
 	if len(outcomes) != want {
-		return nil, unreadableAnswer(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), want))
+		return nil, unreadableResponse(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), want))
 	}
 	return outcomes, nil
 }
@@ -225,12 +225,12 @@ func (o outcome) decode(c CommandCodec) (result any, err error) {
 	case len(o.err) > 0:
 		var encoded peer.EncodedError
 		if err := json.Unmarshal(o.err, &encoded); err != nil {
-			return nil, unreadableAnswer(err)
+			return nil, unreadableResponse(err)
 		}
 		return nil, encoded.Decode()
 	}
 	if result, err = c.DecodeResult(o.result); err != nil {
-		return nil, unreadableAnswer(err)
+		return nil, unreadableResponse(err)
 	}
 	return result, nil
 }

@@ -46,7 +46,7 @@ func TestEachWriteOfAForwardedBatchHasItsOwnOutcome(t *testing.T) {
 		leader := c.leader()
 		follower := c.others(leader)[0]
 		batch := follower.forwarder.batcher.enqueue(
-			commandOf("a"), Command{Keys: []string{"empty"}}, commandOf(refusedPrefix), commandOf(newerPrefix), commandOf("b"))
+			commandOf("a"), EncodedCommand{Keys: []string{"empty"}}, commandOf(refusedPrefix), commandOf(newerPrefix), commandOf("b"))
 		for i, want := range []struct {
 			result  any
 			err     error
@@ -106,8 +106,8 @@ func TestQueuedWriteGoesToTheNextLeaderAtOnce(t *testing.T) {
 		if _, err := follower.Propose(testContext(t), commandOf("queued")); err != nil {
 			t.Errorf("the queued write: %v", err)
 		}
-		if waited := time.Since(follower.LeaderSince()); waited >= lateAnswerWait {
-			t.Errorf("the queued write ended %s after the election, want less than %s", waited, lateAnswerWait)
+		if waited := time.Since(follower.LeaderSince()); waited >= lateResponseWait {
+			t.Errorf("the queued write ended %s after the election, want less than %s", waited, lateResponseWait)
 		}
 		for _, err := range sent() {
 			if !fault.IsUnknown(err) {

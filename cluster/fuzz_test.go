@@ -52,8 +52,8 @@ func FuzzPeerInput(f *testing.F) {
 		{`{"leader": "r2", "term": 2}`, callOf(callLeaderGone, 1)},
 		{"r2", callOf(callTransfer, 1)},
 		{`{"raft_id": "r2", "force": true, "reason": "old"}`, callOf(callRemove, 1)},
-		{`{"term": 1, "reason": "stop"}`, callOf(callHandover, 1)},
-		{string(forwardRequest(callStatus, nil)), callOf(callForward, 1)},
+		{`{"term": 1, "reason": "stop"}`, callOf(callAnnounceTransfer, 1)},
+		{string(relayRequest(callStatus, nil)), callOf(callRelay, 1)},
 		{`{"voters": ["r2", "r3"], "majority": 2}`, callOf(consensus.CallSyncMajority, 1)},
 	}
 	for n, input := range inputs {

@@ -98,14 +98,14 @@ func (n gossipNode) server() Server {
 // gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
 // may have the same name.
 type gossip struct {
-	raftID     string
-	log        *slog.Logger
-	libraryLog *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
-	tls        *auth.NodeDir       // nil if the node is open
-	keyring    *memberlist.Keyring // empty unless gossip is encrypted
-	udp        udpMonitor
-	hear       func(clusterID, from string) // called for each member of a cluster
-	admission  *admission
+	raftID        string
+	log           *slog.Logger
+	libraryLog    *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
+	tls           *auth.NodeDir       // nil if the node is open
+	keyring       *memberlist.Keyring // empty unless gossip is encrypted
+	udp           udpMonitor
+	recordCluster func(clusterID, from string) // called for each member of a cluster
+	admission     *admission
 
 	connections *peer.Limit   // accepted over TCP
 	refusals    atomic.Uint64 // of messages about nodes that are no members
@@ -119,7 +119,7 @@ type gossip struct {
 	mu        sync.Mutex
 	local     nodeMeta
 	known     map[string]gossipNode // by Raft id; includes this node and nodes that are gone
-	confirmed map[string]gossipNode // the answers of other members about themselves; see [gossip.recordAnswer]
+	confirmed map[string]gossipNode // the answers of other members about themselves; see [gossip.recordResponse]
 	doubted   map[string]bool       // members about which a message has differed from their answer
 	logged    map[string]bool       // other clusters that were logged
 }
@@ -138,9 +138,9 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, heard *heardClusters, admission *admission) *gossip {
+func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, seenClusters *seenClusters, admission *admission) *gossip {
 	return &gossip{
-		log: log, raftID: raftID, hear: heard.hear, admission: admission, local: local, logged: map[string]bool{},
+		log: log, raftID: raftID, recordCluster: seenClusters.recordCluster, admission: admission, local: local, logged: map[string]bool{},
 		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
 
@@ -333,7 +333,7 @@ func (e gossipEvents) update(m *memberlist.Node) {
 		return
 	}
 	if n.ClusterID != "" {
-		e.g.hear(n.ClusterID, n.GossipAddr)
+		e.g.recordCluster(n.ClusterID, n.GossipAddr)
 	}
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
@@ -361,19 +361,19 @@ func (g *gossip) isNewCluster(id string) bool {
 	return first
 }
 
-// Peer is a node of this cluster as it describes itself.
-type Peer struct {
+// MemberAddresses is a node of this cluster as it describes itself.
+type MemberAddresses struct {
 	RaftID                         string
 	HTTPAddr, PeerAddr, GossipAddr string // host:port
 }
 
 // Peers returns the nodes of this cluster that have answered since the start, this one and dead ones included.
-func (g *gossip) Peers() []Peer {
+func (g *gossip) Peers() []MemberAddresses {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	var peers []Peer
+	var peers []MemberAddresses
 	for _, n := range append(slices.Collect(maps.Values(g.confirmed)), g.known[g.raftID]) {
-		peers = append(peers, Peer{RaftID: n.RaftID, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
+		peers = append(peers, MemberAddresses{RaftID: n.RaftID, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
 	}
 	return peers
 }

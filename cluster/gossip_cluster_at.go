@@ -14,9 +14,9 @@ import (
 // node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist without a port
 // makes this one exchange, and takes no nodes from it.
 func (g *gossip) clusterAt(transport memberlist.Transport, address string) (string, error) {
-	question := &clusterQuestion{gossipDelegate: gossipDelegate{g}, transport: transport}
+	query := &clusterQuery{gossipDelegate: gossipDelegate{g}, transport: transport}
 	config := g.memberlistConfig()
-	config.Transport, config.Delegate, config.Alive = question, question, question
+	config.Transport, config.Delegate, config.Alive = query, query, query
 	config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 0, 0, 0
 	list, err := g.create(config)
 	if err != nil {
@@ -24,37 +24,37 @@ func (g *gossip) clusterAt(transport memberlist.Transport, address string) (stri
 	}
 	defer func() { _ = list.Shutdown() }() // It has nothing to close.
 	err = joinAt(list, address)
-	return question.answer, err
+	return query.response, err
 }
 
-// clusterQuestion is the transport and the delegates of the memberlist of [gossip.clusterAt]. It can only open TCP connections.
-type clusterQuestion struct {
+// clusterQuery is the transport and the delegates of the memberlist of [gossip.clusterAt]. It can only open TCP connections.
+type clusterQuery struct {
 	gossipDelegate
 	transport memberlist.Transport
-	answer    string
+	response  string
 }
 
-func (q *clusterQuestion) MergeRemoteState(state []byte, _ bool) { q.answer = string(state) }
+func (q *clusterQuery) MergeRemoteState(state []byte, _ bool) { q.response = string(state) }
 
-func (q *clusterQuestion) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+func (q *clusterQuery) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
 	if q.transport != nil {
 		return q.transport.DialTimeout(address, timeout)
 	}
 	return net.DialTimeout("tcp", address, timeout) //nolint:noctx // Memberlist has no context.
 }
 
-func (*clusterQuestion) NotifyAlive(*memberlist.Node) error { return errNotMember }
+func (*clusterQuery) NotifyAlive(*memberlist.Node) error { return errNotMember }
 
-func (*clusterQuestion) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+func (*clusterQuery) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return net.IPv4(127, 0, 0, 1), 0, nil
 }
 
-func (*clusterQuestion) WriteTo([]byte, string) (time.Time, error) {
+func (*clusterQuery) WriteTo([]byte, string) (time.Time, error) {
 	return time.Time{}, errGossipStopped
 }
 
-func (*clusterQuestion) PacketCh() <-chan *memberlist.Packet { return nil }
+func (*clusterQuery) PacketCh() <-chan *memberlist.Packet { return nil }
 
-func (*clusterQuestion) StreamCh() <-chan net.Conn { return nil }
+func (*clusterQuery) StreamCh() <-chan net.Conn { return nil }
 
-func (*clusterQuestion) Shutdown() error { return nil }
+func (*clusterQuery) Shutdown() error { return nil }

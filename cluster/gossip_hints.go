@@ -46,8 +46,8 @@ func (g *gossip) acceptsHint(n gossipNode) bool {
 func (g *gossip) agrees(n gossipNode) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	answer, ok := g.confirmed[n.RaftID]
-	if ok && reflect.DeepEqual(answer, n) {
+	response, ok := g.confirmed[n.RaftID]
+	if ok && reflect.DeepEqual(response, n) {
 		return true
 	}
 	g.doubted[n.RaftID] = true
@@ -79,8 +79,8 @@ func (g *gossip) hasRoom(raftID string, servers []raft.Server) bool {
 	return free > 0
 }
 
-// recordAnswer records what a member has answered about itself at its peer port.
-func (g *gossip) recordAnswer(n gossipNode) {
+// recordResponse records what a member has answered about itself at its peer port.
+func (g *gossip) recordResponse(n gossipNode) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if n.RaftID != g.raftID {

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
-const strangerHost = "127.0.9.1"
+const foreignHost = "127.0.9.1"
 
 // The first bytes of messages of memberlist.
 const (
@@ -37,16 +37,16 @@ func gossipMessage(kind byte, fields map[string]any) []byte {
 	return b.Bytes()
 }
 
-// stranger forges gossip. Its peer port counts connections and closes them.
-type stranger struct {
+// foreignNode forges gossip. Its peer port counts connections and closes them.
+type foreignNode struct {
 	*simnet.Transport
 	t           *testing.T
 	connections atomic.Int32
 }
 
-func (w *testNetwork) newStranger() *stranger {
-	s := &stranger{Transport: w.memory.NewTransport(strangerHost), t: w.t}
-	listener, err := s.Listen(w.t.Context(), strangerHost+":7301")
+func (w *testNetwork) newForeignNode() *foreignNode {
+	s := &foreignNode{Transport: w.memory.NewTransport(foreignHost), t: w.t}
+	listener, err := s.Listen(w.t.Context(), foreignHost+":7301")
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func (w *testNetwork) newStranger() *stranger {
 }
 
 // tell says to a node that another one is alive, with the highest incarnation number.
-func (s *stranger) tell(to *testNode, raftID, host string, meta nodeMeta) {
+func (s *foreignNode) tell(to *testNode, raftID, host string, meta nodeMeta) {
 	encoded, _ := meta.encode()
 	_, _ = s.WriteTo(gossipMessage(aliveMessage, map[string]any{
 		"Incarnation": uint32(math.MaxUint32), "Node": raftID, "Addr": []byte(net.ParseIP(host)), "Port": simnet.GossipPort,
@@ -71,25 +71,25 @@ func (s *stranger) tell(to *testNode, raftID, host string, meta nodeMeta) {
 }
 
 // crowd tells a node of 1,000 nodes that do not exist.
-func (s *stranger) crowd(to *testNode, clusterID string) {
+func (s *foreignNode) crowd(to *testNode, clusterID string) {
 	for i := range 1000 {
-		meta := nodeMeta{Name: fmt.Sprint("x", i), ClusterID: clusterID, PeerAddr: strangerHost + ":7301"}
-		s.tell(to, fmt.Sprint("X", i), strangerHost, meta)
+		meta := nodeMeta{Name: fmt.Sprint("x", i), ClusterID: clusterID, PeerAddr: foreignHost + ":7301"}
+		s.tell(to, fmt.Sprint("X", i), foreignHost, meta)
 	}
 }
 
 func TestForgedGossipChangesNothingAboutAMember(t *testing.T) {
 	t.Parallel()
 	for name, forge := range map[string]func(*nodeMeta){
-		"HTTP address": func(m *nodeMeta) { m.HTTPAddr = strangerHost + ":7300" },
-		"peer address": func(m *nodeMeta) { m.PeerAddr = strangerHost + ":7301" },
+		"HTTP address": func(m *nodeMeta) { m.HTTPAddr = foreignHost + ":7300" },
+		"peer address": func(m *nodeMeta) { m.PeerAddr = foreignHost + ":7301" },
 		"name":         func(m *nodeMeta) { m.Name = "forged" },
 		"cluster":      func(m *nodeMeta) { m.ClusterID = "OTHER" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			simulate(t, func(t *testing.T, w *testNetwork) {
-				c, s := w.startCluster(3), w.newStranger()
+				c, s := w.startCluster(3), w.newForeignNode()
 				leader := c.leader()
 				follower := c.others(leader)[0]
 				time.Sleep(2 * checkInterval)
@@ -119,15 +119,15 @@ func TestForgedGossipChangesNothingAboutAMember(t *testing.T) {
 func TestHTTPAddressIsUnknownUntilTheMemberHasToldIt(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c, s := w.startCluster(2), w.newStranger()
+		c, s := w.startCluster(2), w.newForeignNode()
 		n, other := c.nodes[0], c.nodes[1]
 		meta := other.localMeta()
-		meta.HTTPAddr = strangerHost + ":7300"
+		meta.HTTPAddr = foreignHost + ":7300"
 		other.stop()
 		n.stop()
-		s.tell(n.start(), other.RaftID(), strangerHost, meta)
+		s.tell(n.start(), other.RaftID(), foreignHost, meta)
 		waitForAlive(t, []*gossip{n.gossip}, 2)
-		if got := fmt.Sprint(n.NodeURLs(), n.Nodes(t.Context()), n.Peers()); strings.Contains(got, strangerHost) {
+		if got := fmt.Sprint(n.NodeURLs(), n.Nodes(t.Context()), n.Peers()); strings.Contains(got, foreignHost) {
 			t.Errorf("the node shows %s, want nothing of the stranger", got)
 		}
 
@@ -146,7 +146,7 @@ func TestHTTPAddressIsUnknownUntilTheMemberHasToldIt(t *testing.T) {
 func TestRequestWaitsUntilTheNodeAtAHintedAddressConfirmsItsID(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c, s := w.startCluster(2), w.newStranger()
+		c, s := w.startCluster(2), w.newForeignNode()
 		n := c.leader()
 		c.others(n)[0].stop()
 		time.Sleep(10 * time.Second) // Without a leader, gossip accepts nodes that are not in the configuration.
@@ -156,7 +156,7 @@ func TestRequestWaitsUntilTheNodeAtAHintedAddressConfirmsItsID(t *testing.T) {
 		if err := liar.Start(); err != nil {
 			t.Fatal(err)
 		}
-		s.tell(n, liar.RaftID(), strangerHost, nodeMeta{Name: "liar", ClusterID: n.ClusterID(), PeerAddr: liar.PeerAddr()})
+		s.tell(n, liar.RaftID(), foreignHost, nodeMeta{Name: "liar", ClusterID: n.ClusterID(), PeerAddr: liar.PeerAddr()})
 		waitForAlive(t, []*gossip{n.gossip}, 2)
 		if _, err := n.Call(testContext(t), liar.RaftID(), "secret", nil); !errors.Is(err, peer.ErrUnreachable) {
 			t.Errorf("the call: %v, want ErrUnreachable", err)
@@ -167,7 +167,7 @@ func TestRequestWaitsUntilTheNodeAtAHintedAddressConfirmsItsID(t *testing.T) {
 func TestForgedNodesDoNotEnterTheGossipOfACluster(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c, s := w.startCluster(3), w.newStranger()
+		c, s := w.startCluster(3), w.newForeignNode()
 		for _, n := range c.nodes {
 			s.crowd(n, n.ClusterID())
 			if got := n.list.Load().NumMembers(); got != 3 || n.Refusals()["gossip_members"]() == 0 {
@@ -185,13 +185,13 @@ func TestForgedNodesDoNotEnterTheGossipOfACluster(t *testing.T) {
 func TestGossipWithoutALeaderIsLimitedAndKeepsRoomForMembers(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c, s := w.startCluster(2), w.newStranger()
+		c, s := w.startCluster(2), w.newForeignNode()
 		n, other := c.nodes[0], c.nodes[1]
 		other.stop()
 		n.stop()
 		s.crowd(n.start(), n.ClusterID())
 		s.crowd(n, "OTHER") // It hides the nodes, but must not make room.
-		s.tell(n, "Y", strangerHost, nodeMeta{Name: "y", ClusterID: n.ClusterID()})
+		s.tell(n, "Y", foreignHost, nodeMeta{Name: "y", ClusterID: n.ClusterID()})
 		time.Sleep(time.Second)
 		if got := n.list.Load().NumMembers(); got != 1+maxUnlisted {
 			t.Errorf("gossip has %d nodes, want %d", got, 1+maxUnlisted)
@@ -211,7 +211,7 @@ func TestNodeWithoutAClusterForgetsForgedNodes(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		m, _ := w.newGossipOnly()
-		w.newStranger().crowd(&testNode{Member: m}, "")
+		w.newForeignNode().crowd(&testNode{Member: m}, "")
 		waitForAlive(t, []*gossip{m.gossip}, maxMembers)
 		time.Sleep(15 * time.Minute)
 		if !m.hasRoom("new", nil) {
@@ -246,7 +246,7 @@ func TestClusterRefusesTheMemberAfterTheLimit(t *testing.T) {
 func TestIdleGossipConnectionsAreLimited(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		n, s := w.startCluster(1).leader(), w.newStranger()
+		n, s := w.startCluster(1).leader(), w.newForeignNode()
 		for range maxGossipConnections + 10 {
 			if _, err := s.DialTimeout(n.GossipAddr(), time.Second); err != nil {
 				t.Fatal(err)

@@ -46,7 +46,7 @@ func (w *testNetwork) newGossipOnly(join ...string) (*Member, *logRecorder) {
 
 const joinWarning = "no node answers at the addresses to join"
 
-func TestUnansweredJoinIsLoggedNowAndThen(t *testing.T) {
+func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		m, logs := w.newGossipOnly("127.0.0.1:1")

@@ -38,20 +38,20 @@ type identityRecord struct {
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
 	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
 
-	// Heard has the clusters that the node has heard of while it was a member of none. It does not form another beside
+	// SeenClusters has the clusters that the node has heard of while it was a member of none. It does not form another beside
 	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
-	Heard []string `json:"heard,omitempty"`
+	SeenClusters []string `json:"heard,omitempty"`
 
 	RecoveredFrom string `json:"recovered_from,omitempty"` // the former cluster, if this node has formed its cluster by a [Recovery]
 }
 
-// maxHeard limits identityRecord.Heard, because everyone who reaches the ports can name clusters. One is enough.
-const maxHeard = 8
+// maxSeenClusters limits identityRecord.Heard, because everyone who reaches the ports can name clusters. One is enough.
+const maxSeenClusters = 8
 
 // isNews reports whether the node must store that a cluster exists.
 func (r identityRecord) isNews(clusterID string) bool {
 	return clusterID != "" && r.ClusterID == "" && (r.Vote == nil || r.Vote.ClusterID != clusterID) &&
-		len(r.Heard) < maxHeard && !slices.Contains(r.Heard, clusterID)
+		len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
 }
 
 // bootstrapVote is a node's vote to form a new cluster of these servers. A data directory votes once.
@@ -127,14 +127,14 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 		return refusef("the node is a member of cluster %s", r.ClusterID)
 	case r.Vote != nil && !r.Vote.equal(v):
 		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
-	case r.Vote == nil && len(r.Heard) > 0 && !v.Forced:
-		return refusef("the node has heard of cluster %s and forms no other beside it. %s", strings.Join(r.Heard, " and "), heardAdvice)
+	case r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced:
+		return refusef("the node has heard of cluster %s and forms no other beside it. %s", strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
 	return nil
 }
 
-// hear stores that a cluster exists, if the node is a member of none. It reports whether that was news.
-func (id *identity) hear(clusterID string) bool {
+// recordCluster stores that a cluster exists, if the node is a member of none. It reports whether that was news.
+func (id *identity) recordCluster(clusterID string) bool {
 	if !id.get().isNews(clusterID) {
 		return false
 	}
@@ -142,7 +142,7 @@ func (id *identity) hear(clusterID string) bool {
 		if !rec.isNews(clusterID) {
 			return errors.New("the cluster is known")
 		}
-		rec.Heard = append(slices.Clone(rec.Heard), clusterID)
+		rec.SeenClusters = append(slices.Clone(rec.SeenClusters), clusterID)
 		return nil
 	}) == nil
 }
@@ -176,7 +176,7 @@ func (id *identity) join(clusterID string) error {
 		case rec.Vote != nil && rec.Vote.ClusterID != clusterID:
 			return fmt.Errorf("this node has voted to form cluster %s and can't join %s", rec.Vote.ClusterID, clusterID)
 		}
-		rec.ClusterID, rec.Vote, rec.Heard = clusterID, nil, nil
+		rec.ClusterID, rec.Vote, rec.SeenClusters = clusterID, nil, nil
 		return nil
 	})
 }

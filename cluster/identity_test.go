@@ -147,21 +147,21 @@ func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 	}
 }
 
-func TestDamagedIdentityFilePreventsTheStart(t *testing.T) {
+func TestCorruptedIdentityFilePreventsTheStart(t *testing.T) {
 	t.Parallel()
-	const damaged, newer = "let it join again", "start a newer muster"
+	const corrupted, newer = "let it join again", "start a newer muster"
 	b, err := encodeIdentity(identityRecord{RaftID: "01X", ClusterID: "A"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	whole := string(b)
 	for _, c := range []struct{ name, content, message string }{
-		{"empty", ``, damaged},
-		{"cut off", whole[:len(whole)/2], damaged},
-		{"without a checksum", `{"format":1,"node":{"raft_id":"01X"}}`, damaged},
-		{"without a node", `{"format":1}`, damaged},
-		{"without a format", strings.Replace(whole, `"format": 1`, `"format": 0`, 1), damaged},
-		{"no object", `[]`, damaged},
+		{"empty", ``, corrupted},
+		{"cut off", whole[:len(whole)/2], corrupted},
+		{"without a checksum", `{"format":1,"node":{"raft_id":"01X"}}`, corrupted},
+		{"without a node", `{"format":1}`, corrupted},
+		{"without a format", strings.Replace(whole, `"format": 1`, `"format": 0`, 1), corrupted},
+		{"no object", `[]`, corrupted},
 		{"a newer format", strings.Replace(whole, `"format": 1`, `"format": 2`, 1), newer},
 		{"a newer format with other fields", `{"format":3,"raft_id":{"v":1},"servers":7}`, newer},
 	} {
@@ -193,10 +193,10 @@ func TestFlippedBitInTheIdentityFileIsDetected(t *testing.T) {
 	}
 	for at := range content {
 		for bit := range 8 {
-			damaged := bytes.Clone(content)
-			damaged[at] ^= 1 << bit
-			if got, err := decodeIdentity(damaged); err == nil && !cmp.Equal(got, want) {
-				t.Fatalf("with %q for %q at %d: %+v, want %+v", damaged[at], content[at], at, got, want)
+			corrupted := bytes.Clone(content)
+			corrupted[at] ^= 1 << bit
+			if got, err := decodeIdentity(corrupted); err == nil && !cmp.Equal(got, want) {
+				t.Fatalf("with %q for %q at %d: %+v, want %+v", corrupted[at], content[at], at, got, want)
 			}
 		}
 		if _, err := decodeIdentity(content[:at]); err == nil && at < len(content)-1 {
@@ -219,19 +219,19 @@ func TestUnknownFieldsInTheIdentityFileAreIgnored(t *testing.T) {
 	}
 }
 
-func TestNodeThatHasHeardOfAClusterOnlyVotesByForce(t *testing.T) {
+func TestNodeThatHasSeenAClusterOnlyVotesByForce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	if id.hear("") || !id.hear("A") || id.hear("A") {
+	if id.recordCluster("") || !id.recordCluster("A") || id.recordCluster("A") {
 		t.Error("a cluster is news once")
 	}
-	for i := range 2 * maxHeard {
-		id.hear(fmt.Sprint(i))
+	for i := range 2 * maxSeenClusters {
+		id.recordCluster(fmt.Sprint(i))
 	}
 	id = newIdentity(t, dir)
-	if heard := id.get().Heard; len(heard) != maxHeard || heard[0] != "A" {
-		t.Errorf("after a restart, the node has heard of %v, want %d clusters, A first", heard, maxHeard)
+	if seenClusters := id.get().SeenClusters; len(seenClusters) != maxSeenClusters || seenClusters[0] != "A" {
+		t.Errorf("after a restart, the node has heard of %v, want %d clusters, A first", seenClusters, maxSeenClusters)
 	}
 	vote := bootstrapVote{ClusterID: "B"}
 	if err := id.vote(vote); err == nil {
@@ -241,8 +241,8 @@ func TestNodeThatHasHeardOfAClusterOnlyVotesByForce(t *testing.T) {
 	if err := errors.Join(id.vote(vote), id.join("B")); err != nil {
 		t.Error(err)
 	}
-	if id.hear("C") || len(id.get().Heard) > 0 {
-		t.Errorf("a member has heard of %v, want none", id.get().Heard)
+	if id.recordCluster("C") || len(id.get().SeenClusters) > 0 {
+		t.Errorf("a member has heard of %v, want none", id.get().SeenClusters)
 	}
 }
 

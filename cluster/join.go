@@ -19,7 +19,7 @@ const callJoin = "join"
 const maxMembers = 64
 
 // joinVia asks the members of a cluster to add this node. Only the leader does.
-func (f *finder) joinVia(ctx context.Context, members []gossipNode) error {
+func (f *clusterSearch) joinVia(ctx context.Context, members []gossipNode) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
 			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): it must name nodes of one cluster only; "+
@@ -64,7 +64,7 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 	if err := m.checkJoin(node); err != nil {
 		return nil, fmt.Errorf("the cluster refuses this node: %w", err)
 	}
-	m.contacts.seen(raft.ServerID(node.RaftID))
+	m.contactTracker.seen(raft.ServerID(node.RaftID))
 	err := m.raft.await(ctx, m.raft.AddNonvoter(raft.ServerID(node.RaftID), node.address(), 0, enqueueTimeout))
 	if err != nil {
 		return nil, appendError(err)
@@ -87,7 +87,7 @@ func (m *membership) checkJoin(node Server) error {
 			"if it replaces that node, it can join when that node has been unreachable for %s",
 			other.ID, node.Name, replaceAfter)
 	}
-	if used := m.contacts.supportedCommands(); node.CommandVersion < used {
+	if used := m.contactTracker.supportedCommands(); node.CommandVersion < used {
 		return fmt.Errorf("it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
 			node.CommandVersion, used)
 	}

@@ -21,9 +21,9 @@ const (
 	// leaderRetryInterval is the pause before the next try if the known leader did not accept a call.
 	leaderRetryInterval = 20 * time.Millisecond
 
-	// lateAnswerWait is how long a call waits for the answer of a leader after another node has become the leader. A leader
+	// lateResponseWait is how long a call waits for the answer of a leader after another node has become the leader. A leader
 	// that hands over in an orderly way answers before.
-	lateAnswerWait = 250 * time.Millisecond
+	lateResponseWait = 250 * time.Millisecond
 )
 
 // router sends calls to the leader, whichever node that is.
@@ -53,14 +53,14 @@ func (r *router) CallLeaderIdempotent(ctx context.Context, name string, request 
 	return r.callLeader(ctx, name, request, true)
 }
 
-func (r *router) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (answer []byte, err error) {
+func (r *router) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (response []byte, err error) {
 	call := r.newCall(func(ctx context.Context, to route) (err error) {
-		answer, err = r.send(ctx, to, name, request)
+		response, err = r.send(ctx, to, name, request)
 		return err
 	})
 	call.idempotent = idempotent
 	err = call.run(ctx)
-	return answer, err
+	return response, err
 }
 
 func (r *router) newCall(try func(context.Context, route) error) leaderCall {
@@ -68,7 +68,7 @@ func (r *router) newCall(try func(context.Context, route) error) leaderCall {
 }
 
 // send is one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
-func (r *router) send(ctx context.Context, to route, name string, request []byte) (answer []byte, err error) {
+func (r *router) send(ctx context.Context, to route, name string, request []byte) (response []byte, err error) {
 	switch to.leader {
 	case "":
 		return nil, fault.ErrNotLeader
@@ -76,19 +76,19 @@ func (r *router) send(ctx context.Context, to route, name string, request []byte
 		return r.directory.Call(ctx, to.leader, name, request)
 	}
 	if to.via != "" {
-		name, request = callForward, forwardRequest(name, request)
+		name, request = callRelay, relayRequest(name, request)
 	}
 	err = untilSuccessor(ctx, r.leadership.route, to.leader, func(ctx context.Context) (err error) {
-		answer, err = r.directory.Call(ctx, to.next(), name, request)
+		response, err = r.directory.Call(ctx, to.next(), name, request)
 		if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
 			return fault.ErrNotLeader
 		}
-		if errors.Is(err, peer.ErrNoAnswer) {
+		if errors.Is(err, peer.ErrNoResponse) {
 			return fault.Unknown(fmt.Errorf("%w has answered: %w", fault.ErrNoLeader, err))
 		}
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
 // routeSource is [leadership.route].
@@ -183,20 +183,20 @@ func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool
 			return false
 		}
 	}
-	return concurrent.Sleep(ctx, lateAnswerWait)
+	return concurrent.Sleep(ctx, lateResponseWait)
 }
 
-// callForward asks a node to pass a request on to the leader that it follows. The request has the name of the call, a line
+// callRelay asks a node to pass a request on to the leader that it follows. The request has the name of the call, a line
 // break and the request for the leader.
-const callForward = "forward"
+const callRelay = "forward"
 
-func forwardRequest(name string, request []byte) []byte {
+func relayRequest(name string, request []byte) []byte {
 	return slices.Concat([]byte(name), []byte("\n"), request)
 }
 
-// handleForward tries the leader once, and only directly, so a request never passes more than one other node. The caller
+// handleRelay tries the leader once, and only directly, so a request never passes more than one other node. The caller
 // repeats it if necessary.
-func (r *router) handleForward(ctx context.Context, b []byte) ([]byte, error) {
+func (r *router) handleRelay(ctx context.Context, b []byte) ([]byte, error) {
 	name, request, _ := bytes.Cut(b, []byte("\n"))
 	leader, _ := r.leadership.Leader()
 	return r.send(ctx, route{leader: leader}, string(name), request)

@@ -43,7 +43,7 @@ var errLost = fault.Unknown(fault.ErrNoLeader)
 func TestLeaderCall(t *testing.T) {
 	t.Parallel()
 	// The leader changes from "old" to "new" after 1 s. Each node answers with its error, or does not answer.
-	noAnswer := errors.New("no answer")
+	noResponse := errors.New("no answer")
 	retries := int(time.Second/leaderRetryInterval) + 2
 	for _, c := range []struct {
 		name       string
@@ -59,11 +59,11 @@ func TestLeaderCall(t *testing.T) {
 		{name: "nothing was done", old: fault.ErrNotLeader, tries: retries, took: time.Second},
 		{name: "lost", old: errLost, want: fault.ErrNoLeader, unknown: true, tries: 1},
 		{name: "lost and idempotent", old: errLost, idempotent: true, tries: retries, took: time.Second},
-		{name: "paused", old: noAnswer, want: fault.ErrNoLeader, unknown: true, tries: 1, took: time.Second + lateAnswerWait},
-		{name: "paused and idempotent", old: noAnswer, idempotent: true, tries: 2, took: time.Second + lateAnswerWait},
+		{name: "paused", old: noResponse, want: fault.ErrNoLeader, unknown: true, tries: 1, took: time.Second + lateResponseWait},
+		{name: "paused and idempotent", old: noResponse, idempotent: true, tries: 2, took: time.Second + lateResponseWait},
 		{
-			name: "a later refusal says nothing of the first try", old: noAnswer, new: fault.ErrOverloaded, idempotent: true,
-			want: fault.ErrOverloaded, unknown: true, tries: 2, took: time.Second + lateAnswerWait,
+			name: "a later refusal says nothing of the first try", old: noResponse, new: fault.ErrOverloaded, idempotent: true,
+			want: fault.ErrOverloaded, unknown: true, tries: 2, took: time.Second + lateResponseWait,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestLeaderCall(t *testing.T) {
 					if to.leader == "new" {
 						return c.new
 					}
-					if !errors.Is(c.old, noAnswer) {
+					if !errors.Is(c.old, noResponse) {
 						return c.old
 					}
 					return untilSuccessor(ctx, cluster.route, to.leader, func(ctx context.Context) error {
@@ -127,15 +127,15 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 }
 
 // The previous leader is known again after a moment without a leader. Its answer is not lost.
-func TestLeaderCallWaitsForItsAnswerUntilAnotherNodeLeads(t *testing.T) {
+func TestLeaderCallWaitsForItsResponseUntilAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("leader")
 		err := untilSuccessor(t.Context(), cluster.route, "leader", func(ctx context.Context) error {
 			cluster.elect("")
-			time.Sleep(10 * lateAnswerWait)
+			time.Sleep(10 * lateResponseWait)
 			cluster.elect("leader")
-			time.Sleep(10 * lateAnswerWait)
+			time.Sleep(10 * lateResponseWait)
 			return ctx.Err()
 		})
 		if err != nil {

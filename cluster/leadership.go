@@ -131,7 +131,7 @@ func (l *leadership) RaftState() string { return strings.ToLower(l.raft.State().
 func (l *leadership) awaitReady(ctx context.Context) {
 	for l.raft.isLeader() {
 		term := l.raft.CurrentTerm()
-		err := l.raft.await(ctx, l.raft.Barrier(enqueueAttempt))
+		err := l.raft.await(ctx, l.raft.Barrier(enqueueTryTimeout))
 		if err == nil && l.raft.isLeader() && l.raft.CurrentTerm() == term {
 			l.readyTerm.Store(term)
 			return
@@ -169,8 +169,8 @@ func (m *Member) watchLeadership(ctx context.Context) {
 			m.stopLeading(stopTasks)
 			clear(unreachable)
 			if leading {
-				m.contacts.begin(m.raft.CurrentTerm())
-				stopTasks = concurrent.Start(ctx, m.leadership.awaitReady, m.pilot.run, m.membership.updateAddresses, m.eventRecorder.run)
+				m.contactTracker.begin(m.raft.CurrentTerm())
+				stopTasks = concurrent.Start(ctx, m.leadership.awaitReady, m.voterManager.run, m.membership.updateAddresses, m.eventRecorder.run)
 			}
 		case o := <-m.leadership.observations:
 			if previous, leader := m.leadership.update(); leader != previous {
@@ -191,7 +191,7 @@ func (m *Member) stopLeading(stopTasks func()) {
 	m.leadership.readyTerm.Store(0)
 	stopTasks()
 	m.leadership.readyTerm.Store(0)
-	m.pilot.health.Store(nil)
+	m.voterManager.health.Store(nil)
 }
 
 func (m *Member) logLeader(previous, leader raft.ServerID) {

@@ -164,7 +164,7 @@ func TestLeaderIsReadyAfterItHasAppliedTheLog(t *testing.T) {
 // A task of the leader may set readyTerm while it is being stopped.
 func TestFormerLeaderIsNotReady(t *testing.T) {
 	t.Parallel()
-	m := &Member{leadership: newLeadership(nil), pilot: &pilot{}}
+	m := &Member{leadership: newLeadership(nil), voterManager: &voterManager{}}
 	m.leadership.readyTerm.Store(7)
 	var meanwhile uint64
 	stopTasks := concurrent.Start(t.Context(), func(ctx context.Context) {
@@ -226,7 +226,7 @@ func TestLeaderTasksEndWithTheLeadership(t *testing.T) {
 		old := c.leader()
 		next := c.others(old)[0]
 		testutil.Eventually(t, testTimeout, func() error {
-			if _, ok := old.contacts.lastStatus(raft.ServerID(next.RaftID())); !ok {
+			if _, ok := old.contactTracker.lastStatus(raft.ServerID(next.RaftID())); !ok {
 				return errors.New("the leader has asked no node")
 			}
 			return nil
@@ -235,7 +235,7 @@ func TestLeaderTasksEndWithTheLeadership(t *testing.T) {
 			t.Fatal(err)
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := old.sinceAnswer(next); silent < 5*checkInterval {
+			if silent := old.sinceResponse(next); silent < 5*checkInterval {
 				return fmt.Errorf("the former leader has asked %s ago", silent)
 			}
 			return nil

@@ -18,7 +18,9 @@ import (
 func smallDisk(c *Config) { c.Disk = func() diskspace.Usage { return diskspace.Usage{Total: 1} } }
 
 // largeCommand returns a command of 1 MiB that adds little to the state.
-func largeCommand() Command { return Command{Data: []byte("large" + strings.Repeat(padding, 1<<20))} }
+func largeCommand() EncodedCommand {
+	return EncodedCommand{Data: []byte("large" + strings.Repeat(padding, 1<<20))}
+}
 
 type snapshotOfSize struct {
 	sizedLog
@@ -103,7 +105,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 		leader := c.leader()
 		follower := c.others(leader)[0]
 		leader.machine.noSnapshots.Store(true)
-		write := func(c Command) error {
+		write := func(c EncodedCommand) error {
 			_, err := follower.Propose(testContext(t), c)
 			return err
 		}
@@ -120,7 +122,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 		if got := leader.Refusals()["log_bytes"](); got != 1 {
 			t.Errorf("%d refusals were counted, want 1", got)
 		}
-		if err := write(Command{Data: []byte("small")}); err != nil {
+		if err := write(EncodedCommand{Data: []byte("small")}); err != nil {
 			t.Errorf("a small write: %v, want no error", err)
 		}
 		leader.machine.noSnapshots.Store(false)
@@ -130,7 +132,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 
 func TestNodeWithLittleMemoryHasSmallerBatchesOfEntries(t *testing.T) {
 	t.Parallel()
-	for limit, want := range map[budget.Memory]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
+	for limit, want := range map[budget.Node]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
 		c := Config{MemoryLimit: limit, Log: new(logRecorder).log()}
 		if got := c.raftConfig("id", false, nil).MaxAppendEntries; got != want {
 			t.Errorf("with %d MiB a batch has %d entries, want %d", limit>>20, got, want)

@@ -36,27 +36,27 @@ type Member struct {
 	*eventRecorder
 	*logLimiter
 
-	port         *peer.Port
-	resigner     *resigner
-	batcher      *batcher
-	forwarder    *forwarder
-	receiver     *forwardReceiver
-	elector      *fastElector
-	raft         *raftNode
-	heard        *heardClusters
-	admission    *admission
-	advertiser   *advertiser
-	repairer     *gossipRepairer
-	notifier     *commitNotifier
-	joiner       *gossipJoiner
-	finder       *finder
-	contacts     *contacts
-	appender     *appender
-	routeWatcher *routeWatcher
-	confirmer    *confirmer
-	membership   *membership
-	pilot        *pilot
-	stallGuard   *consensus.StallGuard
+	port            *peer.Port
+	stepDownMonitor *stepDownMonitor
+	batcher         *batcher
+	forwarder       *forwarder
+	receiver        *forwardReceiver
+	elector         *fastElector
+	raft            *raftNode
+	seenClusters    *seenClusters
+	admission       *admission
+	advertiser      *advertiser
+	repairer        *gossipRepairer
+	notifier        *commitNotifier
+	joiner          *gossipJoiner
+	clusterSearch   *clusterSearch
+	contactTracker  *contactTracker
+	appender        *appender
+	routeWatcher    *routeWatcher
+	confirmer       *confirmer
+	membership      *membership
+	voterManager    *voterManager
+	stallGuard      *consensus.StallGuard
 
 	config  Config
 	started time.Time
@@ -86,15 +86,15 @@ func New(ctx context.Context, c Config) (*Member, error) {
 	if err := m.identity.save(); err != nil {
 		return nil, errors.Join(err, storage.Close())
 	}
-	m.identity.hear(c.Rejoin.ClusterID)
-	m.heard = &heardClusters{identity: m.identity, log: c.Log}
+	m.identity.recordCluster(c.Rejoin.ClusterID)
+	m.seenClusters = &seenClusters{identity: m.identity, log: c.Log}
 	m.raft = &raftNode{
 		id: m.RaftID(), multiplier: c.RaftMultiplier, storage: storage, started: make(chan struct{}), stopped: make(chan struct{}),
 	}
 	m.admission = newAdmission(m.raft, c.Log)
 	m.port, err = peer.Open(ctx, peer.Config{
 		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
-		Hear: m.heard.hearPeer, Admit: m.admission.admit, IsMember: m.admission.isMember, Log: c.Log,
+		RecordCluster: m.seenClusters.recordPeerCluster, Admit: m.admission.admit, IsMember: m.admission.isMember, Log: c.Log,
 		CallBytes: c.MemoryLimit.PeerCalls() / 2,
 	})
 	if err != nil {
@@ -114,9 +114,9 @@ func New(ctx context.Context, c Config) (*Member, error) {
 
 // assemble creates the parts. Each depends only on parts that are created before it.
 func (m *Member) assemble() {
-	c, gate := m.config, newTransferGate()
+	c, transferLock := m.config, newTransferLock()
 	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
-	m.gossip = newGossip(c.Log.With("part", "gossip"), c.TLS, self.RaftID, m.gossipMeta(), m.heard, m.admission)
+	m.gossip = newGossip(c.Log.With("part", "gossip"), c.TLS, self.RaftID, m.gossipMeta(), m.seenClusters, m.admission)
 	m.leadership = newLeadership(m.raft)
 	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
 	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
@@ -134,8 +134,8 @@ func (m *Member) assemble() {
 		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
 		expect: c.BootstrapExpect, log: c.Log, deciding: semaphore.NewWeighted(1),
 	}
-	m.finder = &finder{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, heard: m.heard, directory: m.directory, joiner: m.joiner,
+	m.clusterSearch = &clusterSearch{
+		identity: m.identity, raft: m.raft, gossip: m.gossip, seenClusters: m.seenClusters, directory: m.directory, joiner: m.joiner,
 		bootstrapper: m.bootstrapper, rejoin: c.Rejoin, log: c.Log,
 	}
 	m.removalWatcher = &removalWatcher{
@@ -143,18 +143,18 @@ func (m *Member) assemble() {
 	}
 
 	// Writes on the leader.
-	m.contacts = &contacts{raft: m.raft, gossip: m.gossip, directory: m.directory}
+	m.contactTracker = &contactTracker{raft: m.raft, gossip: m.gossip, directory: m.directory}
 	m.transferrer = &transferrer{
-		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts, gate: gate,
+		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker, transferLock: transferLock,
 		log: c.Log, transferring: semaphore.NewWeighted(1),
 	}
-	m.resigner = &resigner{unfit: c.Unfit, log: c.Log, cluster: struct {
+	m.stepDownMonitor = &stepDownMonitor{checkCanLead: c.CheckCanLead, log: c.Log, cluster: struct {
 		*identity
 		*leadership
 		*directory
 		*transferrer
 	}{m.identity, m.leadership, m.directory, m.transferrer}}
-	m.appender = &appender{raft: m.raft, gate: gate, resigner: m.resigner, name: c.Name}
+	m.appender = &appender{raft: m.raft, transferLock: transferLock, stepDownMonitor: m.stepDownMonitor, name: c.Name}
 	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
 	m.batcher = newEntryBatcher(c.Machine, self.RaftID, queueBytes, m.appender.appendEntry)
 	sized, _ := m.raft.storage.(sizedLog)
@@ -163,7 +163,7 @@ func (m *Member) assemble() {
 
 	// Requests to the leader.
 	m.diagnosis = &diagnosis{
-		raft: m.raft, leadership: m.leadership, directory: m.directory, finder: m.finder, removalWatcher: m.removalWatcher,
+		raft: m.raft, leadership: m.leadership, directory: m.directory, clusterSearch: m.clusterSearch, removalWatcher: m.removalWatcher,
 		appender: m.appender, batcher: m.batcher, stalls: c.Stalls,
 	}
 	m.routeWatcher = &routeWatcher{
@@ -173,10 +173,10 @@ func (m *Member) assemble() {
 	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
 	m.forwarder = newForwarder(m.router, c.Machine, queueBytes)
 	m.receiver = &forwardReceiver{
-		raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contacts.supportedCommands, tracer: c.Tracer,
+		raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contactTracker.supportedCommands, tracer: c.Tracer,
 	}
 	m.proposer = &proposer{
-		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contacts.supportedCommands,
+		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contactTracker.supportedCommands,
 	}
 	m.confirmer = &confirmer{raft: m.raft, leadership: m.leadership, directory: m.directory, machine: c.Machine}
 	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
@@ -188,14 +188,14 @@ func (m *Member) assemble() {
 
 	// The leader's work on the cluster.
 	m.membership = &membership{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, contacts: m.contacts,
+		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, contactTracker: m.contactTracker,
 		transferrer: m.transferrer, confirmer: m.confirmer, addressSettling: c.addressSettling, log: c.Log,
 		changing: semaphore.NewWeighted(1),
 	}
-	m.pilot = &pilot{raft: m.raft, contacts: m.contacts, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log}
+	m.voterManager = &voterManager{raft: m.raft, contactTracker: m.contactTracker, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log}
 	m.eventRecorder = &eventRecorder{
-		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contacts: m.contacts,
-		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, pilot: m.pilot, process: c.Run,
+		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker,
+		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, voterManager: m.voterManager, process: c.Run,
 		recoveredFrom: m.identity.get().RecoveredFrom, events: c.Events, log: c.Log,
 	}
 }
@@ -214,12 +214,12 @@ func (m *Member) setHandlers() {
 	m.Handle(callPropose, m.receiver.handlePropose)
 	m.Handle(callProposeBatch, m.receiver.handleProposeBatch)
 	m.Handle(callLeaderGone, peer.JSONHandler(m.elector.handleLeaderGone))
-	m.Handle(callFit, m.resigner.handleFit)
+	m.Handle(callCanLead, m.stepDownMonitor.handleCanLead)
 	m.Handle(callTransfer, m.transferrer.handleTransfer)
 	m.Handle(callRemove, peer.JSONHandler(m.membership.handleRemove))
-	m.Handle(callHandover, peer.JSONHandler(m.transferrer.handleHandover))
-	m.Handle(callHealth, m.pilot.handleHealth)
-	m.Handle(callForward, m.router.handleForward)
+	m.Handle(callAnnounceTransfer, peer.JSONHandler(m.transferrer.handleTransferNotice))
+	m.Handle(callHealth, m.voterManager.handleHealth)
+	m.Handle(callRelay, m.router.handleRelay)
 	m.Handle(consensus.CallSync, m.stallGuard.HandleSync)
 	m.Handle(consensus.CallSyncMajority, peer.JSONHandler(m.stallGuard.HandleSyncMajority))
 }
@@ -250,7 +250,7 @@ func (m *Member) Start() error {
 	if err := m.raft.electOnlyVoter(); err != nil {
 		return err
 	}
-	m.finder.warnLoopback()
+	m.clusterSearch.warnLoopback()
 	m.stopAdvertiser = concurrent.Start(ctx, m.advertiser.run)
 	m.wait.Go(func() {
 		if err := m.port.Serve(); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -258,9 +258,9 @@ func (m *Member) Start() error {
 		}
 	})
 	for _, run := range []func(context.Context){
-		m.watchLeadership, m.elector.run, m.batcher.run, m.forwarder.run, m.resigner.run, m.notifier.run, m.routeWatcher.run,
+		m.watchLeadership, m.elector.run, m.batcher.run, m.forwarder.run, m.stepDownMonitor.run, m.notifier.run, m.routeWatcher.run,
 		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
-		m.finder.run, m.removalWatcher.run, m.voteWatcher.run, m.logLimiter.run, m.failIfStalled,
+		m.clusterSearch.run, m.removalWatcher.run, m.voteWatcher.run, m.logLimiter.run, m.failIfStalled,
 	} {
 		m.wait.Go(func() { run(ctx) })
 	}

@@ -19,7 +19,7 @@ type membership struct {
 	raft            *raftNode
 	gossip          *gossip
 	directory       *directory
-	contacts        *contacts
+	contactTracker  *contactTracker
 	transferrer     *transferrer
 	confirmer       *confirmer
 	addressSettling time.Duration
@@ -67,10 +67,10 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 		return err
 	}
 	defer m.unlockServers()
-	if s, ok := serverIn(m.raft.servers(), id); !ok || s.Suffrage != raft.Voter || m.contacts.answers(id) {
+	if s, ok := serverIn(m.raft.servers(), id); !ok || s.Suffrage != raft.Voter || m.contactTracker.responds(id) {
 		return nil
 	}
-	silent, _ := m.contacts.silentFor(id)
+	silent, _ := m.contactTracker.silentFor(id)
 	if err := m.raft.await(ctx, m.raft.DemoteVoter(id, 0, enqueueTimeout)); err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func (m *membership) nameHolder(name, newID string) (raft.Server, bool) {
 		if string(s.ID) == newID || name != serverOf(s).Name && name != m.directory.nameOf(string(s.ID)) {
 			continue
 		}
-		if silent, _ := m.contacts.silentFor(s.ID); silent < replaceAfter || m.gossip.isAlive(string(s.ID)) {
+		if silent, _ := m.contactTracker.silentFor(s.ID); silent < replaceAfter || m.gossip.isAlive(string(s.ID)) {
 			return s, true
 		}
 	}
@@ -42,7 +42,7 @@ func (m *membership) nameHolder(name, newID string) (raft.Server, bool) {
 func (m *membership) nameTaken(servers []raft.Server, id raft.ServerID) bool {
 	own := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 	return own < 0 || slices.ContainsFunc(serversNamed(servers, serverOf(servers[own]).Name, id), func(s raft.Server) bool {
-		silent, ever := m.contacts.silentFor(s.ID)
+		silent, ever := m.contactTracker.silentFor(s.ID)
 		first := slices.Index(servers, s) < own
 		return ever && silent < replaceAfter && (s.Suffrage == raft.Voter || first)
 	})
@@ -51,13 +51,13 @@ func (m *membership) nameTaken(servers []raft.Server, id raft.ServerID) bool {
 // isReplaced reports whether an unreachable server without a vote was replaced: a voter or a read replica with the same name
 // answers.
 func (m *membership) isReplaced(s raft.Server) bool {
-	silent, _ := m.contacts.silentFor(s.ID)
+	silent, _ := m.contactTracker.silentFor(s.ID)
 	if s.Suffrage == raft.Voter || silent < replaceAfter {
 		return false
 	}
 	return slices.ContainsFunc(serversNamed(m.raft.servers(), serverOf(s).Name, s.ID), func(other raft.Server) bool {
-		last, _ := m.contacts.lastStatus(other.ID)
-		return m.contacts.answers(other.ID) && (other.Suffrage == raft.Voter || last.Replica)
+		last, _ := m.contactTracker.lastStatus(other.ID)
+		return m.contactTracker.responds(other.ID) && (other.Suffrage == raft.Voter || last.Replica)
 	})
 }
 

@@ -73,7 +73,7 @@ func (m *Member) status() status {
 		st.Leader = leader
 	}
 	if m.IsLeader() {
-		st.Unreachable = m.contacts.unreachable()
+		st.Unreachable = m.contactTracker.unreachable()
 	} else {
 		st.LastContact = time.Since(cmp.Or(m.raft.LastContact(), m.started))
 	}
@@ -88,7 +88,7 @@ func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
 func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
 	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
 	if err == nil {
-		d.gossip.recordAnswer(gossipNode{nodeMeta: st.Meta, RaftID: raftID, GossipAddr: st.GossipAddr})
+		d.gossip.recordResponse(gossipNode{nodeMeta: st.Meta, RaftID: raftID, GossipAddr: st.GossipAddr})
 	}
 	return st, err
 }

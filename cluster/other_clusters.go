@@ -12,57 +12,57 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// heardClusters keeps a node from forming a cluster beside one that exists. The node may be a member that has lost its disk.
-type heardClusters struct {
+// seenClusters keeps a node from forming a cluster beside one that exists. The node may be a member that has lost its disk.
+type seenClusters struct {
 	identity *identity
 	log      *slog.Logger
 
-	last atomic.Pointer[heardNode]
+	last atomic.Pointer[clusterContact]
 }
 
-// heardNode is a member of a cluster that has contacted this node while it had none.
-type heardNode struct {
+// clusterContact is a member of a cluster that has contacted this node while it had none.
+type clusterContact struct {
 	host string
 	at   time.Time
 }
 
-// recentlyHeard is how long after its last contact a node is taken for running.
-const recentlyHeard = 10 * time.Second
+// recentContact is how long after its last contact a node is taken for running.
+const recentContact = 10 * time.Second
 
-// hear stores that a node at an address has named its cluster, if this node has none. From then on it forms none.
-func (h *heardClusters) hear(clusterID, from string) {
+// recordCluster stores that a node at an address has named its cluster, if this node has none. From then on it forms none.
+func (h *seenClusters) recordCluster(clusterID, from string) {
 	if clusterID == "" || h.identity.joinedCluster() != "" {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from)
-	if last := h.last.Load(); last != nil && time.Since(last.at) < recentlyHeard {
+	if last := h.last.Load(); last != nil && time.Since(last.at) < recentContact {
 		host = last.host // so that the reason in the log does not alternate between two nodes
 	}
-	h.last.Store(&heardNode{host, time.Now()})
-	if h.identity.hear(clusterID) {
+	h.last.Store(&clusterContact{host, time.Now()})
+	if h.identity.recordCluster(clusterID) {
 		h.log.Info("this node has heard of a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
 	}
 }
 
-// hearPeer is hear for the peer port. The sender of a bootstrap call may name a cluster that does not exist yet.
-func (h *heardClusters) hearPeer(clusterID, from, call string) {
+// recordPeerCluster is hear for the peer port. The sender of a bootstrap call may name a cluster that does not exist yet.
+func (h *seenClusters) recordPeerCluster(clusterID, from, call string) {
 	if !strings.HasPrefix(call, bootstrapPrefix) {
-		h.hear(clusterID, from)
+		h.recordCluster(clusterID, from)
 	}
 }
 
-// heardAdvice says what an operator can do about a node that has heard of a cluster.
-const heardAdvice = "To join that cluster, name a running node of it in --join. To form a new one, run 'muster cluster init --force'"
+// seenClusterAdvice says what an operator can do about a node that has heard of a cluster.
+const seenClusterAdvice = "To join that cluster, name a running node of it in --join. To form a new one, run 'muster cluster init --force'"
 
 // describe says why this node waits after it has heard of clusters.
-func (h *heardClusters) describe(heard []string) error {
+func (h *seenClusters) describe(seenClusters []string) error {
 	found := "No node of it answers at the addresses in --join"
-	if last := h.last.Load(); last != nil && time.Since(last.at) < recentlyHeard {
+	if last := h.last.Load(); last != nil && time.Since(last.at) < recentContact {
 		found = fmt.Sprintf("A node of it runs on %s, but none answers at the addresses in --join. This node may have got the address "+
 			"of a former member", last.host)
 	}
 	return fmt.Errorf("this node has heard of cluster %s and forms no other beside it. %s. %s",
-		strings.Join(heard, " and "), found, heardAdvice)
+		strings.Join(seenClusters, " and "), found, seenClusterAdvice)
 }
 
 // errNotMember is why gossip ignores a node.

@@ -27,7 +27,7 @@ func (n *testNode) withoutDisk(change func(*Config)) *testNode {
 func (n *testNode) waitForReason(text string) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		if got := n.finder.waitsFor(); !strings.Contains(got, text) {
+		if got := n.clusterSearch.waitsFor(); !strings.Contains(got, text) {
 			return fmt.Errorf("%s says %s", n.config.Name, got)
 		}
 		return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Command is a command for the state machine.
-type Command struct {
+// EncodedCommand is a command for the state machine.
+type EncodedCommand struct {
 	Data []byte // encoded; a [CommandCodec] can read it
 
 	// Keys names what the command changes. Two commands with a common key never share a log entry, because the index of the
@@ -34,10 +34,10 @@ type Command struct {
 
 // CommandCodec is what a member must know about the commands of the state machine. It is used concurrently.
 type CommandCodec interface {
-	// CheckCommand validates a command that another node sent, and returns its [Command.Keys] and [Command.Version].
+	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
 
-	// EncodeEntry returns a log entry with the commands, of which version is the highest [Command.Version]. The response of
+	// EncodeEntry returns a log entry with the commands, of which version is the highest [EncodedCommand.Version]. The response of
 	// the state machine to the entry is an []any with a result or an error for each command.
 	EncodeEntry(version int, leader string, commands [][]byte) []byte
 
@@ -52,14 +52,14 @@ type proposer struct {
 	router    *router
 	batcher   *batcher
 	forwarder *forwarder
-	versions  func() int // [contacts.supportedCommands]
+	versions  func() int // [contactTracker.supportedCommands]
 }
 
 // Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
 // [Member.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
 //
 // The error is that of the state machine, see [fault.IndexOf], or one of package fault.
-func (p *proposer) Propose(ctx context.Context, c Command) (result any, err error) {
+func (p *proposer) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
 	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
 		if to.leader == p.raft.id {
 			result, err = p.ProposeAsLeader(ctx, c)
@@ -79,7 +79,7 @@ func (p *proposer) Propose(ctx context.Context, c Command) (result any, err erro
 
 // ProposeAsLeader is like [Member.Propose], for a decision that only this node as the leader can make. It returns
 // [fault.ErrNotLeader] if this node is not the leader.
-func (p *proposer) ProposeAsLeader(ctx context.Context, c Command) (result any, err error) {
+func (p *proposer) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result any, err error) {
 	if err := c.checkVersion(p.versions); err != nil {
 		return nil, err
 	}
@@ -122,16 +122,16 @@ const (
 	// enqueueTimeout is how long an entry waits for Raft to accept it if the disk is slow.
 	enqueueTimeout = 2 * time.Second
 
-	// enqueueAttempt is the part of that time after which the entry can be withdrawn.
-	enqueueAttempt = 50 * time.Millisecond
+	// enqueueTryTimeout is the part of that time after which the entry can be withdrawn.
+	enqueueTryTimeout = 50 * time.Millisecond
 )
 
 // appender passes the log entries of this leader to Raft.
 type appender struct {
-	raft     *raftNode
-	gate     *transferGate
-	resigner *resigner
-	name     string
+	raft            *raftNode
+	transferLock    *transferLock
+	stepDownMonitor *stepDownMonitor
+	name            string
 }
 
 // appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored the
@@ -142,21 +142,21 @@ func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
 	if err := a.refusal(); err != nil {
 		return nil, err
 	}
-	if !a.gate.enter() {
+	if !a.transferLock.enter() {
 		return nil, fault.ErrNotLeader // The leadership is being transferred.
 	}
-	defer a.gate.leave()
+	defer a.transferLock.leave()
 	start := time.Now()
 	for {
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w before Raft accepted the write", fault.ErrTimeout)
 		}
-		future := a.raft.Apply(entry, enqueueAttempt)
+		future := a.raft.Apply(entry, enqueueTryTimeout)
 		err := a.raft.await(ctx, future)
 		switch {
 		case err == nil:
 			return future.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && a.gate.closed.Load():
+		case errors.Is(err, raft.ErrEnqueueTimeout) && a.transferLock.closed.Load():
 			return nil, fault.ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
 		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
 			continue
@@ -170,7 +170,7 @@ func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
 
 // refusal returns why this leader takes no writes, or nil. It is [fault.ErrNotLeader] if another node is about to take over.
 func (a *appender) refusal() error {
-	err := a.resigner.refusal()
+	err := a.stepDownMonitor.refusal()
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {
 		return err
 	}

@@ -28,7 +28,7 @@ func TestProposeOnAnyNode(t *testing.T) {
 			}
 		}
 		follower := c.others(c.leader())[0]
-		if _, err := follower.Propose(testContext(t), Command{Version: 1}); err == nil || fault.IsUnknown(err) {
+		if _, err := follower.Propose(testContext(t), EncodedCommand{Version: 1}); err == nil || fault.IsUnknown(err) {
 			t.Errorf("an invalid command from another node: error %v, want an error with a known outcome", err)
 		}
 		if _, err := follower.ProposeAsLeader(testContext(t), commandOf("x")); !errors.Is(err, fault.ErrNotLeader) {
@@ -185,7 +185,7 @@ func withStalledDisk(t *testing.T, f func(t *testing.T, m *appender)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		log := &slowLog{disk: make(chan struct{}, 1)}
-		m := &appender{raft: &raftNode{}, gate: newTransferGate(), resigner: &resigner{unfit: noError}}
+		m := &appender{raft: &raftNode{}, transferLock: newTransferLock(), stepDownMonitor: &stepDownMonitor{checkCanLead: noError}}
 		notify := func(int) chan<- bool { return nil }
 		rafts, _ := startRaftsWith(t, 1, notify, func(inner raft.LogStore) raft.LogStore {
 			log.LogStore = inner
@@ -214,8 +214,8 @@ func TestEntryThatRaftDoesNotAcceptIsNotInTheLog(t *testing.T) {
 		err     error
 		took    time.Duration
 	}{
-		"short":  {enqueueAttempt / 2, fault.ErrTimeout, enqueueAttempt},
-		"medium": {3*enqueueAttempt + enqueueAttempt/2, fault.ErrTimeout, 4 * enqueueAttempt},
+		"short":  {enqueueTryTimeout / 2, fault.ErrTimeout, enqueueTryTimeout},
+		"medium": {3*enqueueTryTimeout + enqueueTryTimeout/2, fault.ErrTimeout, 4 * enqueueTryTimeout},
 		"long":   {time.Hour, fault.ErrOverloaded, enqueueTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {

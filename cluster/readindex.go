@@ -87,11 +87,11 @@ func (r *reader) confirmation(ctx context.Context) (confirmation, error) {
 func (r *reader) confirm(ctx context.Context) (confirmation, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
 	defer cancel()
-	answer, err := r.router.CallLeaderIdempotent(ctx, callReadIndex, nil)
+	response, err := r.router.CallLeaderIdempotent(ctx, callReadIndex, nil)
 	if err != nil {
 		return confirmation{}, noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
 	}
-	return decodeConfirmation(answer)
+	return decodeConfirmation(response)
 }
 
 // LeaderIndex is like [Member.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the leader. A
@@ -107,11 +107,11 @@ func (r *reader) LeaderIndex(ctx context.Context) (uint64, error) {
 func (r *reader) askLeader(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
 	defer cancel()
-	answer, err := r.router.CallLeaderIdempotent(ctx, callLeaderIndex, nil)
-	if err != nil || len(answer) != 8 {
+	response, err := r.router.CallLeaderIdempotent(ctx, callLeaderIndex, nil)
+	if err != nil || len(response) != 8 {
 		return 0, noLeaderError(r.diagnosis.WriteError(), "has told its index")
 	}
-	return binary.BigEndian.Uint64(answer), nil
+	return binary.BigEndian.Uint64(response), nil
 }
 
 func (r *reader) handleLeaderIndex(context.Context, []byte) ([]byte, error) {
@@ -192,7 +192,7 @@ func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	defer cancel()
-	answers := make(chan bool, len(voters))
+	responses := make(chan bool, len(voters))
 	confirmed, pending := 0, 0
 	for _, v := range voters {
 		if string(v.ID) == f.raft.id {
@@ -200,14 +200,14 @@ func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
 			continue
 		}
 		pending++
-		calls.Go(func() { answers <- f.isInTerm(ctx, string(v.ID), term) })
+		calls.Go(func() { responses <- f.isInTerm(ctx, string(v.ID), term) })
 	}
 	for confirmed <= len(voters)/2 {
 		if pending == 0 {
 			return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node", fault.ErrNoLeader, confirmed, len(voters))
 		}
 		pending--
-		if <-answers {
+		if <-responses {
 			confirmed++
 		}
 	}
@@ -215,8 +215,8 @@ func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
 }
 
 func (f *confirmer) isInTerm(ctx context.Context, raftID string, term uint64) bool {
-	answer, err := f.directory.Call(ctx, raftID, callTerm, nil)
-	return err == nil && len(answer) == 8 && binary.BigEndian.Uint64(answer) == term
+	response, err := f.directory.Call(ctx, raftID, callTerm, nil)
+	return err == nil && len(response) == 8 && binary.BigEndian.Uint64(response) == term
 }
 
 func (f *confirmer) handleTerm(context.Context, []byte) ([]byte, error) {

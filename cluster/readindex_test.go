@@ -342,7 +342,7 @@ func runRequests(t *testing.T, requests []request, rounds []time.Duration) (resu
 	return results, done
 }
 
-func TestCoalescerAnswersWithARoundThatStartedAfterTheRequest(t *testing.T) {
+func TestCoalescerRespondsWithARoundThatStartedAfterTheRequest(t *testing.T) {
 	t.Parallel()
 	short := rapid.Custom(func(rt *rapid.T) time.Duration {
 		return time.Duration(rapid.IntRange(0, 20).Draw(rt, "ms")) * time.Millisecond
@@ -420,11 +420,11 @@ func TestCoalescerClose(t *testing.T) {
 			time.Sleep(time.Second)
 			return 0, fmt.Errorf("round %d: %w", rounds, ctx.Err())
 		})
-		answers := make(chan error, 2)
+		responses := make(chan error, 2)
 		for range 2 { // one in the current round, one in the next
 			go func() {
 				_, err := c.ask(t.Context())
-				answers <- err
+				responses <- err
 			}()
 			synctest.Wait()
 		}
@@ -434,7 +434,7 @@ func TestCoalescerClose(t *testing.T) {
 			t.Errorf("close did not wait for the rounds: %v", took)
 		}
 		for range 2 {
-			if err := <-answers; !errors.Is(err, context.Canceled) {
+			if err := <-responses; !errors.Is(err, context.Canceled) {
 				t.Errorf("got %v, want context.Canceled", err)
 			}
 		}

@@ -93,10 +93,10 @@ func (m *membership) checkQuorumWithout(ctx context.Context, s raft.Server, forc
 	}
 	ctx, cancel := context.WithTimeout(ctx, quorumCheckTimeout)
 	defer cancel()
-	answered := len(m.directory.fetchStatuses(ctx, others))
-	if needed := len(others)/2 + 1; answered < needed {
+	responded := len(m.directory.fetchStatuses(ctx, others))
+	if needed := len(others)/2 + 1; responded < needed {
 		return fmt.Errorf("%w: without node %q, %d of %d voters must answer, and %d do: the cluster would lose its quorum; "+
-			"start other nodes again, or remove the dead ones first", fault.ErrConflict, name, needed, len(others), answered)
+			"start other nodes again, or remove the dead ones first", fault.ErrConflict, name, needed, len(others), responded)
 	}
 	return nil
 }
@@ -215,10 +215,10 @@ func (w *removalWatcher) askRemoved(ctx context.Context) bool {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		answer, err := w.directory.Call(ctx, id, callRole, []byte(w.raft.id))
+		response, err := w.directory.Call(ctx, id, callRole, []byte(w.raft.id))
 		cancel()
 		if err == nil {
-			return role(answer) == roleNone
+			return role(response) == roleNone
 		}
 	}
 	return false

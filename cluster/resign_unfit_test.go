@@ -17,13 +17,13 @@ import (
 
 // fakeVoters is a cluster of the voters n1, n2 and n3, as n1 sees it. A transfer of the leadership takes no time.
 type fakeVoters struct {
-	mu        sync.Mutex
-	leader    string
-	changed   chan struct{}
-	unfitIDs  map[string]bool
-	down      map[string]bool
-	transfers []string // the new leaders, in order
-	err       error    // of each transfer
+	mu           sync.Mutex
+	leader       string
+	changed      chan struct{}
+	unableToLead map[string]bool
+	down         map[string]bool
+	transfers    []string // the new leaders, in order
+	err          error    // of each transfer
 }
 
 func (p *fakeVoters) RaftID() string { return "n1" }
@@ -45,9 +45,9 @@ func (p *fakeVoters) Call(_ context.Context, id, name string, _ []byte) ([]byte,
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case name != callFit || p.down[id]:
+	case name != callCanLead || p.down[id]:
 		return nil, peer.ErrUnreachable
-	case p.unfitIDs[id]:
+	case p.unableToLead[id]:
 		return nil, fault.ErrDiskFull
 	default:
 		return nil, nil
@@ -80,10 +80,10 @@ func (p *fakeVoters) set(change func()) {
 	synctest.Wait()
 }
 
-func (p *fakeVoters) unfit() error {
+func (p *fakeVoters) checkCanLead() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.unfitIDs["n1"] {
+	if p.unableToLead["n1"] {
 		return fmt.Errorf("%w: no space", fault.ErrDiskFull)
 	}
 	return nil
@@ -95,11 +95,11 @@ func (p *fakeVoters) transferred() []string {
 	return slices.Clone(p.transfers)
 }
 
-// runResigner runs the resigner of n1, the leader, while f changes the cluster.
-func runResigner(t *testing.T, f func(p *fakeVoters, r *resigner)) {
+// runStepDownMonitor runs the resigner of n1, the leader, while f changes the cluster.
+func runStepDownMonitor(t *testing.T, f func(p *fakeVoters, r *stepDownMonitor)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakeVoters{leader: "n1", changed: make(chan struct{}), unfitIDs: map[string]bool{}, down: map[string]bool{}}
-		r := &resigner{cluster: p, unfit: p.unfit, log: slog.New(slog.DiscardHandler)}
+		p := &fakeVoters{leader: "n1", changed: make(chan struct{}), unableToLead: map[string]bool{}, down: map[string]bool{}}
+		r := &stepDownMonitor{cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler)}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { r.run(ctx) })
@@ -109,8 +109,8 @@ func runResigner(t *testing.T, f func(p *fakeVoters, r *resigner)) {
 	})
 }
 
-func TestFitLeaderKeepsLeadership(t *testing.T) {
-	runResigner(t, func(p *fakeVoters, r *resigner) {
+func TestLeaderThatCanLeadKeepsLeadership(t *testing.T) {
+	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
 		time.Sleep(time.Hour)
 		if got := p.transferred(); len(got) > 0 || r.refusal() != nil {
 			t.Errorf("transferred to %v, writes fail with %v, want neither", got, r.refusal())
@@ -118,13 +118,13 @@ func TestFitLeaderKeepsLeadership(t *testing.T) {
 	})
 }
 
-func TestUnfitLeaderTransfersToAFitVoter(t *testing.T) {
-	runResigner(t, func(p *fakeVoters, r *resigner) {
-		p.set(func() { p.unfitIDs["n1"], p.unfitIDs["n2"] = true, true })
+func TestLeaderStepsDownForAVoterThatCanLead(t *testing.T) {
+	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
+		p.set(func() { p.unableToLead["n1"], p.unableToLead["n2"] = true, true })
 		if err := r.refusal(); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a write during the transfer fails with %v, and does not wait for the next leader", err)
 		}
-		time.Sleep(fitnessInterval)
+		time.Sleep(canLeadInterval)
 		synctest.Wait()
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
 			t.Errorf("transferred to %v, want n3", got)
@@ -132,20 +132,20 @@ func TestUnfitLeaderTransfersToAFitVoter(t *testing.T) {
 	})
 }
 
-func TestWritesAreRejectedWhileNoVoterIsFit(t *testing.T) {
-	runResigner(t, func(p *fakeVoters, r *resigner) {
-		p.set(func() { p.unfitIDs["n1"], p.unfitIDs["n2"], p.down["n3"] = true, true, true })
+func TestWritesAreRejectedWhileNoVoterCanLead(t *testing.T) {
+	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
+		p.set(func() { p.unableToLead["n1"], p.unableToLead["n2"], p.down["n3"] = true, true, true })
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) || len(p.transferred()) > 0 {
 			t.Errorf("writes fail with %v, transferred to %v, want ErrDiskFull and no transfer", err, p.transferred())
 		}
-		p.set(func() { p.unfitIDs["n1"] = false })
+		p.set(func() { p.unableToLead["n1"] = false })
 		if err := r.refusal(); err != nil {
 			t.Errorf("after the node is fit again: %v", err)
 		}
-		p.set(func() { p.unfitIDs["n1"], p.down["n3"] = true, false })
-		time.Sleep(2 * maxResignPause)
+		p.set(func() { p.unableToLead["n1"], p.down["n3"] = true, false })
+		time.Sleep(2 * maxStepDownPause)
 		synctest.Wait()
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
 			t.Errorf("transferred to %v, want n3", got)
@@ -153,9 +153,9 @@ func TestWritesAreRejectedWhileNoVoterIsFit(t *testing.T) {
 	})
 }
 
-func TestUnfitLeaderBacksOff(t *testing.T) {
-	runResigner(t, func(p *fakeVoters, _ *resigner) {
-		p.set(func() { p.unfitIDs["n1"] = true })
+func TestStepDownBacksOff(t *testing.T) {
+	runStepDownMonitor(t, func(p *fakeVoters, _ *stepDownMonitor) {
+		p.set(func() { p.unableToLead["n1"] = true })
 		for range 600 { // ten minutes with an election per second
 			time.Sleep(time.Second)
 			synctest.Wait()
@@ -168,15 +168,15 @@ func TestUnfitLeaderBacksOff(t *testing.T) {
 }
 
 func TestFailedTransferIsRetried(t *testing.T) {
-	runResigner(t, func(p *fakeVoters, r *resigner) {
-		p.set(func() { p.unfitIDs["n1"], p.err = true, errors.New("too far behind") })
-		time.Sleep(fitnessInterval)
+	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
+		p.set(func() { p.unableToLead["n1"], p.err = true, errors.New("too far behind") })
+		time.Sleep(canLeadInterval)
 		synctest.Wait()
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) {
 			t.Errorf("writes fail with %v, want ErrDiskFull", err)
 		}
 		p.set(func() { p.err = nil })
-		time.Sleep(2 * minResignPause)
+		time.Sleep(2 * minStepDownPause)
 		synctest.Wait()
 		if p.IsLeader() {
 			t.Error("n1 is still the leader")

@@ -59,7 +59,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		if err != nil || cutOff.machine.Applied() < read {
 			t.Errorf("nothing was written, but a read waits for index %d: %v", read, err)
 		}
-		result, err := cutOff.Propose(testContext(t), Command{Data: []byte("x"), Version: 1})
+		result, err := cutOff.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 1})
 		if err != nil || result != "applied x" {
 			t.Errorf("the write returned %v, %v, want applied x", result, err)
 		}
@@ -90,7 +90,7 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 		other, between := c.others(leader)[0], c.others(leader)[1]
 		write := func(data string) {
 			t.Helper()
-			if _, err := other.Propose(testContext(t), Command{Data: []byte(data), Version: 1}); err != nil {
+			if _, err := other.Propose(testContext(t), EncodedCommand{Data: []byte(data), Version: 1}); err != nil {
 				t.Errorf("write %s: %v", data, err)
 			}
 		}
@@ -125,11 +125,11 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		w.disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
-		request := forwardRequest(callReadIndex, nil)
-		if _, err := between.Call(testContext(t), cutOff.RaftID(), callForward, request); !errors.Is(err, fault.ErrNotLeader) {
+		request := relayRequest(callReadIndex, nil)
+		if _, err := between.Call(testContext(t), cutOff.RaftID(), callRelay, request); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
-		if _, err := cutOff.Call(testContext(t), between.RaftID(), callForward, request); err != nil {
+		if _, err := cutOff.Call(testContext(t), between.RaftID(), callRelay, request); err != nil {
 			t.Errorf("a node with a connection to the leader returned %v, want the leader's answer", err)
 		}
 	})

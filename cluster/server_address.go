@@ -126,15 +126,15 @@ func (m *membership) updateAddress(ctx context.Context, changes map[raft.ServerI
 // newAddress returns the current address of a server, if it differs from the configuration. It keeps the old name while the new
 // one belongs to another server, unless that server has a new name as well, for example because two nodes swap their names.
 func (m *membership) newAddress(servers []raft.Server, s raft.Server) (Server, bool) {
-	if !m.contacts.answers(s.ID) {
+	if !m.contactTracker.responds(s.ID) {
 		return Server{}, false
 	}
-	last, _ := m.contacts.lastStatus(s.ID)
+	last, _ := m.contactTracker.lastStatus(s.ID)
 	to := Server{RaftID: string(s.ID), Name: last.Name, PeerAddr: last.PeerAddr, CommandVersion: last.CommandVersion}
 	was := serverOf(s)
 	if to.Name != was.Name && slices.ContainsFunc(serversNamed(servers, to.Name, s.ID), func(other raft.Server) bool {
-		last, _ := m.contacts.lastStatus(other.ID)
-		return !m.contacts.answers(other.ID) || last.Name == to.Name
+		last, _ := m.contactTracker.lastStatus(other.ID)
+		return !m.contactTracker.responds(other.ID) || last.Name == to.Name
 	}) {
 		to.Name = was.Name
 	}

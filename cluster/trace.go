@@ -16,7 +16,7 @@ import (
 // entry has none, so only the leader knows to which traces an entry belongs.
 
 // traced returns the command with the span of ctx, if that is recorded.
-func (c Command) traced(ctx context.Context) Command {
+func (c EncodedCommand) traced(ctx context.Context) EncodedCommand {
 	if s := trace.SpanFromContext(ctx); s.IsRecording() {
 		c.span = s
 	}

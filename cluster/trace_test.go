@@ -37,7 +37,7 @@ func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
 		follower := c.add("follower", func(c *Config) { c.NonVoter, c.Tracer = true, nil }).start()
 		c.leader()
 
-		traced := func(name string) Command {
+		traced := func(name string) EncodedCommand {
 			ctx, _ := tracer.Start(t.Context(), name)
 			return commandOf(name).traced(ctx)
 		}

@@ -25,16 +25,16 @@ const callTransfer = "transfer-leadership"
 
 // transferrer transfers the leadership of this node to another voter.
 type transferrer struct {
-	raft       *raftNode
-	gossip     *gossip
-	leadership *leadership
-	directory  *directory
-	contacts   *contacts
-	gate       *transferGate
-	log        *slog.Logger
+	raft           *raftNode
+	gossip         *gossip
+	leadership     *leadership
+	directory      *directory
+	contactTracker *contactTracker
+	transferLock   *transferLock
+	log            *slog.Logger
 
-	transferring *semaphore.Weighted      // held during a transfer
-	handover     atomic.Pointer[handover] // the last transfer to this node
+	transferring   *semaphore.Weighted            // held during a transfer
+	transferNotice atomic.Pointer[transferNotice] // the last transfer to this node
 }
 
 // TransferLeadership makes another voter the leader and returns its name. The parameter to is the name that [Member.Nodes]
@@ -49,8 +49,8 @@ func (m *Member) TransferLeadership(ctx context.Context, to string) (leader stri
 			return "", err
 		}
 	}
-	answer, err := m.CallLeaderIdempotent(ctx, callTransfer, []byte(chosen.RaftID))
-	return cmp.Or(chosen.ID, string(answer)), err
+	response, err := m.CallLeaderIdempotent(ctx, callTransfer, []byte(chosen.RaftID))
+	return cmp.Or(chosen.ID, string(response)), err
 }
 
 func (t *transferrer) handleTransfer(ctx context.Context, to []byte) ([]byte, error) {
@@ -100,8 +100,8 @@ func (t *transferrer) transferCandidates() []raft.Server {
 		return string(s.ID) == t.raft.id || !t.gossip.isAlive(string(s.ID))
 	})
 	slices.SortStableFunc(others, func(a, b raft.Server) int {
-		first, _ := t.contacts.lastStatus(a.ID)
-		second, _ := t.contacts.lastStatus(b.ID)
+		first, _ := t.contactTracker.lastStatus(a.ID)
+		second, _ := t.contactTracker.lastStatus(b.ID)
 		return cmp.Compare(second.LastIndex, first.LastIndex)
 	})
 	return others
@@ -122,15 +122,15 @@ func (t *transferrer) transferLeadership(
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	t.gate.close(drain)
-	defer t.gate.open()
+	t.transferLock.close(drain)
+	defer t.transferLock.open()
 	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
 	for _, s := range candidates {
 		if !t.raft.isLeader() {
 			return "", fault.ErrNotLeader
 		}
 		name := t.directory.nameOf(string(s.ID))
-		t.announceHandover(ctx, s.ID, reason)
+		t.announceTransfer(ctx, s.ID, reason)
 		if err = t.raft.transport.TransferLeadership(ctx, t.directory.rpcHeader(), s); err == nil {
 			err = t.awaitLeader(ctx, s.ID)
 		}
@@ -171,20 +171,20 @@ func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
 	}
 }
 
-// transferGate keeps new entries away from Raft during a transfer of the leadership, and lets the entries in progress
+// transferLock keeps new entries away from Raft during a transfer of the leadership, and lets the entries in progress
 // finish. Otherwise Raft would report an entry as lost that the next leader may commit. An entry that is refused goes to the
 // next leader.
-type transferGate struct {
+type transferLock struct {
 	closed atomic.Bool
 	inside *semaphore.Weighted // each entry holds 1
 }
 
-func newTransferGate() *transferGate {
-	return &transferGate{inside: semaphore.NewWeighted(math.MaxInt64)}
+func newTransferLock() *transferLock {
+	return &transferLock{inside: semaphore.NewWeighted(math.MaxInt64)}
 }
 
 // enter reports whether an entry may pass. The caller must then call leave when the entry has a result.
-func (g *transferGate) enter() bool {
+func (g *transferLock) enter() bool {
 	if !g.inside.TryAcquire(1) {
 		return false
 	}
@@ -195,49 +195,49 @@ func (g *transferGate) enter() bool {
 	return true
 }
 
-func (g *transferGate) leave() { g.inside.Release(1) }
+func (g *transferLock) leave() { g.inside.Release(1) }
 
 // close waits until no entry is inside, or ctx ends. The caller must open the gate again.
-func (g *transferGate) close(ctx context.Context) {
+func (g *transferLock) close(ctx context.Context) {
 	g.closed.Store(true)
 	if g.inside.Acquire(ctx, math.MaxInt64) == nil {
 		g.inside.Release(math.MaxInt64)
 	}
 }
 
-func (g *transferGate) open() { g.closed.Store(false) }
+func (g *transferLock) open() { g.closed.Store(false) }
 
-// callHandover tells a voter that the leader is about to transfer the leadership to it. The request is a [handover].
-const callHandover = "handover"
+// callAnnounceTransfer tells a voter that the leader is about to transfer the leadership to it. The request is a [transferNotice].
+const callAnnounceTransfer = "handover"
 
 const (
-	// handoverTimeout limits how long the announcement may delay the transfer.
-	handoverTimeout = 100 * time.Millisecond
+	// transferNoticeTimeout limits how long the announcement may delay the transfer.
+	transferNoticeTimeout = 100 * time.Millisecond
 
-	// handoverValidity is how long an announcement counts. The transfer may fail, and the leader may be lost later.
-	handoverValidity = 10 * time.Second
+	// transferNoticeValidity is how long an announcement counts. The transfer may fail, and the leader may be lost later.
+	transferNoticeValidity = 10 * time.Second
 )
 
-// handover is an announced transfer of the leadership.
-type handover struct {
+// transferNotice is an announced transfer of the leadership.
+type transferNotice struct {
 	Term   uint64 `json:"term"` // of the previous leader
 	Reason string `json:"reason,omitempty"`
 
 	at time.Time // when it was announced
 }
 
-// announceHandover tells a voter why it becomes the leader, so that it can record the reason. Without an answer, the transfer
+// announceTransfer tells a voter why it becomes the leader, so that it can record the reason. Without an answer, the transfer
 // goes on.
-func (t *transferrer) announceHandover(ctx context.Context, to raft.ServerID, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+func (t *transferrer) announceTransfer(ctx context.Context, to raft.ServerID, reason string) {
+	ctx, cancel := context.WithTimeout(ctx, transferNoticeTimeout)
 	defer cancel()
-	if err := t.directory.callJSON(ctx, string(to), callHandover, handover{Term: t.raft.CurrentTerm(), Reason: reason}, nil); err != nil {
+	if err := t.directory.callJSON(ctx, string(to), callAnnounceTransfer, transferNotice{Term: t.raft.CurrentTerm(), Reason: reason}, nil); err != nil {
 		t.log.Debug("the next leader does not know the reason of the transfer", "error", err)
 	}
 }
 
-func (t *transferrer) handleHandover(_ context.Context, h handover) ([]byte, error) {
+func (t *transferrer) handleTransferNotice(_ context.Context, h transferNotice) ([]byte, error) {
 	h.at = time.Now()
-	t.handover.Store(&h)
+	t.transferNotice.Store(&h)
 	return nil, nil
 }

@@ -20,24 +20,24 @@ func TestTransferDoesNotWaitForEntriesThatRaftHasNotAccepted(t *testing.T) {
 	t.Parallel()
 	withStalledDisk(t, func(t *testing.T, m *appender) {
 		const entries = 5
-		answers := make(chan error, entries)
+		responses := make(chan error, entries)
 		for range entries {
 			go func() {
 				_, err := m.appendEntry(t.Context(), []byte("x"))
-				answers <- err
+				responses <- err
 			}()
 		}
 		synctest.Wait()
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), drainTimeout)
 		defer cancel()
-		m.gate.close(ctx)
-		if took := time.Since(began); took > enqueueAttempt {
-			t.Errorf("the transfer waited for %v, want at most %v", took, enqueueAttempt)
+		m.transferLock.close(ctx)
+		if took := time.Since(began); took > enqueueTryTimeout {
+			t.Errorf("the transfer waited for %v, want at most %v", took, enqueueTryTimeout)
 		}
-		m.gate.open()
+		m.transferLock.open()
 		for range entries {
-			if err := <-answers; !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
+			if err := <-responses; !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
 				t.Errorf("an entry failed with %v, want ErrNotLeader with a known outcome", err)
 			}
 		}
@@ -47,7 +47,7 @@ func TestTransferDoesNotWaitForEntriesThatRaftHasNotAccepted(t *testing.T) {
 func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := &transferrer{gate: newTransferGate(), transferring: semaphore.NewWeighted(1)}
+		m := &transferrer{transferLock: newTransferLock(), transferring: semaphore.NewWeighted(1)}
 		m.transferring.TryAcquire(1) // another transfer
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -55,15 +55,15 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 		if _, err := m.transferLeadership(ctx, nil, ""); !errors.Is(err, fault.ErrTimeout) || time.Since(began) != time.Second {
 			t.Errorf("after %v: %v, want ErrTimeout after 1s", time.Since(began), err)
 		}
-		if !m.gate.enter() {
+		if !m.transferLock.enter() {
 			t.Error("the gate is closed")
 		}
 	})
 }
 
-func TestTransferGateWaitsForEntriesInFlight(t *testing.T) {
+func TestTransferLockWaitsForEntriesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newTransferGate()
+		g := newTransferLock()
 		if !g.enter() {
 			t.Fatal("the gate is closed at the start")
 		}
@@ -86,9 +86,9 @@ func TestTransferGateWaitsForEntriesInFlight(t *testing.T) {
 	})
 }
 
-func TestTransferGateStopsWaitingWithItsContext(t *testing.T) {
+func TestTransferLockStopsWaitingWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newTransferGate()
+		g := newTransferLock()
 		g.enter()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -91,9 +91,9 @@ func (w *voteWatcher) run(ctx context.Context) {
 func (w *voteWatcher) askRole(ctx context.Context) role {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	answer, err := w.router.CallLeaderIdempotent(ctx, callRole, []byte(w.raft.id))
+	response, err := w.router.CallLeaderIdempotent(ctx, callRole, []byte(w.raft.id))
 	if err != nil {
 		return roleNone
 	}
-	return role(answer)
+	return role(response)
 }

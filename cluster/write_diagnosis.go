@@ -21,7 +21,7 @@ type diagnosis struct {
 	raft           *raftNode
 	leadership     *leadership
 	directory      *directory
-	finder         *finder
+	clusterSearch  *clusterSearch
 	removalWatcher *removalWatcher
 	appender       *appender
 	batcher        *batcher
@@ -92,7 +92,7 @@ func (d *diagnosis) describeNoLeader(follows string, statuses map[raft.ServerID]
 	voters := d.raft.voters()
 	switch {
 	case len(voters) == 0:
-		return fmt.Errorf("%w: %s", fault.ErrNoLeader, d.finder.waitsFor())
+		return fmt.Errorf("%w: %s", fault.ErrNoLeader, d.clusterSearch.waitsFor())
 	case follows != "":
 		return fmt.Errorf("%w can be reached: %s does not answer", fault.ErrNoLeader, d.directory.labelOf(follows))
 	case statuses == nil:
@@ -100,7 +100,7 @@ func (d *diagnosis) describeNoLeader(follows string, statuses map[raft.ServerID]
 	}
 	var silent []string
 	for _, v := range voters {
-		if _, answered := statuses[v.ID]; !answered && string(v.ID) != d.raft.id {
+		if _, responded := statuses[v.ID]; !responded && string(v.ID) != d.raft.id {
 			silent = append(silent, d.directory.labelOf(string(v.ID)))
 		}
 	}

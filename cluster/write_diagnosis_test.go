@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-func TestWriteErrorNamesTheNodesThatDoNotAnswer(t *testing.T) {
+func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3)
@@ -28,7 +28,7 @@ func TestWriteErrorNamesTheNodesThatDoNotAnswer(t *testing.T) {
 		want := left.WriteError().Error()
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		_, err := left.Propose(ctx, Command{Data: []byte("x"), Version: 1})
+		_, err := left.Propose(ctx, EncodedCommand{Data: []byte("x"), Version: 1})
 		if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), want) {
 			t.Errorf("a write fails with %v, want %s", err, want)
 		}
@@ -40,10 +40,10 @@ func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
 	t.Parallel()
 	log := &batchLog{delay: time.Minute}
 	batching(t, log, func(t *testing.T, b *batcher) {
-		m := &diagnosis{raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{resigner: &resigner{unfit: noError}}}
+		m := &diagnosis{raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{stepDownMonitor: &stepDownMonitor{checkCanLead: noError}}}
 		done := make(chan struct{})
 		go func() {
-			_, _ = b.propose(t.Context(), Command{Data: []byte("x"), Version: 1})
+			_, _ = b.propose(t.Context(), EncodedCommand{Data: []byte("x"), Version: 1})
 			close(done)
 		}()
 		time.Sleep(maxEntryWait)

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// maxQuestion is the size in bytes of the largest message that the server reads. It is the usual size for EDNS.
-	maxQuestion = 1232
+	// maxQuery is the size in bytes of the largest message that the server reads. It is the usual size for EDNS.
+	maxQuery = 1232
 
 	// maxDatagram is the most that a UDP packet over IPv4 can carry.
 	maxDatagram = 65_507
@@ -47,7 +47,7 @@ type Ports struct {
 // Listen opens the ports at a host:port. Port 0 chooses one that is free for both protocols.
 func Listen(ctx context.Context, address string) (*Ports, error) {
 	var config net.ListenConfig
-	for attempt := 1; ; attempt++ {
+	for try := 1; ; try++ {
 		tcp, err := config.Listen(ctx, "tcp", address)
 		if err != nil {
 			return nil, err
@@ -59,7 +59,7 @@ func Listen(ctx context.Context, address string) (*Ports, error) {
 			_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst, true)
 			return &Ports{udp.(*net.UDPConn), tcp}, nil
 		}
-		if _ = tcp.Close(); !strings.HasSuffix(address, ":0") || attempt == 10 {
+		if _ = tcp.Close(); !strings.HasSuffix(address, ":0") || try == 10 {
 			return nil, err
 		}
 	}
@@ -75,26 +75,26 @@ func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
 //
 // It has its own loops, because the server of miekg/dns starts a goroutine for each packet without a limit.
 type Server struct {
-	node      *node.Node
-	ttl       uint32 // seconds
-	log       *slog.Logger
-	questions *prometheus.CounterVec
+	node    *node.Node
+	ttl     uint32 // seconds
+	log     *slog.Logger
+	queries *prometheus.CounterVec
 }
 
 // New returns a server. The TTL applies to all records and to negative answers, in whole seconds.
 func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
-	questions := prometheus.NewCounterVec(prometheus.CounterOpts{
+	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
 		Help: "DNS questions by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
-		questions.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first question only if it has seen the 0.
+		queries.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first question only if it has seen the 0.
 	}
-	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), questions: questions}
+	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), queries: queries}
 }
 
 // Metrics returns the metrics of the server.
-func (s *Server) Metrics() prometheus.Collector { return s.questions }
+func (s *Server) Metrics() prometheus.Collector { return s.queries }
 
 // Serve answers questions until ctx ends. Then it closes the ports, and returns when all connections are closed.
 func (s *Server) Serve(ctx context.Context, ports *Ports) {
@@ -115,7 +115,7 @@ func (s *Server) Serve(ctx context.Context, ports *Ports) {
 }
 
 func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
-	packet := make([]byte, maxQuestion)
+	packet := make([]byte, maxQuery)
 	for {
 		n, session, err := dns.ReadFromSessionUDP(conn, packet)
 		if errors.Is(err, net.ErrClosed) {
@@ -137,10 +137,10 @@ func callerAt(address net.Addr) node.Caller {
 func (s *Server) serveTCP(ctx context.Context, conn *quota.Conn) {
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	packet := make([]byte, maxQuestion)
+	packet := make([]byte, maxQuery)
 	for conn.SetDeadline(time.Now().Add(tcpTimeout)) == nil {
 		var size uint16
-		if err := binary.Read(conn, binary.BigEndian, &size); err != nil || size > maxQuestion {
+		if err := binary.Read(conn, binary.BigEndian, &size); err != nil || size > maxQuery {
 			return
 		}
 		if _, err := io.ReadFull(conn, packet[:size]); err != nil {
@@ -167,7 +167,7 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 			return errors.New("the message is not a question")
 		}
 		answer = append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...)
-		return caller.Hold(nil, len(answer))
+		return caller.Reserve(nil, len(answer))
 	})
 	if err == nil {
 		conn.BeforeWrite(len(answer))
@@ -206,7 +206,7 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 		s.answer(ctx, caller, reply, size)
 	}
 	if edns != nil {
-		reply.SetEdns0(maxQuestion, edns.Do())
+		reply.SetEdns0(maxQuery, edns.Do())
 	}
 	records := len(reply.Answer)
 	reply.Truncate(size)
@@ -216,6 +216,6 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 		reply = new(dns.Msg).SetRcode(&request, dns.RcodeServerFailure)
 		answer, _ = reply.Pack()
 	}
-	s.questions.WithLabelValues(dns.RcodeToString[reply.Rcode]).Inc()
+	s.queries.WithLabelValues(dns.RcodeToString[reply.Rcode]).Inc()
 	return answer
 }

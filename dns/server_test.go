@@ -174,7 +174,7 @@ func TestNodeAnswersWithoutALeaderButNotBeforeItHasCaughtUp(t *testing.T) {
 	newFixture(t, func(c *node.Config) { c.Log = startingLog{c.Log} }).want("web.service.muster. A", "SERVFAIL")
 }
 
-func TestClosedNodeAnswersOnlyForPublicServices(t *testing.T) {
+func TestSecureNodeAnswersOnlyForPublicServices(t *testing.T) {
 	f := newFixture(t, func(c *node.Config) { c.Access = &node.Access{Public: []string{"web"}} })
 	for service, address := range map[string]string{"web": "10.0.0.1", "WEB": "10.0.0.2", "db": "10.0.0.3"} {
 		onHost := &registry.Consul{Host: address, ID: "i"}

@@ -24,7 +24,7 @@ func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
 // CheckCapacity returns an error if the registry is full and a valid operation would make it larger. The leader calls it before the
 // operation enters the log. So nodes with less memory still apply the same writes. Writes that are already on their way can exceed
 // the capacity a little.
-func (m *Machine) CheckCapacity(op Operation) error {
+func (m *Machine) CheckCapacity(op Command) error {
 	if m.capacity == 0 {
 		return nil
 	}

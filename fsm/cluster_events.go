@@ -30,16 +30,16 @@ func (m *Machine) EncodeEvents(after *uint64, events ...store.ClusterEvent) ([]b
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	return c.Command(), nil
+	return c.Encode(), nil
 }
 
 func (recordEvents) Keys() []string   { return nil }
 func (recordEvents) MinVersion() int  { return 1 }
 func (recordEvents) Idempotent() bool { return false }
 
-func (c recordEvents) Command() []byte {
+func (c recordEvents) Encode() []byte {
 	b, _ := json.Marshal(c) // Validate has encoded each event.
-	return command(kindClusterEvents, b)
+	return encodeCommand(kindClusterEvents, b)
 }
 
 func (c recordEvents) Validate() error {
@@ -53,7 +53,7 @@ func (c recordEvents) Validate() error {
 	return errors.Join(errs...)
 }
 
-func decodeRecordEvents(b []byte) (Operation, error) {
+func decodeRecordEvents(b []byte) (Command, error) {
 	var c recordEvents
 	err := json.Unmarshal(b, &c)
 	return c, err

@@ -60,10 +60,10 @@ func TestInvalidClusterEventsAreRefused(t *testing.T) {
 		t.Errorf("the command has the keys %q and version %d, error %v; want no keys and version 1", keys, version, err)
 	}
 	for _, invalid := range [][]byte{
-		command(kindClusterEvents, []byte(`{"events":[{}]}`)),
-		command(kindClusterEvents, []byte(`{`)),
-		append(writeOf().Command(), valid...),
-		append(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Command(), valid...),
+		encodeCommand(kindClusterEvents, []byte(`{"events":[{}]}`)),
+		encodeCommand(kindClusterEvents, []byte(`{`)),
+		append(writeOf().Encode(), valid...),
+		append(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode(), valid...),
 	} {
 		if _, _, err := m.CheckCommand(invalid); err == nil {
 			t.Errorf("%q is accepted as a command", invalid)

@@ -35,7 +35,7 @@ func entryOf(index uint64, writes ...Write) *raft.Log {
 	encoded := make([][]byte, len(writes))
 	version := 1
 	for i, w := range writes {
-		encoded[i] = w.Command()
+		encoded[i] = w.Encode()
 		version = max(version, w.MinVersion())
 	}
 	return &raft.Log{
@@ -194,7 +194,7 @@ func stepEntry(index uint64, s restoreStep) *raft.Log {
 		Index: index,
 		Term:  1 + index/50,
 		Type:  raft.LogCommand,
-		Data:  encodeEntry(1, time.Unix(int64(index), 0), "leader", [][]byte{s.Command()}),
+		Data:  encodeEntry(1, time.Unix(int64(index), 0), "leader", [][]byte{s.Encode()}),
 	}
 }
 
@@ -345,7 +345,9 @@ func instancesOf(m *Machine) []registry.Instance {
 	return all
 }
 
-func decodeEntry(data []byte) (*logEntry, error) { return operations().entry(&raft.Log{Data: data}) }
+func decodeEntry(data []byte) (*logEntry, error) {
+	return commandDecoders().entry(&raft.Log{Data: data})
+}
 
 func encodeEntry(version int, proposedAt time.Time, leader string, commands [][]byte) []byte {
 	e := logEntry{version: version, proposedAt: proposedAt.UnixNano(), leader: leader}

@@ -42,7 +42,7 @@ func TestStoredFilesContainEveryOperationAndTable(t *testing.T) {
 // allParts names all that this program can store. It asks the decoders for their kinds, so a new kind needs no change here.
 func allParts() []string {
 	parts := []string{fmt.Sprint("command version ", CommandVersion)}
-	for kind := range operations() {
+	for kind := range commandDecoders() {
 		parts = append(parts, fmt.Sprintf("command %c", kind))
 	}
 	for number := range protowire.Number(256) {
@@ -103,14 +103,14 @@ func storedParts(t *testing.T, dir string) []string {
 }
 
 func entryParts(t *testing.T, log *raft.Log) []string {
-	entry, err := operations().entry(log)
+	entry, err := commandDecoders().entry(log)
 	if err != nil {
 		t.Fatal(err)
 	}
 	parts := []string{fmt.Sprint("command version ", entry.version)}
-	for _, op := range entry.operations {
-		_, _, tagBytes := protowire.ConsumeTag(op.Command())
-		encoded, _ := protowire.ConsumeBytes(op.Command()[tagBytes:])
+	for _, op := range entry.commands {
+		_, _, tagBytes := protowire.ConsumeTag(op.Encode())
+		encoded, _ := protowire.ConsumeBytes(op.Encode()[tagBytes:])
 		parts = append(parts, fmt.Sprintf("command %c", encoded[0]))
 		switch op := op.(type) {
 		case restoreStep:

@@ -107,23 +107,23 @@ func (r *scriptRun) step() {
 		for range pick(r, 1, 1, 1, 1, 1, 1, 2, 0) {
 			w.Operations = append(w.Operations, r.operation())
 		}
-		r.propose(damaged(r, w, 8).Command())
+		r.propose(corrupted(r, w, 8).Encode())
 	case 17:
-		r.propose(CreateToken(damaged(r, numberedToken(r.choose(4)), 2)).Command())
+		r.propose(CreateToken(corrupted(r, numberedToken(r.choose(4)), 2)).Encode())
 	case 18:
-		r.propose(RevokeToken(damaged(r, numberedToken(r.choose(4)).ID(), 2)).Command())
+		r.propose(RevokeToken(corrupted(r, numberedToken(r.choose(4)).ID(), 2)).Encode())
 	case 19:
 		event := store.ClusterEvent{Type: pick(r, store.LeaderElected, store.NodeStarted), StartedAt: time.Unix(1, 0)}
-		r.propose(damaged(r, recordEvents{Events: []store.ClusterEvent{event}}, 2).Command())
+		r.propose(corrupted(r, recordEvents{Events: []store.ClusterEvent{event}}, 2).Encode())
 	case 20, 21:
 		r.restore()
 	case 22:
 		r.installSnapshot()
 	case 23:
-		valid := writeOf(r.operation()).Command()
+		valid := writeOf(r.operation()).Encode()
 		changed := bytes.Clone(valid)
 		changed[r.choose(len(changed))] = byte(r.choose(256))
-		r.propose(pick(r, changed, append(valid, r.text...), []byte(r.text), command(pick[byte](r, 'W', 'R', 'E', 'T'), []byte(r.text))))
+		r.propose(pick(r, changed, append(valid, r.text...), []byte(r.text), encodeCommand(pick[byte](r, 'W', 'R', 'E', 'T'), []byte(r.text))))
 	}
 }
 
@@ -184,7 +184,7 @@ func (r *scriptRun) operation() operation.Operation {
 	i := r.instance()
 	stored, err := r.leader.Catalog().State().Instance(i.Service, i.ID)
 	if err != nil && r.choose(4) > 0 {
-		return damaged(r, operation.Register{Instance: i}, 4)
+		return corrupted(r, operation.Register{Instance: i}, 4)
 	} else if err != nil {
 		stored = &i
 	}
@@ -201,31 +201,31 @@ func (r *scriptRun) operation() operation.Operation {
 	}
 	switch kind {
 	case 0:
-		return damaged(r, operation.Register{Instance: i, Again: yes}, 3)
+		return corrupted(r, operation.Register{Instance: i, Again: yes}, 3)
 	case 1:
-		return damaged(r, operation.Deregister{Service: i.Service, ID: i.ID}, 3)
+		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID}, 3)
 	case 2:
-		return damaged(r, operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)
+		return corrupted(r, operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)
 	case 3:
-		return damaged(r, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
+		return corrupted(r, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
 	case 4, 5:
 		switch {
 		case !stored.Expired && (lease.Check == "" || yes):
-			return damaged(r, operation.ExpireLease{LeaseName: lease, Cause: cause}, 3)
+			return corrupted(r, operation.ExpireLease{LeaseName: lease, Cause: cause}, 3)
 		case yes:
-			return damaged(r, operation.ReviveLease{LeaseName: lease, Cause: cause}, 3)
+			return corrupted(r, operation.ReviveLease{LeaseName: lease, Cause: cause}, 3)
 		}
-		return damaged(r, operation.DeregisterExpired{LeaseName: lease, Cause: cause}, 3)
+		return corrupted(r, operation.DeregisterExpired{LeaseName: lease, Cause: cause}, 3)
 	default:
-		return damaged(r, operation.UpdateCheck{
+		return corrupted(r, operation.UpdateCheck{
 			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, TimedOut: yes, Cause: cause,
 		}, 3)
 	}
 }
 
-// damaged returns the value, in one of n cases with an extreme value in one field. It finds the fields by reflection, so it
+// corrupted returns the value, in one of n cases with an extreme value in one field. It finds the fields by reflection, so it
 // includes new ones.
-func damaged[T any](r *scriptRun, value T, n int) T {
+func corrupted[T any](r *scriptRun, value T, n int) T {
 	if r.choose(n) != 1 {
 		return value
 	}
@@ -312,26 +312,26 @@ func (r *scriptRun) restore() {
 			if r.choose(4) > 0 {
 				i = i.Clone()
 				i.Maintenance.Enabled = pick(r, true, false)
-				instances = append(instances, damaged(r, i, 3))
+				instances = append(instances, corrupted(r, i, 3))
 			}
 		}
 	}
 	var retained []*catalog.RetainedMaintenance
 	if r.choose(2) == 1 {
 		i := r.instance()
-		retained = append(retained, damaged(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
+		retained = append(retained, corrupted(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
 	}
 	state := stateWith(instances, retained)
 	if r.choose(4) == 1 {
-		store.Set(&state, state.Tokens().Add(damaged(r, numberedToken(1), 2)))
+		store.Set(&state, state.Tokens().Add(corrupted(r, numberedToken(1), 2)))
 	}
 	var backup bytes.Buffer
 	if writeSnapshot(&backup, state) != nil {
 		return
 	}
-	steps := stepsOf(damaged(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(), max(backup.Len()/pick(r, 5, 6), 500))
+	steps := stepsOf(corrupted(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(), max(backup.Len()/pick(r, 5, 6), 500))
 	commit := &steps[len(steps)-1]
-	commit.by, commit.tokens = damaged(r, codec.Client{}, 3), pick(r, KeepTokens, RestoreTokens, NoTokenChoice)
+	commit.by, commit.tokens = corrupted(r, codec.Client{}, 3), pick(r, KeepTokens, RestoreTokens, NoTokenChoice)
 	switch n := r.choose(len(steps)); r.choose(12) {
 	case 1:
 		steps = slices.Delete(steps, n, n+1)
@@ -342,7 +342,7 @@ func (r *scriptRun) restore() {
 	}
 	_, invalid := Inspect(&backup)
 	for _, step := range steps {
-		if result, _ := r.propose(step.Command()).(Result); result.Restored && result.Index == r.index && invalid != nil {
+		if result, _ := r.propose(step.Encode()).(Result); result.Restored && result.Index == r.index && invalid != nil {
 			r.Fatalf("a backup was restored although Inspect refuses it: %v", invalid)
 		}
 	}
@@ -400,13 +400,13 @@ func (r *scriptRun) loadCheckpoint() {
 // FuzzDecodeCommand decodes the bytes of a command, and of its result.
 func FuzzDecodeCommand(f *testing.F) {
 	register := registerOp("orders", "i1", "1")
-	f.Add(writeOf(register).Command())
-	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).Command())
-	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.Command())
-	f.Add(CreateToken(numberedToken(30)).Command())
-	f.Add(RevokeToken(numberedToken(30).ID()).Command())
-	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Command())
-	f.Add(recordEvents{Events: []store.ClusterEvent{{Type: store.NodeStarted, StartedAt: time.Unix(1, 0).UTC()}}}.Command())
+	f.Add(writeOf(register).Encode())
+	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).Encode())
+	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.Encode())
+	f.Add(CreateToken(numberedToken(30)).Encode())
+	f.Add(RevokeToken(numberedToken(30).ID()).Encode())
+	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode())
+	f.Add(recordEvents{Events: []store.ClusterEvent{{Type: store.NodeStarted, StartedAt: time.Unix(1, 0).UTC()}}}.Encode())
 	m := newMachine()
 	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -416,8 +416,8 @@ func FuzzDecodeCommand(f *testing.F) {
 		}
 		var first, second logEntry
 		_ = m.decoders.fields(b, &first)
-		encoded := first.operations[0].Command()
-		if err := m.decoders.fields(encoded, &second); err != nil || !bytes.Equal(encoded, second.operations[0].Command()) {
+		encoded := first.commands[0].Encode()
+		if err := m.decoders.fields(encoded, &second); err != nil || !bytes.Equal(encoded, second.commands[0].Encode()) {
 			t.Fatalf("the command %q is encoded otherwise the second time, or not decoded: %v", encoded, err)
 		}
 	})

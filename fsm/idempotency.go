@@ -94,7 +94,7 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 // requestHash identifies the content of a write. A client that sends it again may have another address.
 func requestHash(w Write) (h store.RequestHash) {
 	w.Key, w.By = "", codec.Client{}
-	sum := sha256.Sum256(w.encode())
+	sum := sha256.Sum256(w.payload())
 	copy(h[:], sum[:])
 	return h
 }

@@ -131,7 +131,7 @@ func TestIdempotencyRecordsSurviveSnapshotsAndCheckpoints(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		entries := drawLog(t)
 		whole := newMachine()
-		answers := whole.ApplyBatch(entries)
+		responses := whole.ApplyBatch(entries)
 
 		half := rapid.IntRange(0, len(entries)-1).Draw(t, "until")
 		stopped := newMachine()
@@ -145,9 +145,9 @@ func TestIdempotencyRecordsSurviveSnapshotsAndCheckpoints(t *testing.T) {
 		} else {
 			late = NewMachine(throughFile(t, stopped.State()), stopped.clusterID)
 		}
-		for n, answer := range late.ApplyBatch(entries[half:]) {
-			for i, r := range repliesOf(answer.([]any)) {
-				want := repliesOf(answers[half+n].([]any))[i]
+		for n, response := range late.ApplyBatch(entries[half:]) {
+			for i, r := range repliesOf(response.([]any)) {
+				want := repliesOf(responses[half+n].([]any))[i]
 				if r.outcome.Index != want.outcome.Index || fmt.Sprint(r.err) != fmt.Sprint(want.err) {
 					t.Fatalf("entry %d, write %d: %d, %v; and was %d, %v", half+n, i, r.outcome.Index, r.err, want.outcome.Index, want.err)
 				}

@@ -48,7 +48,7 @@ type Machine struct {
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
 		clusterID: clusterID, catalog: catalog.New(state.Registry), loaded: state.Index,
-		decoders: operations(), failed: make(chan error, 1),
+		decoders: commandDecoders(), failed: make(chan error, 1),
 	}
 	m.setState(&state)
 	m.hashes.reset(state.Index, state.Hash())
@@ -146,7 +146,7 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 			m.fail(fmt.Errorf("entry %d: %w", entry.Index, err))
 			continue
 		}
-		if t.replaced || slices.ContainsFunc(e.operations, commitsRestore) {
+		if t.replaced || slices.ContainsFunc(e.commands, commitsRestore) {
 			t.publish()
 			t = m.newTxn()
 		}
@@ -196,8 +196,8 @@ func (t *txn) apply(e *logEntry) []any {
 	t.registry.SetTime(e.time())
 	t.registry.SetMaintenanceRetention(e.retention)
 	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
-	responses := make([]any, len(e.operations))
-	for n, op := range e.operations {
+	responses := make([]any, len(e.commands))
+	for n, op := range e.commands {
 		result, err := op.apply(t)
 		result.Index = cmp.Or(result.Index, e.index)
 		if err != nil {

@@ -97,7 +97,7 @@ func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 	flipped := entryOf(2, writeOf(registerOp("orders", "i2", "1")))
 	flipped.Data[len(flipped.Data)/2] ^= 1
 
-	unknown := &raft.Log{Index: 2, Data: encodeEntry(1, time.Unix(2, 0), "leader", [][]byte{command('?', nil)})}
+	unknown := &raft.Log{Index: 2, Data: encodeEntry(1, time.Unix(2, 0), "leader", [][]byte{encodeCommand('?', nil)})}
 
 	for name, bad := range map[string]*raft.Log{
 		"of an unknown kind": unknown, "of a newer version": newer, "with a flipped bit": flipped, "empty": {Index: 2},
@@ -120,24 +120,24 @@ func TestUnreadableEntryStopsTheMachine(t *testing.T) {
 }
 
 // listener is an [Observer] that records its calls.
-type listener struct{ heard []string }
+type listener struct{ notified []string }
 
 func (l *listener) Applied(changes iter.Seq[operation.Change]) {
 	for c := range changes {
-		l.heard = append(l.heard, fmt.Sprintf("%s %t", c.Instance().ID, c.Visible()))
+		l.notified = append(l.notified, fmt.Sprintf("%s %t", c.Instance().ID, c.Visible()))
 	}
 }
 
 func (l *listener) Replaced(state *catalog.State) {
-	l.heard = append(l.heard, fmt.Sprintf("replaced at %d", state.Index()))
+	l.notified = append(l.notified, fmt.Sprintf("replaced at %d", state.Index()))
 }
 
-func (l *listener) want(t *testing.T, when string, heard ...string) {
+func (l *listener) want(t *testing.T, when string, notified ...string) {
 	t.Helper()
-	if !slices.Equal(l.heard, heard) {
-		t.Errorf("%s: heard %q, want %q", when, l.heard, heard)
+	if !slices.Equal(l.notified, notified) {
+		t.Errorf("%s: heard %q, want %q", when, l.notified, notified)
 	}
-	l.heard = nil
+	l.notified = nil
 }
 
 // The lessor needs to know that a lease was renewed, which watchers do not see.
@@ -189,8 +189,8 @@ func TestStoppedMachineAppliesAndWritesNothing(t *testing.T) {
 	if err := m.Healthy(); !errors.Is(err, errCorrupted) {
 		t.Errorf("Healthy() = %v, want the first reason", err)
 	}
-	if answer := m.Apply(entryOf(2, writeOf(registerOp("orders", "i2", "1")))); answer != nil || m.Applied() != 1 {
-		t.Errorf("Apply() = %v, and the state is at index %d; want nil and 1", answer, m.Applied())
+	if response := m.Apply(entryOf(2, writeOf(registerOp("orders", "i2", "1")))); response != nil || m.Applied() != 1 {
+		t.Errorf("Apply() = %v, and the state is at index %d; want nil and 1", response, m.Applied())
 	}
 	if _, ok := m.HashAt(1); ok {
 		t.Error("HashAt returned the hash of a corrupted state")

@@ -15,15 +15,15 @@ import (
 )
 
 // CommandVersion is the newest version of commands that this program can apply. A change that older programs must not ignore
-// needs a new version, which [Operation.MinVersion] returns for the operations that contain it. The leader refuses these
+// needs a new version, which [Command.MinVersion] returns for the operations that contain it. The leader refuses these
 // until all nodes support the version. So a cluster can be upgraded node by node.
 //
 // Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API.
 const CommandVersion = 2
 
-// Operation is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
+// Command is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
 // the tokens.
-type Operation interface {
+type Command interface {
 	// Keys names what the operation changes. Operations with a common key need different log entries. An operation without
 	// keys needs an entry of its own.
 	Keys() []string
@@ -39,21 +39,21 @@ type Operation interface {
 	// [createToken] are the exceptions.
 	Validate() error
 
-	// Command encodes the operation for [Machine.EncodeEntry].
-	Command() []byte
+	// Encode encodes the operation for [Machine.EncodeEntry].
+	Encode() []byte
 
 	// apply changes the state. A result without an index gets that of the entry.
 	apply(t *txn) (Result, error)
 }
 
 // Propose has the leader apply an operation, and returns its result.
-type Propose func(ctx context.Context, op Operation) (Result, error)
+type Propose func(ctx context.Context, command Command) (Result, error)
 
 // decoders has the decoder for each kind of operation. A decoded operation may share memory with b.
-type decoders map[byte]func(b []byte) (Operation, error)
+type decoders map[byte]func(b []byte) (Command, error)
 
-// operations lists all kinds of operations. The kinds are stored in the log, so they must not change.
-func operations() decoders {
+// commandDecoders lists all kinds of operations. The kinds are stored in the log, so they must not change.
+func commandDecoders() decoders {
 	return decoders{
 		kindWrite:         decodeWrite,
 		kindRestoreStep:   decodeRestoreStep,
@@ -63,12 +63,12 @@ func operations() decoders {
 	}
 }
 
-// entryOperation is the field of a log entry for each operation. It has the kind in one byte, and the encoded operation.
-const entryOperation = 3
+// entryCommand is the field of a log entry for each operation. It has the kind in one byte, and the encoded operation.
+const entryCommand = 3
 
-// command returns an encoded operation as a field of a log entry.
-func command(kind byte, encoded []byte) []byte {
-	b := protowire.AppendTag(make([]byte, 0, len(encoded)+binary.MaxVarintLen64), entryOperation, protowire.BytesType)
+// encodeCommand returns an encoded operation as a field of a log entry.
+func encodeCommand(kind byte, encoded []byte) []byte {
+	b := protowire.AppendTag(make([]byte, 0, len(encoded)+binary.MaxVarintLen64), entryCommand, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(1+len(encoded)))
 	return append(append(b, kind), encoded...)
 }
@@ -85,7 +85,7 @@ type logEntry struct {
 	proposedAt  int64         // in nanoseconds since 1970
 	leader      string        // the Raft ID of the node that proposed the entry
 	retention   time.Duration // of maintenances, by the setting of the leader
-	operations  []Operation
+	commands    []Command
 }
 
 func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
@@ -93,7 +93,7 @@ func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
 // header describes the fields before the operations.
 func (e *logEntry) header(c *codec.Coder) {
 	codec.Number(c, 1, "proposed_at", &e.proposedAt)
-	codec.Text(c, 2, "leader", &e.leader)
+	codec.String(c, 2, "leader", &e.leader)
 	codec.Number(c, 4, "retention", &e.retention)
 }
 
@@ -131,33 +131,33 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 func (d decoders) fields(b []byte, e *logEntry) error {
 	return codec.Decode(b, func(c *codec.Coder) {
 		e.header(c)
-		codec.DecodeEach(c, entryOperation, "operations", func(b []byte) error {
+		codec.DecodeEach(c, entryCommand, "operations", func(b []byte) error {
 			if len(b) == 0 || d[b[0]] == nil {
 				return fmt.Errorf("an operation has the unknown kind %.1q", b)
 			}
-			op, err := d[b[0]](b[1:])
-			e.operations = append(e.operations, op)
+			command, err := d[b[0]](b[1:])
+			e.commands = append(e.commands, command)
 			return err
 		})
 	})
 }
 
 // CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns the
-// [Operation.Keys] and the [Operation.MinVersion].
+// [Command.Keys] and the [Command.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
 	// The data becomes a part of the entry, where other fields would replace the header that the leader has written.
-	if number, _, size := protowire.ConsumeField(data); number != entryOperation || size != len(data) {
+	if number, _, size := protowire.ConsumeField(data); number != entryCommand || size != len(data) {
 		return nil, 0, errors.New("a command must consist of exactly one operation")
 	}
 	var e logEntry
 	if err := m.decoders.fields(data, &e); err != nil {
 		return nil, 0, err
 	}
-	op := e.operations[0]
-	if err := op.Validate(); err != nil {
+	command := e.commands[0]
+	if err := command.Validate(); err != nil {
 		return nil, 0, err
 	}
-	return op.Keys(), op.MinVersion(), m.CheckCapacity(op)
+	return command.Keys(), command.MinVersion(), m.CheckCapacity(command)
 }
 
 // Result is the result of an operation that was applied.

@@ -31,8 +31,8 @@ func TestEntryRoundTrip(t *testing.T) {
 			for range rapid.IntRange(1, 3).Draw(t, "operations") {
 				w.Operations = append(w.Operations, drawOperation(t))
 			}
-			want.operations = append(want.operations, w)
-			encoded = append(encoded, w.Command())
+			want.commands = append(want.commands, w)
+			encoded = append(encoded, w.Encode())
 		}
 		got, err := decodeEntry(want.encode(encoded))
 		if err != nil {
@@ -81,21 +81,21 @@ func TestResultRoundTrip(t *testing.T) {
 func TestCheckCommand(t *testing.T) {
 	m := newMachine()
 	write := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "i2"})
-	keys, version, err := m.CheckCommand(write.Command())
+	keys, version, err := m.CheckCommand(write.Encode())
 	if err != nil || !slices.Equal(keys, write.Keys()) || version != write.MinVersion() {
 		t.Errorf("a write has the keys %q and version %d, error %v; want those of the write", keys, version, err)
 	}
 	step := restoreStep{id: "r", kind: stepChunk, data: []byte("x")}
-	if keys, _, err := m.CheckCommand(step.Command()); err != nil || len(keys) > 0 {
+	if keys, _, err := m.CheckCommand(step.Encode()); err != nil || len(keys) > 0 {
 		t.Errorf("a step of a restore has the keys %q, error %v; want none", keys, err)
 	}
 	invalid := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders"})
-	_, _, err = m.CheckCommand(invalid.Command())
+	_, _, err = m.CheckCommand(invalid.Encode())
 	if op, ok := errors.AsType[*operation.Error](err); !ok || op.Position != 1 || !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("an invalid write is refused with %v; want ErrInvalid at position 1", err)
 	}
 	for name, command := range map[string][]byte{
-		"nothing": nil, "two writes": append(write.Command(), write.Command()...), "a write and a step": append(write.Command(), step.Command()...),
+		"nothing": nil, "two writes": append(write.Encode(), write.Encode()...), "a write and a step": append(write.Encode(), step.Encode()...),
 	} {
 		if _, _, err := m.CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted as a command", name)

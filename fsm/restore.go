@@ -31,15 +31,15 @@ const (
 
 	maxChunkSize = 256 << 10
 
-	// stepTimeout limits one attempt to commit a step, and stepPatience all attempts. That is enough for a few elections.
+	// stepTimeout limits one attempt to commit a step, and stepRetryTimeout all attempts. That is enough for a few elections.
 	stepTimeout       = 10 * time.Second
-	stepPatience      = 30 * time.Second
+	stepRetryTimeout  = 30 * time.Second
 	stepRetryInterval = 20 * time.Millisecond
 
 	abortTimeout = 10 * time.Second
 
 	// A restore that has staged no chunk for stalledAfter has given up, or its node has ended.
-	stalledAfter       = stepPatience + stepTimeout
+	stalledAfter       = stepRetryTimeout + stepTimeout
 	stallCheckInterval = 5 * time.Second
 )
 
@@ -96,10 +96,10 @@ func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unkno
 	if err := s.Validate(); err != nil {
 		return Result{}, false, err
 	}
-	patience := time.After(stepPatience)
+	giveUp := time.After(stepRetryTimeout)
 	for {
-		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
-		result, err := propose(attempt, s)
+		try, cancel := context.WithTimeout(ctx, stepTimeout)
+		result, err := propose(try, s)
 		cancel()
 		if err == nil {
 			return result, false, nil
@@ -110,7 +110,7 @@ func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unkno
 		}
 		select {
 		case <-time.After(stepRetryInterval):
-		case <-patience:
+		case <-giveUp:
 			return Result{}, unknown, err
 		case <-ctx.Done():
 			return Result{}, unknown, err
@@ -139,7 +139,7 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 		}
 	}
 	return fmt.Errorf("%w: chunk %d of the restore could not be committed within %s; nothing was changed",
-		kind, number, stepPatience)
+		kind, number, stepRetryTimeout)
 }
 
 // abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome of the commit: either the
@@ -153,7 +153,7 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 		return result, nil
 	case err == nil && fault.IsUnknown(failure):
 		failure = fmt.Errorf("%w: the restore could not be committed within %s; nothing was changed",
-			fault.ErrTimeout, stepPatience)
+			fault.ErrTimeout, stepRetryTimeout)
 	}
 	return Result{}, failure
 }
@@ -202,7 +202,7 @@ const (
 )
 
 func (s *restoreStep) fields(c *codec.Coder) {
-	codec.Text(c, 1, "id", &s.id)
+	codec.String(c, 1, "id", &s.id)
 	codec.Number(c, 2, "kind", &s.kind)
 	codec.Number(c, 3, "number", &s.number)
 	codec.Bytes(c, 4, "data", &s.data)
@@ -234,10 +234,12 @@ func (s restoreStep) event(instances int) store.ClusterEvent {
 	return store.ClusterEvent{Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s", instances, s.by)}
 }
 
-func (s restoreStep) Command() []byte { return command(kindRestoreStep, codec.Append(nil, s.fields)) }
+func (s restoreStep) Encode() []byte {
+	return encodeCommand(kindRestoreStep, codec.Append(nil, s.fields))
+}
 
 // decodeRestoreStep returns a step whose data is a part of b.
-func decodeRestoreStep(b []byte) (Operation, error) {
+func decodeRestoreStep(b []byte) (Command, error) {
 	var s restoreStep
 	err := codec.Decode(b, s.fields)
 	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepAbort) {
@@ -247,7 +249,7 @@ func decodeRestoreStep(b []byte) (Operation, error) {
 }
 
 // commitsRestore reports whether an operation may replace the state.
-func commitsRestore(op Operation) bool {
+func commitsRestore(op Command) bool {
 	s, ok := op.(restoreStep)
 	return ok && s.kind == stepCommit
 }

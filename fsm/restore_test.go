@@ -44,7 +44,7 @@ type fakeLog struct {
 	index    uint64
 }
 
-func (l *fakeLog) propose(ctx context.Context, op Operation) (Result, error) {
+func (l *fakeLog) propose(ctx context.Context, op Command) (Result, error) {
 	waited := time.Duration(0)
 	for ; l.noLeader.Load() && waited < electionLimit && ctx.Err() == nil; waited += time.Millisecond {
 		time.Sleep(time.Millisecond)
@@ -57,7 +57,7 @@ func (l *fakeLog) propose(ctx context.Context, op Operation) (Result, error) {
 	}
 	time.Sleep(time.Millisecond)
 	l.index++
-	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{op.Command()})
+	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{op.Encode()})
 	result := l.machine.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: entry}).([]any)[0]
 	err, _ := result.(error)
 	applied, _ := result.(Result)
@@ -73,7 +73,7 @@ func restoring(t *testing.T, pass func(log *fakeLog, s restoreStep, carry func()
 		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1"))); err != nil {
 			t.Fatal(err)
 		}
-		propose := func(ctx context.Context, op Operation) (Result, error) {
+		propose := func(ctx context.Context, op Command) (Result, error) {
 			return pass(log, op.(restoreStep), func() (Result, error) { return log.propose(ctx, op) })
 		}
 		snapshot := largeBackup(t)
@@ -129,11 +129,11 @@ func TestRestore(t *testing.T) {
 func TestRestoreRetriesAfterLostResults(t *testing.T) {
 	lost := map[stepKind]int{}
 	restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
-		answer, err := carry()
+		response, err := carry()
 		if lost[s.kind<<32|stepKind(s.number)]++; lost[s.kind<<32|stepKind(s.number)] < 3 {
 			return Result{}, errLost
 		}
-		return answer, err
+		return response, err
 	}, wantRestored)
 }
 
@@ -172,8 +172,8 @@ func TestRestoreWithoutALeaderFails(t *testing.T) {
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
 			t.Errorf("error %v; want ErrNoLeader with a known outcome", err)
 		}
-		if took := time.Since(began); took < stepPatience || took > stepPatience+stepTimeout+abortTimeout+electionLimit {
-			t.Errorf("it took %s; want stepPatience and at most the timeouts more", took)
+		if took := time.Since(began); took < stepRetryTimeout || took > stepRetryTimeout+stepTimeout+abortTimeout+electionLimit {
+			t.Errorf("it took %s; want stepRetryTimeout and at most the timeouts more", took)
 		}
 	})
 }
@@ -192,7 +192,7 @@ func TestRestoreIsUnknownWithoutResultOfCommit(t *testing.T) {
 	})
 }
 
-func TestRestoreIsUnknownIfAnyCommitAttemptWas(t *testing.T) {
+func TestRestoreIsUnknownIfAnyCommitTryWas(t *testing.T) {
 	sent := false
 	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
 		if s.kind == stepCommit && !sent {
@@ -212,11 +212,11 @@ func TestRestoreIsUnknownIfAnyCommitAttemptWas(t *testing.T) {
 func TestAbortDecidesUnknownCommit(t *testing.T) {
 	t.Run("it went through", func(t *testing.T) {
 		restoring(t, func(_ *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
-			answer, err := carry()
+			response, err := carry()
 			if s.kind == stepCommit {
 				return Result{}, errLost
 			}
-			return answer, err
+			return response, err
 		}, wantRestored)
 	})
 	t.Run("it never will", func(t *testing.T) {
@@ -259,9 +259,9 @@ func TestLaterRestoreReplacesEarlierOne(t *testing.T) {
 func TestRestoreIsUnknownIfAnotherFollowedAtOnce(t *testing.T) {
 	other := stepsOf("other", emptyBackup(t), 100)
 	restoring(t, func(log *fakeLog, s restoreStep, carry func() (Result, error)) (Result, error) {
-		answer, err := carry()
+		response, err := carry()
 		if s.kind != stepCommit || other == nil {
-			return answer, err
+			return response, err
 		}
 		for _, o := range other {
 			if _, err := log.propose(context.Background(), o); err != nil {
@@ -426,7 +426,7 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	}
 	for n, op := range append(ops, operation.SetMaintenance{Service: "orders", ID: "i2"}) {
 		entry := entryOf(uint64(n + 1))
-		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Command()})
+		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Encode()})
 		mustApply(t, leader, entry)
 		file, state := load() // The follower restarts before each entry.
 		follower := NewMachine(state, leader.clusterID)
@@ -624,7 +624,7 @@ func TestInvalidRestoreStepChangesNothing(t *testing.T) {
 	}
 }
 
-func TestCommitOfDamagedSnapshotDiscardsIt(t *testing.T) {
+func TestCommitOfCorruptedSnapshotDiscardsIt(t *testing.T) {
 	whole := backupOf(t, populated(t, 1, 20))
 	steps := stepsOf("r", whole, 600)
 	others := stepsOf("r", backupOf(t, populated(t, 1, 21)), 600)
@@ -747,7 +747,7 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 	want := restoreStep{id: "r", kind: stepCommit, number: 1 << 40, data: []byte{0, 1, 2}}
 	entry := stepEntry(7, want).Data
 	c, err := decodeEntry(entry)
-	if err != nil || !cmp.Equal(c.operations, []Operation{want}, cmp.AllowUnexported(want)) {
+	if err != nil || !cmp.Equal(c.commands, []Command{want}, cmp.AllowUnexported(want)) {
 		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
 	}
 	for name, s := range map[string]restoreStep{"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1}} {
@@ -787,7 +787,7 @@ func TestLeaderAbortsARestoreThatHasStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeLog{machine: newMachine()}
 		var proposing sync.Mutex
-		propose := func(ctx context.Context, op Operation) (Result, error) {
+		propose := func(ctx context.Context, op Command) (Result, error) {
 			proposing.Lock()
 			defer proposing.Unlock()
 			return log.propose(ctx, op)

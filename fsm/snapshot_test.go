@@ -253,7 +253,7 @@ func TestNoSnapshotDuringReplay(t *testing.T) {
 	}
 }
 
-func TestDamagedSnapshotStopsTheMachine(t *testing.T) {
+func TestCorruptedSnapshotStopsTheMachine(t *testing.T) {
 	whole := stateBytes(t, inTheMiddleOfARestore(t))
 	for at := range whole {
 		flipped := bytes.Clone(whole)
@@ -276,10 +276,10 @@ func inTheMiddleOfARestore(t testing.TB) *Machine {
 	return m
 }
 
-func requireRefused(t *testing.T, damaged []byte) {
+func requireRefused(t *testing.T, corrupted []byte) {
 	t.Helper()
 	m := newMachine()
-	if err := m.Restore(io.NopCloser(bytes.NewReader(damaged))); err == nil {
+	if err := m.Restore(io.NopCloser(bytes.NewReader(corrupted))); err == nil {
 		t.Fatal("a damaged snapshot was restored")
 	}
 	select {

@@ -18,7 +18,7 @@ const (
 func (m *Machine) Tokens() store.Tokens { return store.Get[store.Tokens](m.current.Load()) }
 
 // CreateToken returns the operation that adds a token. It fails with [fault.ErrConflict] if there are too many.
-func CreateToken(token *auth.Token) Operation { return createToken{token} }
+func CreateToken(token *auth.Token) Command { return createToken{token} }
 
 type createToken struct{ token *auth.Token }
 
@@ -26,9 +26,11 @@ func (c createToken) Keys() []string  { return nil }
 func (createToken) MinVersion() int   { return 1 }
 func (createToken) Idempotent() bool  { return true }
 func (c createToken) Validate() error { return c.token.Validate() }
-func (c createToken) Command() []byte { return command(kindCreateToken, store.EncodeToken(c.token)) }
+func (c createToken) Encode() []byte {
+	return encodeCommand(kindCreateToken, store.EncodeToken(c.token))
+}
 
-func decodeCreateToken(b []byte) (Operation, error) {
+func decodeCreateToken(b []byte) (Command, error) {
 	token, err := store.DecodeToken(b)
 	return createToken{token}, err
 }
@@ -50,16 +52,16 @@ func (c createToken) apply(t *txn) (Result, error) {
 }
 
 // RevokeToken returns the operation that removes the token with an ID, if it exists.
-func RevokeToken(id string) Operation { return revokeToken(id) }
+func RevokeToken(id string) Command { return revokeToken(id) }
 
 type revokeToken string
 
-func (revokeToken) Keys() []string    { return nil }
-func (revokeToken) MinVersion() int   { return 1 }
-func (revokeToken) Idempotent() bool  { return true }
-func (r revokeToken) Command() []byte { return command(kindRevokeToken, []byte(r)) }
+func (revokeToken) Keys() []string   { return nil }
+func (revokeToken) MinVersion() int  { return 1 }
+func (revokeToken) Idempotent() bool { return true }
+func (r revokeToken) Encode() []byte { return encodeCommand(kindRevokeToken, []byte(r)) }
 
-func decodeRevokeToken(b []byte) (Operation, error) { return revokeToken(b), nil }
+func decodeRevokeToken(b []byte) (Command, error) { return revokeToken(b), nil }
 
 // Validate does not repeat the ID in its error: the user may have given the secret instead.
 func (r revokeToken) Validate() error {

@@ -19,8 +19,8 @@ import (
 )
 
 func numberedToken(n int) *auth.Token {
-	rights := auth.Rights{Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0, Operator: n%5 == 0}
-	return &auth.Token{Name: "t", Hash: auth.Secret(fmt.Sprint(n)).Hash(), Rights: rights, CreatedAt: int64(n)}
+	permissions := auth.Permissions{Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0, Operator: n%5 == 0}
+	return &auth.Token{Name: "t", Hash: auth.Secret(fmt.Sprint(n)).Hash(), Permissions: permissions, CreatedAt: int64(n)}
 }
 
 func TestTokensSurviveSnapshotsAndCheckpoints(t *testing.T) {

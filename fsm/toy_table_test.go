@@ -54,12 +54,12 @@ type addWord string
 
 const kindAddWord = 'w'
 
-func decodeAddWord(b []byte) (Operation, error) { return addWord(b), nil }
+func decodeAddWord(b []byte) (Command, error) { return addWord(b), nil }
 
-func (a addWord) Command() []byte { return command(kindAddWord, []byte(a)) }
-func (a addWord) Keys() []string  { return []string{string(a)} }
-func (addWord) MinVersion() int   { return 1 }
-func (addWord) Idempotent() bool  { return true }
+func (a addWord) Encode() []byte { return encodeCommand(kindAddWord, []byte(a)) }
+func (a addWord) Keys() []string { return []string{string(a)} }
+func (addWord) MinVersion() int  { return 1 }
+func (addWord) Idempotent() bool { return true }
 
 func (a addWord) Validate() error {
 	if !registry.ValidName(string(a)) {
@@ -98,7 +98,7 @@ func TestToyTable(t *testing.T) {
 	m := withWords(t, toy, "pear", "apple").machine
 
 	t.Run("validation", func(t *testing.T) {
-		if _, _, err := m.CheckCommand(addWord("").Command()); !errors.Is(err, registry.ErrInvalid) {
+		if _, _, err := m.CheckCommand(addWord("").Encode()); !errors.Is(err, registry.ErrInvalid) {
 			t.Errorf("an empty word is refused with %v, want ErrInvalid", err)
 		}
 	})

@@ -23,21 +23,21 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 	for n := range api.MaxOperations + 1 {
 		tooMany.Operations = append(tooMany.Operations, registerOp("a", fmt.Sprint(n), "1"))
 	}
-	commit := func(by codec.Client) []byte { return restoreStep{id: "r", kind: stepCommit, by: by}.Command() }
+	commit := func(by codec.Client) []byte { return restoreStep{id: "r", kind: stepCommit, by: by}.Encode() }
 	escaped, lease := strings.Repeat("<", 256), operation.LeaseName{Service: "a", ID: "1"}
 	for name, command := range map[string][]byte{
-		"no operation":        writeOf().Command(),
-		"too many operations": tooMany.Command(),
-		"a repeated target":   writeOf(op, op).Command(),
-		"a long key":          Write{Key: huge, Operations: one}.Command(),
-		"a long client":       Write{By: codec.Client{Identity: huge}, Operations: one}.Command(),
-		"a control character": Write{By: codec.Client{Address: "\x1b[2J"}, Operations: one}.Command(),
+		"no operation":        writeOf().Encode(),
+		"too many operations": tooMany.Encode(),
+		"a repeated target":   writeOf(op, op).Encode(),
+		"a long key":          Write{Key: huge, Operations: one}.Encode(),
+		"a long client":       Write{By: codec.Client{Identity: huge}, Operations: one}.Encode(),
+		"a control character": Write{By: codec.Client{Address: "\x1b[2J"}, Operations: one}.Encode(),
 		"evidence that is not UTF-8": writeOf(
-			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Command(),
+			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
 		"a restore with a large event":            commit(codec.Client{UserAgent: escaped, Identity: escaped}),
-		"a header after the operation":            codec.Append(writeOf(op).Command(), (&logEntry{proposedAt: 1}).header),
-		"a header before the operation":           append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Command()...),
+		"a header after the operation":            codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
+		"a header before the operation":           append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Encode()...),
 	} {
 		if _, _, err := newMachine().CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted, want an error", name)
@@ -46,7 +46,7 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 	// These are the longest texts of package node.
 	by := codec.Client{Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Identity: "operator " + escaped[:100]}
 	key := huge[:api.MaxIdempotencyKey] + " of token " + huge[:registry.MaxNameBytes]
-	for _, command := range [][]byte{commit(by), Write{Key: key, By: by, Operations: one}.Command()} {
+	for _, command := range [][]byte{commit(by), Write{Key: key, By: by, Operations: one}.Encode()} {
 		if _, _, err := newMachine().CheckCommand(command); err != nil {
 			t.Errorf("a command of a real client is refused: %v", err)
 		}
@@ -56,7 +56,7 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 func TestCheckCommandStopsDecodingALongList(t *testing.T) {
 	op := registerOp("a", "1", "1")
 	op.Instance.Checks = make([]registry.Check, 70_000) // two bytes each
-	if _, _, err := newMachine().CheckCommand(writeOf(op).Command()); !errors.Is(err, codec.ErrCorrupt) {
+	if _, _, err := newMachine().CheckCommand(writeOf(op).Encode()); !errors.Is(err, codec.ErrCorrupt) {
 		t.Errorf("got %v, want an error of the decoder", err)
 	}
 }

@@ -31,8 +31,8 @@ type Write struct {
 	Operations []operation.Operation
 }
 
-// Command returns the write as a command for the log.
-func (w Write) Command() []byte { return command(kindWrite, w.encode()) }
+// Encode returns the write as a command for the log.
+func (w Write) Encode() []byte { return encodeCommand(kindWrite, w.payload()) }
 
 // MinVersion returns the lowest command version that a node must support to apply the write.
 // Only a registration can add what needs version 2. So all nodes support it before another operation refers to it.
@@ -105,13 +105,13 @@ func (w Write) apply(t *txn) (Result, error) {
 func (w *Write) fields(c *codec.Coder) {
 	codec.Sender(c, 1, "by", &w.By)
 	codec.List(c, 2, "operations", &w.Operations, func(op *operation.Operation) { codec.OperationFields(c, op) })
-	codec.Text(c, 3, "key", &w.Key)
+	codec.String(c, 3, "key", &w.Key)
 	codec.Number(c, 4, "term", &w.Term)
 }
 
-func (w Write) encode() []byte { return codec.Append(nil, w.fields) }
+func (w Write) payload() []byte { return codec.Append(nil, w.fields) }
 
-func decodeWrite(b []byte) (Operation, error) {
+func decodeWrite(b []byte) (Command, error) {
 	var w Write
 	err := codec.Decode(b, w.fields)
 	return w, err

@@ -12,7 +12,7 @@ import (
 // show returns a handler that answers with the result of a method of the node.
 func show[T any](method func(context.Context, node.Caller) (T, error)) handlerFunc {
 	return noParams(func(w *response, r *nethttp.Request) error {
-		return w.answer(method(r.Context(), w.caller))
+		return w.respond(method(r.Context(), w.caller))
 	})
 }
 
@@ -24,7 +24,7 @@ func showOfNode[T any](method func(context.Context, node.Caller, string) (T, err
 		if err := p.err(); err != nil {
 			return err
 		}
-		return w.answer(method(r.Context(), w.caller, name))
+		return w.respond(method(r.Context(), w.caller, name))
 	}
 }
 
@@ -35,9 +35,9 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 		return err
 	}
 	if onlyAddresses {
-		return w.answer(h.node.Addresses(r.Context(), w.caller))
+		return w.respond(h.node.Addresses(r.Context(), w.caller))
 	}
-	return w.answer(h.node.Cluster(r.Context(), w.caller))
+	return w.respond(h.node.Cluster(r.Context(), w.caller))
 }
 
 // clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
@@ -49,7 +49,7 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 		return err
 	}
 	events, err := h.node.ClusterEvents(r.Context(), w.caller, since, until, limit)
-	return w.answer(api.ClusterEventList{Events: events}, err)
+	return w.respond(api.ClusterEventList{Events: events}, err)
 }
 
 func (h *handler) initCluster(w *response, r *nethttp.Request) error {
@@ -71,7 +71,7 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 		return err
 	}
 	leader, err := h.node.TransferLeadership(r.Context(), w.caller, body.To)
-	return w.answer(api.TransferResponse{Leader: leader}, err)
+	return w.respond(api.TransferResponse{Leader: leader}, err)
 }
 
 func (h *handler) removeNode(w *response, r *nethttp.Request) error {
@@ -81,5 +81,5 @@ func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	if err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), err); err != nil {
 		return err
 	}
-	return w.answer(h.node.RemoveNode(r.Context(), w.caller, name, force))
+	return w.respond(h.node.RemoveNode(r.Context(), w.caller, name, force))
 }

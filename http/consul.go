@@ -16,19 +16,19 @@ func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) 
 				return err
 			}
 		}
-		answer, err := rt.Serve(r, w.caller, body, w.Header())
+		result, err := rt.Serve(r, w.caller, body, w.Header())
 		if err == nil {
-			w.writeConsul(answer)
+			w.writeConsul(result)
 		}
 		return err
 	}
 	token := cmp.Or(rt.Token(r), bearerToken(r))
 	if err := h.serve(w, r, route{name: rt.Name, method: rt.Method(), path: rt.Path(), maxBody: maxBody, handle: handle}, token); err != nil {
-		w.writeConsul(consul.AnswerFor(h.problemOf(w, r, err)))
+		w.writeConsul(consul.ResponseFor(h.problemOf(w, r, err)))
 	}
 }
 
-func (w *response) writeConsul(a consul.Answer) {
+func (w *response) writeConsul(a consul.Response) {
 	if len(a.Body) == 0 {
 		w.WriteHeader(a.Status)
 	} else {

@@ -83,7 +83,7 @@ func (n *testNode) MaxCommitIndex(ctx context.Context) (uint64, error) {
 	return n.ReadIndex(ctx)
 }
 
-func (n *testNode) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+func (n *testNode) Propose(ctx context.Context, op fsm.Command) (fsm.Result, error) {
 	if n.submitErr != nil {
 		return fsm.Result{}, n.submitErr
 	}
@@ -99,7 +99,7 @@ func (n *testNode) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, e
 }
 
 // ProposeAsLeader lets no lease expire, so that only the test changes the state.
-func (n *testNode) ProposeAsLeader(context.Context, fsm.Operation) (fsm.Result, error) {
+func (n *testNode) ProposeAsLeader(context.Context, fsm.Command) (fsm.Result, error) {
 	return fsm.Result{}, fault.ErrDiskFull
 }
 

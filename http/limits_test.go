@@ -26,14 +26,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func withMemory(bytes budget.Memory) func(*node.Config) {
+func withMemory(bytes budget.Node) func(*node.Config) {
 	return func(c *node.Config) { c.Memory = bytes }
 }
 
 // twoClients returns the headers of two clients of a closed node, which have the same address.
 func (f *fixture) twoClients() (greedy, other string) {
-	rights := auth.Rights{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}}
-	return f.token("greedy", rights).header, f.token("other", rights).header
+	permissions := auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}}
+	return f.token("greedy", permissions).header, f.token("other", permissions).header
 }
 
 // metric returns the value of a metric without a request, which a limit could refuse.
@@ -92,7 +92,7 @@ func closeAll(conns []net.Conn) {
 	synctest.Wait()
 }
 
-func TestUnreadAnswersAreLimitedAndHaveADeadline(t *testing.T) {
+func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 	const unique = "filter=weight+!=+1000NUMBER"
 	for target, deadline := range map[string]time.Duration{
 		"/v1/services/large?" + unique:      responseTimeout,
@@ -115,11 +115,11 @@ func TestUnreadAnswersAreLimitedAndHaveADeadline(t *testing.T) {
 			if held, slow := n.held("request_memory"), n.metric("muster_refusals_total", "slow_client"); held != 0 || slow == 0 {
 				t.Errorf("%s: after the deadline %d bytes are held and %d clients were too slow; want 0 and some", target, held, slow)
 			}
-		}, closed(), withMemory(16<<20))
+		}, secure(), withMemory(16<<20))
 	}
 }
 
-func TestUnreadBackupsHoldTheirBuffers(t *testing.T) {
+func TestUnreadBackupsReserveTheirBuffers(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
 		n.registerLarge("large", 10)
 		defer closeAll(n.stall(20, api.PathSnapshot, "A: b"))
@@ -131,7 +131,7 @@ func heartbeatsOf(count int) string {
 	return `{"instances": [` + strings.Repeat(`{"service": "a", "id": "b"},`, count-1) + `{"service": "a", "id": "b"}]}`
 }
 
-func TestReadersOfTheSameAnswerAreNotRefused(t *testing.T) {
+func TestReadersOfTheSameResponseAreNotRefused(t *testing.T) {
 	for _, target := range []string{"/v1/services/large", "/v1/services/large?status=any", "/v1/watch?service=large"} {
 		testNetwork(t, func(_ *testing.T, n *network) {
 			n.registerLarge("large", 200)
@@ -199,7 +199,7 @@ func TestUnfinishedBodiesAreLimited(t *testing.T) {
 		time.Sleep(requestTimeout)
 		n.wantRefusals("slow_client", 8)
 		n.call("PUT", instance1, large, greedy).wantStatus(200)
-	}, closed(), withMemory(16<<20))
+	}, secure(), withMemory(16<<20))
 }
 
 func TestWatchesOfOneClientLeaveRoomForOthers(t *testing.T) {
@@ -225,12 +225,12 @@ func TestWatchesOfOneClientLeaveRoomForOthers(t *testing.T) {
 		if held := n.held("watch_memory") + n.held("request_memory"); held != 0 {
 			t.Errorf("%d bytes are held after the lost watches were forgotten, want 0", held)
 		}
-	}, closed(), withMemory(60<<20))
+	}, secure(), withMemory(60<<20))
 }
 
 func TestWritesOfOneClientDoNotFillTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, closed())
+		f := newFixture(t, secure())
 		greedy, other := f.twoClients()
 		var queued atomic.Int32
 		f.node.submit = func(context.Context) error {

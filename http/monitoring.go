@@ -113,7 +113,7 @@ func methodLabel(method string) string {
 
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
 	const memory = 1 << 20 // to collect and compress them
-	if err := cmp.Or(h.node.AuthorizeMetrics(w.caller), w.caller.Hold(nil, memory)); err != nil {
+	if err := cmp.Or(h.node.AuthorizeMetrics(w.caller), w.caller.Reserve(nil, memory)); err != nil {
 		return err
 	}
 	h.metricsHandler.ServeHTTP(w, r)

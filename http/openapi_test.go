@@ -93,7 +93,7 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 	}
 	for _, rt := range newFixture(t).server.handler.routes() {
 		if !strings.HasSuffix(rt.name, "dashboard") {
-			routed = append(routed, describe(rt.method, rt.path, isOpen(rt.name)))
+			routed = append(routed, describe(rt.method, rt.path, needsNoToken(rt.name)))
 		}
 	}
 	wantDocumented(t, "routes", documented, routed)

@@ -67,7 +67,7 @@ func encodeTargets(ctx context.Context, caller node.Caller, view node.View, serv
 				body, separator = append(append(body, separator...), encoded...), ","
 			}
 		}
-		if err := caller.Hold(nil, len(body)-before); err != nil {
+		if err := caller.Reserve(nil, len(body)-before); err != nil {
 			return nil, err
 		}
 	}

@@ -21,7 +21,7 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.answerInTurn(w, r, func(ctx context.Context) (any, error) {
+	return h.computeResponse(w, r, func(ctx context.Context) (any, error) {
 		summaries, err := view.Summaries(ctx, query)
 		return api.ServiceList{Index: view.Index(), Services: summaries}, err
 	})
@@ -48,19 +48,19 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 
 // getInstance returns one instance with any status.
 func (h *handler) getInstance(w *response, r *nethttp.Request) error {
-	return h.answerAboutInstance(w, r, func(view node.View, service, id string) (any, error) { return view.Instance(service, id) })
+	return h.respondAboutInstance(w, r, func(view node.View, service, id string) (any, error) { return view.Instance(service, id) })
 }
 
 // history returns the transitions of an instance. They are kept for some time after the instance was removed.
 func (h *handler) history(w *response, r *nethttp.Request) error {
-	return h.answerAboutInstance(w, r, func(view node.View, service, id string) (any, error) {
+	return h.respondAboutInstance(w, r, func(view node.View, service, id string) (any, error) {
 		transitions, err := view.History(service, id)
 		return api.History{Transitions: transitions}, err
 	})
 }
 
-// answerAboutInstance answers a read of the instance in the path, whose only parameters are those for the consistency.
-func (h *handler) answerAboutInstance(w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error)) error {
+// respondAboutInstance answers a read of the instance in the path, whose only parameters are those for the consistency.
+func (h *handler) respondAboutInstance(w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error)) error {
 	service, id, err := pathInstance(r)
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (h *handler) answerAboutInstance(w *response, r *nethttp.Request, result fu
 	if err != nil {
 		return err
 	}
-	return h.answerInTurn(w, r, func(context.Context) (any, error) { return result(view, service, id) })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return result(view, service, id) })
 }
 
 // listMaintenance returns all instances in maintenance, including deregistered ones.
@@ -78,7 +78,7 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.answerInTurn(w, r, func(context.Context) (any, error) {
+	return h.computeResponse(w, r, func(context.Context) (any, error) {
 		return api.MaintenanceList{Index: view.Index(), Instances: view.Maintenances()}, nil
 	})
 }
@@ -91,7 +91,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 		return err
 	}
 	list, err := h.node.Calls(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
-	return h.answerInTurn(w, r, func(context.Context) (any, error) { return list, err })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
 // callSeries returns the calls to some services over time. It needs neither a leader nor the state.
@@ -102,7 +102,7 @@ func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 		return err
 	}
 	series, err := h.node.CallSeries(r.Context(), w.caller, services) // waits for other nodes, so it must not have a turn
-	return h.answerInTurn(w, r, func(context.Context) (any, error) { return series, err })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return series, err })
 }
 
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
@@ -112,7 +112,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 		return err
 	}
 	list, err := h.node.Watchers(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
-	return h.answerInTurn(w, r, func(context.Context) (any, error) { return list, err })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
 // transitions returns the transitions of all services, or of one, also of those without instances.
@@ -124,7 +124,7 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.answerInTurn(w, r, func(context.Context) (any, error) { return view.Transitions(query) })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Transitions(query) })
 }
 
 const (

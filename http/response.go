@@ -71,8 +71,8 @@ func (w *response) renewDeadline() {
 	_ = nethttp.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 }
 
-// awaitTurn waits until the connection may send a number of bytes.
-func (w *response) awaitTurn(bytes int) {
+// waitInQueue waits until the connection may send a number of bytes.
+func (w *response) waitInQueue(bytes int) {
 	if w.conn.counted != nil {
 		w.conn.counted.BeforeWrite(bytes)
 	}
@@ -88,24 +88,24 @@ func (w *response) writeJSON(status int, v any) error {
 	return nil
 }
 
-// answer writes the result of a call as the whole response, or returns its error.
-func (w *response) answer(result any, err error) error {
+// respond writes the result of a call as the whole response, or returns its error.
+func (w *response) respond(result any, err error) error {
 	if err != nil {
 		return err
 	}
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// answerInTurn answers with a result that may be large or take long. It calls result within the limit cpu. The answer counts for the
+// computeResponse answers with a result that may be large or take long. It calls result within the limit cpu. The answer counts for the
 // caller until it is sent.
-func (h *handler) answerInTurn(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
+func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
 		v, err := result(ctx)
 		if err == nil {
 			body, err = encode(v)
 		}
-		return cmp.Or(err, w.caller.Hold(nil, len(body)))
+		return cmp.Or(err, w.caller.Reserve(nil, len(body)))
 	})
 	if err == nil {
 		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
@@ -128,7 +128,7 @@ func (w *response) writeBody(status int, contentType string, body []byte) {
 	header.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	for piece := range slices.Chunk(body, pieceSize) {
-		w.awaitTurn(len(piece))
+		w.waitInQueue(len(piece))
 		if w.writeInBatch(piece) != nil {
 			return
 		}

@@ -34,8 +34,8 @@ type handlerFunc func(w *response, r *nethttp.Request) error
 // routeUnmatched is the name of requests that match no route.
 const routeUnmatched = "unmatched"
 
-// isOpen reports whether a route ignores who the caller is. The handlers of all others pass the caller to the node, which decides.
-func isOpen(route string) bool {
+// needsNoToken reports whether a route ignores who the caller is. The handlers of all others pass the caller to the node, which decides.
+func needsNoToken(route string) bool {
 	return route == "healthz" || route == "readyz" || route == "openapi" || route == "dashboard" || route == "to_dashboard"
 }
 

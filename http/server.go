@@ -227,14 +227,14 @@ func (h *handler) serveRoute(rt route) nethttp.Handler {
 // serve authenticates, checks and admits a request, and calls the handler of its route.
 func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Secret) (err error) {
 	w.route = rt.name
-	if !isOpen(rt.name) {
+	if !needsNoToken(rt.name) {
 		w.caller, err = h.authenticate(r, rt.name, token)
 	}
 	if err == nil {
 		r = h.startSpan(w, r, rt)
 		err = h.checkRequest(w, r, rt.maxBody)
 	}
-	if err == nil && !isOpen(rt.name) {
+	if err == nil && !needsNoToken(rt.name) {
 		err = h.admit(w, r, rt)
 		defer w.caller.Release()
 	}

@@ -51,7 +51,7 @@ func TestWaitsMayExceedResponseTimeout(t *testing.T) {
 	})
 }
 
-func TestShutdownAnswersRequestsInProgress(t *testing.T) {
+func TestShutdownServesRequestsInProgress(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.node.submit = func(context.Context) error {
 			time.Sleep(4 * time.Second)
@@ -188,7 +188,7 @@ func TestHeadersAreLimited(t *testing.T) {
 	})
 }
 
-func TestOptionsOfServerIsAnsweredByHandler(t *testing.T) {
+func TestOptionsOfServerIsServedByHandler(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
 		r := n.readResponse(n.dial("OPTIONS * HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n"))
 		r.wantProblem(api.CodeNotFound)

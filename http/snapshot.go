@@ -43,7 +43,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 		return nil
 	}
 	beginPiece := func() {
-		w.awaitTurn(pieceSize)
+		w.waitInQueue(pieceSize)
 		w.renewDeadline()
 	}
 	beginPiece()

@@ -97,7 +97,7 @@ func TestUnreadBatchCountsAsSlowClient(t *testing.T) {
 	})
 }
 
-func TestClientsThatDoNotReadHoldFewBatches(t *testing.T) {
+func TestClientsThatDoNotReadReserveFewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		batches := semaphore.NewWeighted(1)
 		isBatched := func() (batched bool) {

@@ -53,5 +53,5 @@ func (h *handler) revokeToken(w *response, r *nethttp.Request) error {
 	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
-	return w.answer(h.node.RevokeToken(r.Context(), w.caller, mux.Vars(r)["id"]))
+	return w.respond(h.node.RevokeToken(r.Context(), w.caller, mux.Vars(r)["id"]))
 }

@@ -15,22 +15,22 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// closed is an option for a node that needs tokens.
-func closed(public ...string) func(*node.Config) {
+// secure is an option for a node that needs tokens.
+func secure(public ...string) func(*node.Config) {
 	return func(c *node.Config) { c.Access = &node.Access{Public: public} }
 }
 
 // testToken is a token that the node has.
 type testToken struct{ id, header string }
 
-func (f *fixture) token(name string, rights auth.Rights) testToken {
-	return f.tokenUntil(name, rights, time.Time{})
+func (f *fixture) token(name string, permissions auth.Permissions) testToken {
+	return f.tokenUntil(name, permissions, time.Time{})
 }
 
-func (f *fixture) tokenUntil(name string, rights auth.Rights, expiry time.Time) testToken {
+func (f *fixture) tokenUntil(name string, permissions auth.Permissions, expiry time.Time) testToken {
 	f.Helper()
 	secret := auth.NewSecret()
-	token := &auth.Token{Name: name, Hash: secret.Hash(), Rights: rights}
+	token := &auth.Token{Name: name, Hash: secret.Hash(), Permissions: permissions}
 	if !expiry.IsZero() {
 		token.ExpiresAt = expiry.UnixNano()
 	}
@@ -38,20 +38,20 @@ func (f *fixture) tokenUntil(name string, rights auth.Rights, expiry time.Time) 
 	return testToken{token.ID(), "Authorization: Bearer " + string(secret)}
 }
 
-func (f *fixture) propose(op fsm.Operation) {
+func (f *fixture) propose(op fsm.Command) {
 	f.Helper()
 	if _, err := f.node.Propose(f.Context(), op); err != nil {
 		f.Fatal(err)
 	}
 }
 
-func reads(patterns ...string) auth.Rights  { return auth.Rights{Read: patterns} }
-func writes(patterns ...string) auth.Rights { return auth.Rights{Write: patterns} }
+func reads(patterns ...string) auth.Permissions  { return auth.Permissions{Read: patterns} }
+func writes(patterns ...string) auth.Permissions { return auth.Permissions{Write: patterns} }
 
-var operator = auth.Rights{Operator: true}
+var operator = auth.Permissions{Operator: true}
 
 // A route that is in none of the tables must refuse every token but an operator's. So a new route fails until it has a right.
-func TestEveryRouteNeedsItsRight(t *testing.T) {
+func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	const readPayments, writePayments = "read on service payments", "write on service payments"
 	needs := map[string]string{
 		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments, "watch": readPayments,
@@ -66,7 +66,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	}
 	// The least rights that are enough, and all that are not.
 	others := writes("pay", "payments-*", "orders")
-	rights := map[string][2]auth.Rights{
+	permissions := map[string][2]auth.Permissions{
 		readPayments:  {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},
 		writePayments: {writes("payments"), {Read: auth.Patterns{"*"}, Write: others.Write, Checks: true, Metrics: true}},
 		"metrics":     {{Metrics: true}, {Write: auth.Patterns{"*"}, Checks: true}},
@@ -82,20 +82,20 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	}
 	forEachRoute(t, func(t *testing.T, name, method, path string) {
 		synctest.Test(t, func(t *testing.T) {
-			f, right := newFixture(t, closed()), needs[name]
-			if right == "nothing" {
+			f, permission := newFixture(t, secure()), needs[name]
+			if permission == "nothing" {
 				f.call(method, path, "").wantStatus(200)
 				return
 			}
-			if right == "" {
-				right = "operator"
+			if permission == "" {
+				permission = "operator"
 			}
 			f.register("payments", "payments-1")
 			expired, revoked := f.tokenUntil("old", operator, time.Now()), f.token("gone", operator)
 			f.propose(fsm.RevokeToken(revoked.id))
-			enough, tooLittle := f.token("enough", rights[right][0]), testToken{}
-			if right != "any token" {
-				tooLittle = f.token("little", rights[right][1])
+			enough, tooLittle := f.token("enough", permissions[permission][0]), testToken{}
+			if permission != "any token" {
+				tooLittle = f.token("little", permissions[permission][1])
 			}
 			switch name {
 			case "watch", "calls", "call_series", "transitions", "prometheus_targets":
@@ -112,9 +112,9 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 				r.wantFailedWrite(api.CodeUnauthorized, outcomeOf(method))
 				r.wantHeader("WWW-Authenticate", `Bearer realm="muster"`)
 			}
-			if right != "any token" {
-				if p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, right); p.Needs != right {
-					t.Errorf("the refusal says that it needs %q, want %q", p.Needs, right)
+			if permission != "any token" {
+				if p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, permission); p.Needs != permission {
+					t.Errorf("the refusal says that it needs %q, want %q", p.Needs, permission)
 				}
 			}
 			unchanged()
@@ -134,7 +134,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 
 func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 	forEachRoute(t, func(t *testing.T, name, method, path string) {
-		f := newFixture(t, closed("pay*"))
+		f := newFixture(t, secure("pay*"))
 		f.register("payments", "payments-1")
 		switch name {
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
@@ -147,7 +147,7 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 			f.call(method, path, "").wantProblem(api.CodeUnauthorized)
 		}
 	})
-	f := newFixture(t, closed("pay*"))
+	f := newFixture(t, secure("pay*"))
 	f.register("payments", "payments-1")
 	f.get("/ui/").wantStatus(200)
 	f.get("/v1/services/orders").wantProblem(api.CodeUnauthorized, "read on service orders")
@@ -197,15 +197,15 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 		n.propose(fsm.RevokeToken(shop.id))
 		events, _ := io.ReadAll(w.body)
 		check("a watch", string(events))
-	}, closed())
+	}, secure())
 }
 
 func TestItemsAreCheckedOneByOne(t *testing.T) {
-	f := newFixture(t, closed())
+	f := newFixture(t, secure())
 	f.register("payments", "payments-1")
 	f.register("orders", "o1")
-	shop := f.token("shop", auth.Rights{Write: auth.Patterns{"payments", "shop"}, Read: auth.Patterns{"orders"}})
-	checker := f.token("checker", auth.Rights{Write: auth.Patterns{"payments"}, Checks: true})
+	shop := f.token("shop", auth.Permissions{Write: auth.Patterns{"payments", "shop"}, Read: auth.Patterns{"orders"}})
+	checker := f.token("checker", auth.Permissions{Write: auth.Patterns{"payments"}, Checks: true})
 	const withCheck = `{"register": {"service": "payments", "address": "127.0.0.1", "port": 1, "checks": [{"type": "tcp"}]}}`
 	unchanged := f.wantNoWrite()
 	for _, c := range []struct{ method, path, body, needs string }{
@@ -244,7 +244,7 @@ func TestRevocationAndExpiryEndWaits(t *testing.T) {
 	} {
 		for _, end := range []string{"revoked", "expired"} {
 			synctest.Test(t, func(t *testing.T) {
-				f, start := newFixture(t, closed()), time.Now()
+				f, start := newFixture(t, secure()), time.Now()
 				f.register("payments", "payments-1")
 				token := f.tokenUntil("shop", reads("payments"), start.Add(2*time.Second))
 				want := 2 * time.Second
@@ -273,7 +273,7 @@ func TestRevocationEndsAWatchThatIsNotRead(t *testing.T) {
 			}
 			n.propose(fsm.RevokeToken(shop.id))
 		}
-	}, closed())
+	}, secure())
 }
 
 func TestReadingDoesNotExtendARevokedWatch(t *testing.T) {
@@ -292,7 +292,7 @@ func TestReadingDoesNotExtendARevokedWatch(t *testing.T) {
 		if elapsed := time.Since(start); elapsed > 2*shutdownDelay {
 			t.Errorf("the watch has ended after %s, want about %s", elapsed, shutdownDelay)
 		}
-	}, closed())
+	}, secure())
 }
 
 func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
@@ -303,13 +303,13 @@ func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
 		w.want("snapshot 1")
 		n.call("DELETE", instance1+"?drain=5s", "", n.token("payments", writes("payments")).header).
 			wantBody(`{"index":3,"confirmed":0,"unconfirmed":[]}`)
-	}, closed("payments"))
+	}, secure("payments"))
 }
 
 func TestIdempotencyKeysBelongToTheirClient(t *testing.T) {
-	f := newFixture(t, closed())
-	put := func(name string, rights auth.Rights) result {
-		return f.call("PUT", instance1, minimalInstance, "If-None-Match: *", "Idempotency-Key: k", f.token(name, rights).header)
+	f := newFixture(t, secure())
+	put := func(name string, permissions auth.Permissions) result {
+		return f.call("PUT", instance1, minimalInstance, "If-None-Match: *", "Idempotency-Key: k", f.token(name, permissions).header)
 	}
 	put("shop", writes("payments")).wantStatus(201)
 	put("shop", writes("payments")).wantStatus(201) // after a rotation
@@ -320,7 +320,7 @@ func TestIdempotencyKeysBelongToTheirClient(t *testing.T) {
 func TestCreateUseAndRevokeAToken(t *testing.T) {
 	var log bytes.Buffer
 	logger := slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	f := newFixtureWith(t, Config{Logger: logger}, closed("web"), func(c *node.Config) { c.Logger = logger })
+	f := newFixtureWith(t, Config{Logger: logger}, secure("web"), func(c *node.Config) { c.Logger = logger })
 	admin := f.token("admin", operator).header
 	const request = `{"name": "shop", "rights": {"write": ["payments"], "read": ["ord*"]}, "expires_in": "1h"}`
 	created := decode[api.CreatedToken](f.call("POST", api.PathTokens, request, admin).wantStatus(201))
@@ -362,7 +362,7 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 }
 
 func TestInvalidTokensAreNotCreated(t *testing.T) {
-	f := newFixture(t, closed())
+	f := newFixture(t, secure())
 	admin := f.token("admin", operator).header
 	defer f.wantNoWrite()()
 	for body, field := range map[string]string{
@@ -378,11 +378,11 @@ func TestInvalidTokensAreNotCreated(t *testing.T) {
 }
 
 func TestRestoreAndTokens(t *testing.T) {
-	old := newFixture(t, closed())
+	old := newFixture(t, secure())
 	saved := old.token("saved", operator)
 	snapshot := old.get(api.PathSnapshot, saved.header).Body.String()
 
-	f := newFixture(t, closed())
+	f := newFixture(t, secure())
 	present := f.token("present", operator)
 	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).wantProblem(api.CodeConflict, "never replaces")
 	f.call("PUT", api.PathSnapshot, snapshot, present.header).wantStatus(200)

@@ -23,7 +23,7 @@ func isTraced(route string) bool {
 		routeUnmatched, "consul_unmatched", "consul_missing":
 		return false
 	}
-	return !isOpen(route)
+	return !needsNoToken(route)
 }
 
 // startSpan returns the request with its span, if it is traced. The span has neither the query nor headers, which may have a token.

@@ -67,7 +67,7 @@ func TestWhichRequestsAreTraced(t *testing.T) {
 
 func TestSpansHaveNoSecretsAndNoAnonymousCallers(t *testing.T) {
 	recorder := tracetest.NewSpanRecorder()
-	f := newFixture(t, closed("payments"), recordSpans(recorder))
+	f := newFixture(t, secure("payments"), recordSpans(recorder))
 	f.get("/v1/services/payments", sampled)
 	f.call("PUT", instance1, minimalInstance, sampled)
 	if spans := recorder.Started(); len(spans) > 0 {
@@ -97,7 +97,7 @@ func TestLogLinesOfATracedRequestHaveItsID(t *testing.T) {
 	for _, traces := range []bool{true, false} {
 		var out bytes.Buffer
 		log := tracing.WithTraceID(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})))
-		f := newFixtureWith(t, Config{Logger: log}, closed(), func(c *node.Config) {
+		f := newFixtureWith(t, Config{Logger: log}, secure(), func(c *node.Config) {
 			if c.Logger = log; traces {
 				recordSpans(tracetest.NewSpanRecorder())(c)
 			}

@@ -24,7 +24,7 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.list(api.ParamService), Query: h.query(w, r, p)},
 		Consistency: p.minIndex(),
 		Transitions: p.flag(api.ParamTransitions),
-		Program:     p.name(api.ParamCaller),
+		Application: p.name(api.ParamCaller),
 	}
 	req.Query.Status = p.status()
 	req.Index, req.Resume = p.index(api.ParamIndex)
@@ -178,7 +178,7 @@ func (s *stream) send(events ...watch.Event) error {
 }
 
 func (s *stream) beginPiece(bytes int) {
-	s.w.awaitTurn(bytes)
+	s.w.waitInQueue(bytes)
 	s.renewDeadline()
 }
 

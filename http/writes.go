@@ -257,5 +257,5 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 	if err := h.decodeBody(w, r, &body); err != nil {
 		return err
 	}
-	return w.answer(h.node.Heartbeat(r.Context(), w.caller, body))
+	return w.respond(h.node.Heartbeat(r.Context(), w.caller, body))
 }

@@ -233,7 +233,7 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-func TestBatchAnswersWithTheDefaultID(t *testing.T) {
+func TestBatchRespondsWithTheDefaultID(t *testing.T) {
 	f := newFixture(t)
 	body := batchBody(`{"register": {"service": "payments", "address": "10.0.0.7", "port": 8080}}`)
 	got := decode[api.BatchResponse](f.call("POST", "/v1/batch", body).wantStatus(200))
@@ -557,8 +557,8 @@ func BenchmarkRegister(b *testing.B) {
 
 func TestCallSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, closed())
-		admin, shop := f.token("admin", operator).header, f.token("shop", auth.Rights{Read: auth.Patterns{"payments", "web"}}).header
+		f := newFixture(t, secure())
+		admin, shop := f.token("admin", operator).header, f.token("shop", auth.Permissions{Read: auth.Patterns{"payments", "web"}}).header
 		time.Sleep(time.Until(time.Date(2000, 1, 1, 1, 0, 10, 0, time.UTC)))
 		f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "web", "to": "payments", "period": "10s", "count": 50, "failed": 1},
 			{"from": "secret", "to": "payments", "period": "10s", "count": 50}]}`, admin).wantStatus(200)

@@ -58,10 +58,10 @@ func BenchmarkAcquireLocal(b *testing.B) {
 // BenchmarkFloor measures the minimum for round robin: a shared counter.
 func BenchmarkFloor(b *testing.B) {
 	list := instances(1000)
-	var turn atomic.Uint64
+	var position atomic.Uint64
 	measure(b, func(pb *testing.PB) {
 		for pb.Next() {
-			if list[turn.Add(1)%uint64(len(list))].Port == 0 {
+			if list[position.Add(1)%uint64(len(list))].Port == 0 {
 				b.Error("no port")
 			}
 		}

@@ -12,15 +12,15 @@ import (
 // rotation is the position of round robin in a pool. It is kept while the endpoints change. Each pool has its own
 // rotation: calls in one pool must not move the position in another.
 type rotation struct {
-	turn padded[atomic.Int64]
-	last *roundRobin // guarded by Service.mu
+	position padded[atomic.Int64]
+	last     *roundRobin // guarded by Service.mu
 }
 
 func (se *session) rotation(pool poolKey) *rotation {
 	r := se.rotations[pool]
 	if r == nil {
 		r = &rotation{}
-		r.turn.value.Store(rand.Int64()) // Clients that start together must not all begin with the same instance.
+		r.position.value.Store(rand.Int64()) // Clients that start together must not all begin with the same instance.
 		se.rotations[pool] = r
 	}
 	return r
@@ -28,7 +28,7 @@ func (se *session) rotation(pool poolKey) *rotation {
 
 // roundRobin chooses endpoints in turn, in the order of their IDs. It ignores weights.
 type roundRobin struct {
-	turn      *atomic.Int64
+	position  *atomic.Int64
 	offset    uint32 // added to the turn
 	endpoints []*endpoint
 }
@@ -36,46 +36,46 @@ type roundRobin struct {
 func newRoundRobin(_ *Service, se *session, pool poolKey, endpoints []*endpoint) picker {
 	r := se.rotation(pool)
 	if se.slowStart {
-		return &weighted{turn: &r.turn.value, ranges: newRanges(endpoints, (*endpoint).slowStartFactor)}
+		return &weighted{position: &r.position.value, ranges: newRanges(endpoints, (*endpoint).slowStartFactor)}
 	}
-	next := &roundRobin{turn: &r.turn.value, endpoints: endpoints}
+	next := &roundRobin{position: &r.position.value, endpoints: endpoints}
 	if r.last != nil {
 		// Continue after the last endpoint. If the endpoints change often, starting anywhere else would prefer some of
 		// them.
-		turn := r.turn.value.Load()
-		last := r.last.at(turn).id
+		position := r.position.value.Load()
+		last := r.last.at(position).id
 		first := sort.Search(len(endpoints), func(i int) bool { return endpoints[i].id > last })
 		n := uint32(len(endpoints))
-		next.offset = uint32(first) + n - uint32(turn+1)%n
+		next.offset = uint32(first) + n - uint32(position+1)%n
 	}
 	r.last = next
 	return next
 }
 
-func (r *roundRobin) at(turn int64) *endpoint {
-	return r.endpoints[(uint32(turn)+r.offset)%uint32(len(r.endpoints))]
+func (r *roundRobin) at(position int64) *endpoint {
+	return r.endpoints[(uint32(position)+r.offset)%uint32(len(r.endpoints))]
 }
 
 func (r *roundRobin) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	return r.at(r.turn.Add(1)).unlessIn(tried)
+	return r.at(r.position.Add(1)).unlessIn(tried)
 }
 
 // weighted is a smooth weighted round robin. Each endpoint has a range of the 64-bit integers, in proportion to its
 // weight. Each call moves on by the golden ratio of all integers. This sequence spreads evenly over the ranges, however
 // short it is.
 type weighted struct {
-	turn   *atomic.Int64
-	ranges ranges
+	position *atomic.Int64
+	ranges   ranges
 }
 
 const goldenRatio = 0x9E3779B97F4A7C15 // of 2^64
 
 func newWeighted(_ *Service, se *session, pool poolKey, endpoints []*endpoint) picker {
-	return &weighted{turn: &se.rotation(pool).turn.value, ranges: newRanges(endpoints, (*endpoint).weight)}
+	return &weighted{position: &se.rotation(pool).position.value, ranges: newRanges(endpoints, (*endpoint).weight)}
 }
 
 func (w *weighted) pick(_ string, tried *Tried, _ time.Duration, _ bool) *endpoint {
-	return w.ranges.endpoints[w.ranges.find(uint64(w.turn.Add(1))*goldenRatio)].unlessIn(tried)
+	return w.ranges.endpoints[w.ranges.find(uint64(w.position.Add(1))*goldenRatio)].unlessIn(tried)
 }
 
 // ranges divides the 64-bit integers among endpoints. An index finds the range of an integer in constant time on

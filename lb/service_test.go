@@ -99,7 +99,7 @@ func TestIdleServiceIsNotWatched(t *testing.T) {
 }
 
 // If the maintenance loop did not wait for the source, the time of this test would stand still.
-func TestCallOfEndedWatchFailsBeforeSourceAnswers(t *testing.T) {
+func TestCallOfEndedWatchFailsBeforeSourceResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &polledSource{instances: instances(1)}
 		s := newBalancer(t, "random", source, lb.WithEjection(lb.Ejection{ConsecutiveFailures: 1})).Service("payments")

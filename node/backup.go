@@ -34,7 +34,7 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 		return fsm.Backup{}, view.Age, err
 	}
 	// A backup keeps the records in memory until it is sent.
-	if err := caller.Hold(nil, view.state.Size()/2+fsm.StreamBuffer); err != nil {
+	if err := caller.Reserve(nil, view.state.Size()/2+fsm.StreamBuffer); err != nil {
 		return fsm.Backup{}, view.Age, err
 	}
 	backup, err := n.machine.Backup()

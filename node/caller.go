@@ -34,8 +34,8 @@ type Caller struct {
 	operator string                // the name in the certificate
 	chains   [][]*x509.Certificate // of an operator
 
-	memory        *quota.Claim // nil until [Node.Admit]
-	requestMemory int          // bytes of the decoded headers and body
+	memory        *quota.Reservation // nil until [Node.Admit]
+	requestMemory int                // bytes of the decoded headers and body
 	heartbeats    bool
 }
 
@@ -206,8 +206,8 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text[:min(len(text), maxText)], ""))
 }
 
-// program returns the name of the program in the user agent, such as "curl" for "curl/8.5.0".
-func (c Caller) program() string {
+// application returns the name of the program in the user agent, such as "curl" for "curl/8.5.0".
+func (c Caller) application() string {
 	name, _, _ := strings.Cut(c.UserAgent, " ")
 	name, _, _ = strings.Cut(name, "/")
 	if !registry.ValidName(name) {

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/node/watch"
 )
 
-func newClosedCluster(t *testing.T, ofFollower ...func(*node.Config)) cluster {
+func newSecureCluster(t *testing.T, ofFollower ...func(*node.Config)) cluster {
 	log := memlog.New("c1")
 	t.Cleanup(log.Close)
 	closed := func(c *node.Config) { c.Access = &node.Access{} }
@@ -34,7 +34,7 @@ func newClosedCluster(t *testing.T, ofFollower ...func(*node.Config)) cluster {
 func (c cluster) newToken(t *testing.T, name string) auth.Secret {
 	t.Helper()
 	secret := auth.NewSecret()
-	token := &auth.Token{Name: name, Hash: secret.Hash(), Rights: auth.Rights{Write: auth.Patterns{"web"}}}
+	token := &auth.Token{Name: name, Hash: secret.Hash(), Permissions: auth.Permissions{Write: auth.Patterns{"web"}}}
 	if _, err := c.leader.Propose(t.Context(), fsm.CreateToken(token)); err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestNodeCatchesUpBeforeItRefusesAToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var rounds atomic.Int64
 		var log bytes.Buffer
-		c := newClosedCluster(t, func(c *node.Config) {
+		c := newSecureCluster(t, func(c *node.Config) {
 			c.Log, c.Logger = countingLog{c.Log, &rounds}, slog.New(slog.NewTextHandler(&log, nil))
 		})
 		var flood sync.WaitGroup
@@ -98,7 +98,7 @@ func TestNodeCatchesUpBeforeItRefusesAToken(t *testing.T) {
 }
 
 func TestTokensWithoutALeader(t *testing.T) {
-	c := newClosedCluster(t)
+	c := newSecureCluster(t)
 	secret := c.newToken(t, "web")
 	c.follower.Pause()
 	c.SetLeader(nil)
@@ -110,7 +110,7 @@ func TestTokensWithoutALeader(t *testing.T) {
 	}
 }
 
-func TestNodeThatIsBehindForwardsNothingForARevokedToken(t *testing.T) {
+func TestNodeThatIsBehindRelaysNothingForARevokedToken(t *testing.T) {
 	for name, change := range map[string]func(*node.Node, context.Context, node.Caller) error{
 		"write": func(n *node.Node, ctx context.Context, caller node.Caller) error {
 			_, err := n.Write(ctx, caller, node.WriteRequest{Operations: []operation.Operation{registration("a")}})
@@ -121,7 +121,7 @@ func TestNodeThatIsBehindForwardsNothingForARevokedToken(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newClosedCluster(t)
+			c := newSecureCluster(t)
 			secret := c.newToken(t, "web")
 			c.follower.Pause()
 			if _, err := c.leader.Propose(t.Context(), fsm.RevokeToken(new(secret.Hash()).ID())); err != nil {
@@ -157,7 +157,7 @@ func (c cluster) openWatch(t *testing.T, secret auth.Secret) (id string, lose fu
 
 func TestOnlyItsOwnerAcknowledgesAWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClosedCluster(t)
+		c := newSecureCluster(t)
 		id, _ := c.openWatch(t, c.newToken(t, "shop"))
 		other, successor := c.newToken(t, "other"), c.newToken(t, "shop")
 		for _, m := range []*memlog.Member{c.leader, c.follower} {
@@ -176,7 +176,7 @@ func TestOnlyItsOwnerAcknowledgesAWatch(t *testing.T) {
 
 func TestAnotherClientCannotEndALostWatchByItsName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClosedCluster(t)
+		c := newSecureCluster(t)
 		_, lose := c.openWatch(t, c.newToken(t, "shop"))
 		lose()
 		secret := c.newToken(t, "other")
@@ -194,8 +194,8 @@ func TestAnotherClientCannotEndALostWatchByItsName(t *testing.T) {
 }
 
 // A front end that forgets to authenticate gets nothing.
-func TestZeroCallerHasNoRights(t *testing.T) {
-	c := newClosedCluster(t)
+func TestZeroCallerHasNoPermissions(t *testing.T) {
+	c := newSecureCluster(t)
 	request := node.WriteRequest{Operations: []operation.Operation{registration("a")}}
 	if _, err := c.leader.Node.Write(t.Context(), callerAt(t, c.leader, c.newToken(t, "web")), request); err != nil {
 		t.Fatal(err)

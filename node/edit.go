@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// maxEditAttempts limits how often an edit begins again. An attempt fails only if another write to one of its instances succeeds.
-const maxEditAttempts = 2 * registry.MaxChecks
+// maxEditTries limits how often an edit begins again. An attempt fails only if another write to one of its instances succeeds.
+const maxEditTries = 2 * registry.MaxChecks
 
 // Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs that only the
 // state can resolve. Its methods take instances that [Edit.Hosts] has returned.
@@ -36,7 +36,7 @@ type draft struct {
 // Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If another write
 // changes one of the instances in between, Edit calls it again. Afterwards, this node shows the changes unless it is far behind.
 func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
-	for range maxEditAttempts {
+	for range maxEditTries {
 		view, err := n.readBeforeWrite(ctx, caller)
 		if err != nil {
 			return err
@@ -49,13 +49,13 @@ func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error
 			return err
 		}
 	}
-	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again", fault.ErrOverloaded, maxEditAttempts)
+	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again", fault.ErrOverloaded, maxEditTries)
 }
 
 // readBeforeWrite is a linearizable read that waits about as long for an election as a write does.
 func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, err error) {
-	const attempts = 3 // Each waits for 2 s.
-	for range attempts {
+	const tries = 3 // Each waits for 2 s.
+	for range tries {
 		if view, err = n.Read(ctx, caller, Consistency{Linearizable: true}); !errors.Is(err, fault.ErrNoLeader) {
 			break
 		}

@@ -13,58 +13,58 @@ import (
 
 // nodeCall is a call that only one node can answer, such as the acknowledgement of a watch. A load balancer may send it to any
 // node, so the call names its node, and the others forward it.
-type nodeCall[Request, Answer any] struct {
-	peers   Peers
-	name    string
-	timeout time.Duration // shorter than that of clients, so that they learn which node is silent
-	answer  func(context.Context, Request) (Answer, error)
+type nodeCall[Request, Response any] struct {
+	peers    Peers
+	name     string
+	timeout  time.Duration // shorter than that of clients, so that they learn which node is silent
+	response func(context.Context, Request) (Response, error)
 }
 
 // newNodeCall returns a call that this node answers with a function, also to other nodes.
-func newNodeCall[Request, Answer any](
-	peers Peers, name string, timeout time.Duration, answer func(context.Context, Request) (Answer, error),
-) nodeCall[Request, Answer] {
+func newNodeCall[Request, Response any](
+	peers Peers, name string, timeout time.Duration, response func(context.Context, Request) (Response, error),
+) nodeCall[Request, Response] {
 	peers.Handle(name, func(ctx context.Context, encoded []byte) ([]byte, error) {
 		var request Request
 		if err := json.Unmarshal(encoded, &request); err != nil {
 			return nil, err
 		}
-		result, err := answer(ctx, request)
+		result, err := response(ctx, request)
 		if err != nil {
 			return nil, err
 		}
 		return json.Marshal(result)
 	})
-	return nodeCall[Request, Answer]{peers, name, timeout, answer}
+	return nodeCall[Request, Response]{peers, name, timeout, response}
 }
 
 // on returns the answer of the node with a Raft ID. The error is that of the answer, [fault.ErrNodeNotFound] if the node is not a
 // member, or [fault.ErrTimeout] if it does not answer.
-func (c nodeCall[Request, Answer]) on(ctx context.Context, raftID string, request Request) (answer Answer, err error) {
+func (c nodeCall[Request, Response]) on(ctx context.Context, raftID string, request Request) (response Response, err error) {
 	if raftID == c.peers.RaftID() {
-		return c.answer(ctx, request)
+		return c.response(ctx, request)
 	}
 	node, isMember := c.peers.NodeNames()[raftID]
 	if !isMember {
-		return answer, fmt.Errorf("%w: %q is not a member of the cluster of the node that answers", fault.ErrNodeNotFound, raftID)
+		return response, fmt.Errorf("%w: %q is not a member of the cluster of the node that answers", fault.ErrNodeNotFound, raftID)
 	}
 	encoded, err := json.Marshal(request)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	encoded, err = c.peers.Call(ctx, raftID, c.name, encoded)
 	switch {
 	case err == nil:
-		err = json.Unmarshal(encoded, &answer)
+		err = json.Unmarshal(encoded, &response)
 	case errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
 		// These are the only errors of answers.
 	default:
 		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.
 		err = fault.Unknown(fmt.Errorf("%w: the call was forwarded to %s, which does not answer: %s", fault.ErrTimeout, node, reason))
 	}
-	return answer, err
+	return response, err
 }
 
 // nodeCalls are all calls that name the node which must answer them.

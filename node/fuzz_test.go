@@ -33,7 +33,7 @@ func FuzzPeerCall(f *testing.F) {
 			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`, "\x01",
 		},
 		lease.CallPing: {""},
-		lease.CallHandOver: {
+		lease.CallTransfer: {
 			"3", `[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
 		},
 		drain.CallProgress: {
@@ -68,7 +68,7 @@ func exchange(t *testing.T, call string, message []byte) {
 	log := memlog.New("c1")
 	t.Cleanup(log.Close)
 	other := log.Join("n2", "")
-	leader := log.Join("n1", "", func(c *node.Config) { c.Peers = fixedAnswer{c.Peers, call, message} })
+	leader := log.Join("n1", "", func(c *node.Config) { c.Peers = fixedResponse{c.Peers, call, message} })
 	leader.Handle(check.CallConfirm, check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}}).HandleConfirm)
 	leader.Handle(check.CallReport, check.NewEvaluator(check.EvaluatorConfig{
 		Term:  func() (uint64, error) { return leader.Term(), nil },
@@ -109,28 +109,28 @@ func exchange(t *testing.T, call string, message []byte) {
 	}
 }
 
-// fixedAnswer answers all calls with one name in place of the other nodes.
-type fixedAnswer struct {
+// fixedResponse answers all calls with one name in place of the other nodes.
+type fixedResponse struct {
 	node.Peers
-	call   string
-	answer []byte
+	call     string
+	response []byte
 }
 
-func (p fixedAnswer) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
+func (p fixedResponse) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	if name == p.call {
 		time.Sleep(time.Millisecond) // Callers may repeat the call until their time is up.
-		return p.answer, nil
+		return p.response, nil
 	}
 	return p.Peers.Call(ctx, raftID, name, request)
 }
 
-func (p fixedAnswer) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
+func (p fixedResponse) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return p.Call(ctx, p.RaftID(), name, request)
 }
 
-func (p fixedAnswer) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
-	answer, err := p.Call(ctx, raftID, name, request)
-	return io.NopCloser(bytes.NewReader(answer)), err
+func (p fixedResponse) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
+	response, err := p.Call(ctx, raftID, name, request)
+	return io.NopCloser(bytes.NewReader(response)), err
 }
 
 // noProber opens no connections.

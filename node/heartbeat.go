@@ -140,7 +140,7 @@ func validateHeartbeat(h api.Heartbeat) error {
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
 // the name is empty. It shows a call only if the caller may read both sides. It needs neither a leader nor the state.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
-	if err := cmp.Or(n.authorizeFilter(caller, service), caller.Hold(nil, reportMemory)); err != nil {
+	if err := cmp.Or(n.authorizeFilter(caller, service), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
 	}
 	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)
@@ -162,7 +162,7 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 			return api.CallSeries{}, err
 		}
 	}
-	if err := caller.Hold(nil, reportMemory); err != nil {
+	if err := caller.Reserve(nil, reportMemory); err != nil {
 		return api.CallSeries{}, err
 	}
 	return n.traffic.Series(ctx, services, n.readable(caller))

@@ -19,7 +19,7 @@ type Host struct {
 	Name    string // that of the member, or else the key
 	Address string
 
-	Member *Member            // the node of the cluster that runs there, or nil
+	Member *MemberHost        // the node of the cluster that runs there, or nil
 	Record *registry.Instance // see package consulhost; nil if there is none
 }
 
@@ -169,7 +169,7 @@ func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool
 	}
 }
 
-func (h Hosts) instanceOf(m *Member) *registry.Instance {
+func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 	i := &registry.Instance{
 		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
 		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
@@ -243,7 +243,7 @@ func (h Hosts) resolveID(matches func(host string) iter.Seq[*registry.Instance])
 
 // authorizeHost checks the rights for an operation on the record of a host, which changes all instances on the host.
 func (n *Node) authorizeHost(caller Caller, record *registry.Instance) error {
-	if caller.chains == nil && (caller.token == nil || len(caller.token.Rights.Write) == 0) { // It may change nothing at all.
+	if caller.chains == nil && (caller.token == nil || len(caller.token.Permissions.Write) == 0) { // It may change nothing at all.
 		return n.authorize(caller, auth.Write, registry.HostService)
 	}
 	if record != nil {

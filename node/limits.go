@@ -48,19 +48,19 @@ const (
 type limits struct {
 	requests, heartbeats requestLimits // Heartbeats have limits of their own, so other requests can't use them up.
 
-	headers, watches *quota.Pool
+	headers, watches *quota.Memory
 	connections      *quota.Connections
-	minTurn          int // the least weight of a turn at the processors
+	minCPUWeight     int // the least weight of a turn at the processors
 
 	slowFilters, slowClients atomic.Uint64
 }
 
 // requestLimits are the limits of one kind of request.
 type requestLimits struct {
-	memory  *quota.Pool   // bodies and answers
-	cpu     *quota.Gate   // A turn has the weight of its temporary memory.
-	leader  *quota.Gate   // for what is on its way to the leader
-	maxWait time.Duration // at a gate
+	memory  *quota.Memory           // bodies and answers
+	cpu     *quota.ConcurrencyLimit // A turn has the weight of its temporary memory.
+	leader  *quota.ConcurrencyLimit // for what is on its way to the leader
+	maxWait time.Duration           // at a gate
 }
 
 // toLeader calls send when the caller may have this much more on its way to the leader.
@@ -72,20 +72,20 @@ func newLimits(n *Node) *limits {
 	memory := n.config.Memory
 	l := &limits{
 		requests: requestLimits{
-			memory:  quota.NewPool("request_memory", func() int { return memory.Requests(n.state().Size()) }, smallRequest),
-			cpu:     quota.NewGate("cpu", memory.Encoding()/2, memory.Encoding()),
-			leader:  quota.NewGate("writes", writeBytes, busyClients*writeBytes),
+			memory:  quota.NewMemory("request_memory", func() int { return memory.Requests(n.state().Size()) }, smallRequest),
+			cpu:     quota.NewConcurrencyLimit("cpu", memory.Encoding()/2, memory.Encoding()),
+			leader:  quota.NewConcurrencyLimit("writes", writeBytes, busyClients*writeBytes),
 			maxWait: 5 * time.Second,
 		},
 		heartbeats: requestLimits{
-			memory:  quota.NewPool("heartbeat_memory", memory.Heartbeats, smallRequest),
-			cpu:     quota.NewGate("heartbeat_cpu", memory.Encoding()/2, memory.Encoding()),
-			leader:  quota.NewGate("heartbeats", heartbeatCount, busyClients*heartbeatCount),
+			memory:  quota.NewMemory("heartbeat_memory", memory.Heartbeats, smallRequest),
+			cpu:     quota.NewConcurrencyLimit("heartbeat_cpu", memory.Encoding()/2, memory.Encoding()),
+			leader:  quota.NewConcurrencyLimit("heartbeats", heartbeatCount, busyClients*heartbeatCount),
 			maxWait: 2 * time.Second, // The client can still renew its leases at another node.
 		},
-		headers: quota.NewPool("header_memory", memory.Headers, 0),
-		watches: quota.NewPool("watch_memory", memory.Watches, 0),
-		minTurn: memory.Encoding() / 2 / runtime.GOMAXPROCS(0),
+		headers:      quota.NewMemory("header_memory", memory.Headers, 0),
+		watches:      quota.NewMemory("watch_memory", memory.Watches, 0),
+		minCPUWeight: memory.Encoding() / 2 / runtime.GOMAXPROCS(0),
 	}
 	connections := min(memory.Connections(n.config.Access != nil), cmp.Or(n.config.MaxConnections, math.MaxInt))
 	l.connections = quota.NewConnections(connections, l.headers, n.config.Logger)
@@ -105,13 +105,13 @@ func (l *limits) metrics() []prometheus.Collector {
 		metric.Refusals("filter_time", l.slowFilters.Load),
 		metric.Refusals("slow_client", l.slowClients.Load),
 	}
-	for _, gate := range []*quota.Gate{l.requests.cpu, l.requests.leader, l.heartbeats.cpu, l.heartbeats.leader} {
-		metrics = append(metrics, metric.Refusals(gate.Name, gate.Refusals))
+	for _, limit := range []*quota.ConcurrencyLimit{l.requests.cpu, l.requests.leader, l.heartbeats.cpu, l.heartbeats.leader} {
+		metrics = append(metrics, metric.Refusals(limit.Name, limit.Refusals))
 	}
-	for _, pool := range []*quota.Pool{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
-		metrics = append(metrics, metric.Refusals(pool.Name, pool.Refusals),
-			metric.Gauge("muster_client_memory_bytes", "Memory that clients hold on this node.", prometheus.Labels{"limit": pool.Name},
-				func() float64 { return float64(pool.Used()) }))
+	for _, memory := range []*quota.Memory{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
+		metrics = append(metrics, metric.Refusals(memory.Name, memory.Refusals),
+			metric.Gauge("muster_client_memory_bytes", "Memory that clients hold on this node.", prometheus.Labels{"limit": memory.Name},
+				func() float64 { return float64(memory.Used()) }))
 	}
 	return metrics
 }
@@ -130,8 +130,8 @@ func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 // caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
 	c.requestMemory, c.heartbeats = bytes*decodedSize, heartbeats
-	c.memory = new(n.limits.of(c).memory.Claim(c.account()))
-	return c, c.Hold(nil, c.requestMemory)
+	c.memory = new(n.limits.of(c).memory.NewReservation(c.account()))
+	return c, c.Reserve(nil, c.requestMemory)
 }
 
 // account returns the client for the limits: the address with the token, or the address alone.
@@ -139,13 +139,13 @@ func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Hold counts memory until the request ends, for example an answer before it is sent. If other requests may hold the same memory,
+// Reserve counts memory until the request ends, for example an answer before it is sent. If other requests may hold the same memory,
 // shared is a pointer that identifies it. Otherwise it is nil. A caller that was not admitted has no limit.
-func (c Caller) Hold(shared any, bytes int) error {
+func (c Caller) Reserve(shared any, bytes int) error {
 	if c.memory == nil {
 		return nil
 	}
-	return c.memory.Share(shared, bytes)
+	return c.memory.AddShared(shared, bytes)
 }
 
 // Release frees all that the caller holds.
@@ -159,14 +159,14 @@ func (c Caller) Release() {
 // large body or a filter. The work must not wait for the caller. It must pass its context to filters: the context ends with the
 // request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
-	return n.inTurn(ctx, c, n.limits.of(c).maxWait, work)
+	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }
 
 var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter", api.ErrRateLimited, maxFilterTime)
 
-// inTurn is like [Node.Compute]. A maxWait of 0 waits until ctx ends.
-func (n *Node) inTurn(ctx context.Context, c Caller, maxWait time.Duration, work func(context.Context) error) error {
-	weight := max(n.limits.minTurn, 2*n.state().LargestService()) // To encode a service takes twice its size in temporary buffers.
+// compute is like [Node.Compute]. A maxWait of 0 waits until ctx ends.
+func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, work func(context.Context) error) error {
+	weight := max(n.limits.minCPUWeight, 2*n.state().LargestService()) // To encode a service takes twice its size in temporary buffers.
 	err := n.limits.of(c).cpu.Do(ctx, c.account(), weight, maxWait, func() error {
 		ctx, cancel := context.WithTimeoutCause(ctx, maxFilterTime, errFilterTime)
 		defer cancel()
@@ -184,7 +184,7 @@ func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (
 		if filter, err = registry.CompileFilter(expression); err != nil {
 			return err
 		}
-		return c.Hold(nil, filter.Size())
+		return c.Reserve(nil, filter.Size())
 	})
 	return filter, err
 }

@@ -17,8 +17,8 @@ import (
 // MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
 const MembersService = "consul"
 
-// Member is a node of the cluster, as far as this node knows it without asking.
-type Member struct {
+// MemberHost is a node of the cluster, as far as this node knows it without asking.
+type MemberHost struct {
 	api.Node
 	Address string // without a port
 	Alive   bool   // by the events of the cluster, so all nodes agree
@@ -31,10 +31,10 @@ type Member struct {
 const membersMaxAge = 250 * time.Millisecond
 
 type memberList struct {
-	all     []Member // sorted by name
-	own     string   // the address of this node; "" if it is no member yet
-	version uint64   // a hash of all
-	index   uint64   // of the newest event of the cluster
+	all     []MemberHost // sorted by name
+	own     string       // the address of this node; "" if it is no member yet
+	version uint64       // a hash of all
+	index   uint64       // of the newest event of the cluster
 	readAt  time.Time
 }
 
@@ -50,7 +50,7 @@ func (n *Node) readMembers() *memberList {
 	events := n.machine.ClusterEvents()
 	list := &memberList{index: lastIndex(events), readAt: time.Now()}
 	for _, described := range n.config.Admin.Members() {
-		m := Member{Node: described, Alive: described.GossipState == "alive"}
+		m := MemberHost{Node: described, Alive: described.GossipState == "alive"}
 		if last, ok := events.Latest(m.RaftID, store.NodeStarted, store.NodeReachable, store.NodeStopped, store.NodeUnreachable); ok {
 			m.Alive = last.Type == store.NodeStarted || last.Type == store.NodeReachable
 		}
@@ -79,8 +79,8 @@ func lastIndex(events store.ClusterEvents) uint64 {
 // membersIndex returns the index of the last event of the cluster, which may have changed the members.
 func (v View) membersIndex() uint64 { return min(lastIndex(v.node.machine.ClusterEvents()), v.Index()) }
 
-func (l *memberList) find(key string) *Member {
-	if n := slices.IndexFunc(l.all, func(m Member) bool { return m.HostKey == key }); n >= 0 {
+func (l *memberList) find(key string) *MemberHost {
+	if n := slices.IndexFunc(l.all, func(m MemberHost) bool { return m.HostKey == key }); n >= 0 {
 		return &l.all[n]
 	}
 	return nil
@@ -88,14 +88,14 @@ func (l *memberList) find(key string) *Member {
 
 // Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the state. Do not
 // change the result.
-func (n *Node) Members(caller Caller) ([]Member, error) {
+func (n *Node) Members(caller Caller) ([]MemberHost, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return nil, err
 	}
 	return n.readMembers().all, nil
 }
 
-// PortOf returns the port of an address of a [Member], or 0.
+// PortOf returns the port of an address of a [MemberHost], or 0.
 func PortOf(address string) int {
 	_, text, _ := net.SplitHostPort(address)
 	port, _ := strconv.Atoi(text)

@@ -44,7 +44,7 @@ type Config struct {
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 
 	// Memory is the memory limit of the node. The state and the clients each get a share of it.
-	Memory budget.Memory
+	Memory budget.Node
 
 	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
 	MaxConnections int
@@ -100,7 +100,7 @@ func New(c Config) *Node {
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
 	c.Peers.Handle(lease.CallRenew, n.leases.HandleRenew)
 	c.Peers.Handle(lease.CallPing, n.leases.HandlePing)
-	c.Peers.HandleStream(lease.CallHandOver, n.leases.HandleHandOver)
+	c.Peers.HandleStream(lease.CallTransfer, n.leases.HandleTransfer)
 
 	n.watchers = drain.NewWatchers(time.Now())
 	n.drainer = drain.New(c.Peers, n.watchers, c.Machine.WaitForIndex)
@@ -163,10 +163,10 @@ func invalid(field, format string, args ...any) error {
 type Log interface {
 	// Propose commits a valid operation through the leader. After an error the operation was not applied, unless
 	// [fault.IsUnknown] reports true.
-	Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error)
+	Propose(ctx context.Context, op fsm.Command) (fsm.Result, error)
 
 	// ProposeAsLeader is like Propose, but returns [fault.ErrNotLeader] if this node is not the leader.
-	ProposeAsLeader(ctx context.Context, op fsm.Operation) (fsm.Result, error)
+	ProposeAsLeader(ctx context.Context, op fsm.Command) (fsm.Result, error)
 
 	// ReadIndex returns an index that includes every write that was acknowledged before the call. A quorum has confirmed it.
 	ReadIndex(ctx context.Context) (uint64, error)
@@ -218,7 +218,7 @@ type Peers interface {
 
 	// Handle sets the handler of a call, and HandleStream that of a call with a long answer.
 	Handle(name string, h func(ctx context.Context, request []byte) ([]byte, error))
-	HandleStream(name string, h func(ctx context.Context, request []byte, answer io.Writer) error)
+	HandleStream(name string, h func(ctx context.Context, request []byte, response io.Writer) error)
 
 	// Call and Stream call a handler of another node.
 	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)

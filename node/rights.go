@@ -24,11 +24,11 @@ type Access struct {
 }
 
 // allows reports whether a caller has a right. It does not check that the caller's credentials are still valid.
-func (n *Node) allows(c Caller, right auth.Right, service string) bool {
+func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
 	return access == nil || c.chains != nil ||
-		c.token != nil && c.token.Rights.Allows(right, service) ||
-		right == auth.Read && access.Public.Match(service)
+		c.token != nil && c.token.Permissions.Allows(permission, service) ||
+		permission == auth.Read && access.Public.Match(service)
 }
 
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
@@ -43,17 +43,17 @@ func (n *Node) mayList(c Caller, service string) bool {
 
 // authorize returns nil if a caller has a right. The service is "" for rights without one. Otherwise the error names the right. It
 // is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid credentials.
-func (n *Node) authorize(c Caller, right auth.Right, service string) error {
+func (n *Node) authorize(c Caller, permission auth.Permission, service string) error {
 	if err := n.checkCredentials(c); err != nil {
 		return n.refuse(c, err)
 	}
-	if n.allows(c, right, service) {
-		if right == auth.Operator && n.config.Access != nil {
+	if n.allows(c, permission, service) {
+		if permission == auth.Operator && n.config.Access != nil {
 			n.operatorLog.InfoContext(c.LogContext(), "an operator has made a call", "call", c.Call, "by", c.identity(), "from", c.Address)
 		}
 		return nil
 	}
-	needs := right.On(printable(service)) // The name has not been validated yet.
+	needs := permission.On(printable(service)) // The name has not been validated yet.
 	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the right: %s", c.identity(), needs))
 	if c.isAnonymous() {
 		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the right: "+needs)
@@ -123,12 +123,12 @@ func (n *Node) Me(_ context.Context, c Caller) (api.Me, error) {
 		return api.Me{}, err
 	}
 	all := auth.Patterns{auth.AllServices}
-	rights := auth.Rights{Read: all, Write: all, Checks: true, Metrics: true, Operator: true}
+	permissions := auth.Permissions{Read: all, Write: all, Checks: true, Metrics: true, Operator: true}
 	if !n.allows(c, auth.Operator, "") {
-		rights = apiToken(c.token).Rights
-		rights.Read = append(rights.Read, slices.Concat(rights.Write, n.config.Access.Public)...)
-		slices.Sort(rights.Read)
-		rights.Read = slices.Compact(rights.Read)
+		permissions = apiToken(c.token).Permissions
+		permissions.Read = append(permissions.Read, slices.Concat(permissions.Write, n.config.Access.Public)...)
+		slices.Sort(permissions.Read)
+		permissions.Read = slices.Compact(permissions.Read)
 	}
-	return api.Me{Name: c.name(), Identity: c.identity(), Rights: rights}, nil
+	return api.Me{Name: c.name(), Identity: c.identity(), Permissions: permissions}, nil
 }

@@ -31,7 +31,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 		return api.CreatedToken{}, fmt.Errorf("%w: an open cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
 	}
 	secret, now := auth.NewSecret(), time.Now()
-	token := &auth.Token{Name: r.Name, Hash: secret.Hash(), Rights: r.Rights, CreatedAt: now.UnixNano()}
+	token := &auth.Token{Name: r.Name, Hash: secret.Hash(), Permissions: r.Permissions, CreatedAt: now.UnixNano()}
 	switch lifetime := time.Duration(r.ExpiresIn); {
 	case lifetime < 0 || lifetime > maxTokenLifetime:
 		return api.CreatedToken{}, invalid("expires_in", "must be positive and at most 100 years, not %s", lifetime)
@@ -66,7 +66,7 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 }
 
 // changeTokens commits an operation, and waits briefly until this node has applied it.
-func (n *Node) changeTokens(ctx context.Context, op fsm.Operation) error {
+func (n *Node) changeTokens(ctx context.Context, op fsm.Command) error {
 	if err := cmp.Or(op.Validate(), n.usable()); err != nil {
 		return err
 	}
@@ -99,9 +99,9 @@ func (n *Node) Tokens(ctx context.Context, caller Caller) (api.TokenList, error)
 
 // apiToken returns a copy of a token without its hash.
 func apiToken(t *auth.Token) api.Token {
-	token := api.Token{ID: t.ID(), Name: t.Name, Rights: t.Rights, CreatedAt: time.Unix(0, t.CreatedAt).UTC()}
-	token.Rights.Read = append(auth.Patterns{}, t.Rights.Read...) // [] instead of null
-	token.Rights.Write = append(auth.Patterns{}, t.Rights.Write...)
+	token := api.Token{ID: t.ID(), Name: t.Name, Permissions: t.Permissions, CreatedAt: time.Unix(0, t.CreatedAt).UTC()}
+	token.Permissions.Read = append(auth.Patterns{}, t.Permissions.Read...) // [] instead of null
+	token.Permissions.Write = append(auth.Patterns{}, t.Permissions.Write...)
 	if t.ExpiresAt != 0 {
 		token.ExpiresAt = time.Unix(0, t.ExpiresAt).UTC()
 	}

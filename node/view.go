@@ -71,23 +71,23 @@ func (v View) Discover(ctx context.Context, name string, query registry.Query) (
 	if err != nil {
 		return nil, err
 	}
-	encode := func() (answer *catalog.Encoding, err error) {
+	encode := func() (response *catalog.Encoding, err error) {
 		err = v.node.Compute(ctx, v.caller, func(ctx context.Context) (err error) {
-			answer, err = watch.Discover(ctx, service, query)
+			response, err = watch.Discover(ctx, service, query)
 			return err
 		})
-		return answer, err
+		return response, err
 	}
-	var answer *catalog.Encoding
+	var response *catalog.Encoding
 	if query.IsZero() {
-		answer, err = service.Encoded(encode) // Most discoveries find it, and need no turn.
+		response, err = service.Encoded(encode) // Most discoveries find it, and need no turn.
 	} else {
-		answer, err = encode()
+		response, err = encode()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return answer.Data, v.caller.Hold(answer, len(answer.Data))
+	return response.Data, v.caller.Reserve(response, len(response.Data))
 }
 
 // Instance returns an instance in any status, or [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].

@@ -52,8 +52,8 @@ type WatchRequest struct {
 	Resume bool
 	Index  uint64 // after which to resume
 
-	Ack     string // the name of an acknowledging watch, which drains wait for; "" for other watches. See [Node.Watch].
-	Program string // for [Node.Watchers]; the default is Ack, or else the program in the user agent
+	Ack         string // the name of an acknowledging watch, which drains wait for; "" for other watches. See [Node.Watch].
+	Application string // for [Node.Watchers]; the default is Ack, or else the program in the user agent
 }
 
 func (r WatchRequest) validate() error {
@@ -92,8 +92,8 @@ type Watch struct {
 	node      *Node
 	caller    Caller
 	request   WatchRequest
-	memory    quota.Claim  // of the watch itself; the caller holds only the events that are being sent
-	ackMemory *quota.Claim // is held as long as drains remember the watch
+	memory    quota.Reservation  // of the watch itself; the caller holds only the events that are being sent
+	ackMemory *quota.Reservation // is held as long as drains remember the watch
 	changes   *catalog.Subscription
 	cursor    *watch.Cursor
 	ack       *drain.Watch // nil if the watch does not acknowledge
@@ -119,7 +119,7 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		return nil, err
 	}
 	r.Services, r.Visible = slices.Sorted(slices.Values(r.Services)), n.readable(caller)
-	r.Hold = func(e *catalog.Encoding) error { return caller.Hold(e, len(e.Data)) }
+	r.Reserve = func(e *catalog.Encoding) error { return caller.Reserve(e, len(e.Data)) }
 	w := &Watch{Index: view.Index(), Age: view.Age, node: n, caller: caller, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
 	if r.Resume {
 		w.cursor = watch.Resume(r.Selection, r.Index)
@@ -136,7 +136,7 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		w.changes = n.machine.Catalog().Subscribe(r.Services...)
 	}
 	if !r.All || r.Ack != "" { // A plain watch of all services, such as a dashboard's, is not a user of each of them.
-		w.unlist = n.traffic.AddWatch(cmp.Or(r.Program, r.Ack, caller.program()), r.Services)
+		w.unlist = n.traffic.AddWatch(cmp.Or(r.Application, r.Ack, caller.application()), r.Services)
 	}
 	return w, nil
 }
@@ -144,7 +144,7 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 // reserve takes the memory of the watch in place of that of its request, and registers an acknowledging watch.
 func (w *Watch) reserve() (err error) {
 	pool, client, r := w.node.limits.watches, w.caller.account(), w.request
-	w.memory, w.ackMemory = pool.Claim(client), new(pool.Claim(client))
+	w.memory, w.ackMemory = pool.NewReservation(client), new(pool.NewReservation(client))
 	w.caller.Release()
 	if err := w.memory.Add(w.caller.requestMemory + r.size()); err != nil || r.Ack == "" {
 		return err
@@ -255,7 +255,7 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 		events, err = w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
 	}
 	if errors.Is(err, watch.ErrNotCheap) {
-		events, err = w.nextEventsInTurn(ctx, bookmark)
+		events, err = w.computeEvents(ctx, bookmark)
 	}
 	if err != nil || len(events) == 0 {
 		return err
@@ -266,10 +266,10 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 	return send(events...)
 }
 
-// nextEventsInTurn waits for the caller's turn. A watch has no queue, so it can wait as long as that takes.
-func (w *Watch) nextEventsInTurn(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
+// computeEvents waits for the caller's turn. A watch has no queue, so it can wait as long as that takes.
+func (w *Watch) computeEvents(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
 	w.caller.Release()
-	err = w.node.inTurn(ctx, w.caller, 0, func(ctx context.Context) (err error) {
+	err = w.node.compute(ctx, w.caller, 0, func(ctx context.Context) (err error) {
 		events, err = w.nextEvents(ctx, bookmark, w.cursor.Advance)
 		return err
 	})
@@ -313,7 +313,7 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 		e.Last, e.ID = true, upTo
 	}
 	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
-	return slices.Insert(events, max(firstID, 0), e), w.caller.Hold(nil, len(e.Data))
+	return slices.Insert(events, max(firstID, 0), e), w.caller.Reserve(nil, len(e.Data))
 }
 
 // Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error
@@ -364,7 +364,7 @@ func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, 
 // Watchers returns the open watches of a service on all nodes. The service may have no instances. A program is usually named after
 // its service, so the list has only names that the caller may read.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	if err := cmp.Or(n.authorize(caller, auth.Read, service), caller.Hold(nil, reportMemory)); err != nil {
+	if err := cmp.Or(n.authorize(caller, auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.WatcherList{}, err
 	}
 	list := n.traffic.Watchers(ctx, service)

@@ -103,7 +103,7 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	for _, op := range write.Operations { // A small operation on a large instance has a large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
 	}
-	if err := caller.Hold(nil, bytes); err != nil {
+	if err := caller.Reserve(nil, bytes); err != nil {
 		return result, err
 	}
 	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes, func() (err error) {
@@ -115,7 +115,7 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 
 // propose commits an operation that may make the state larger. The leader checks the capacity for the operations of other nodes in
 // [fsm.Machine.CheckCommand], and for its own here.
-func (n *Node) propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+func (n *Node) propose(ctx context.Context, op fsm.Command) (fsm.Result, error) {
 	if n.log.ReadyTerm() != 0 {
 		if err := n.machine.CheckCapacity(op); err != nil {
 			return fsm.Result{}, err

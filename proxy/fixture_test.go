@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience limits each wait of a test. It is reached only if the test fails.
-const patience = 30 * time.Second
+// waitLimit limits each wait of a test. It is reached only if the test fails.
+const waitLimit = 30 * time.Second
 
 // fixture is a proxy and a registry on real sockets.
 type fixture struct {
@@ -109,7 +109,7 @@ func serveTCP(t *testing.T, handle func(*net.TCPConn)) int {
 	return portOf(l)
 }
 
-func answer(text string) http.HandlerFunc {
+func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) }
 }
 
@@ -125,7 +125,7 @@ func (f *fixture) instance(id string, handler http.HandlerFunc) {
 
 func (f *fixture) request(method, target string, body io.Reader) *http.Request {
 	f.Helper()
-	ctx, cancel := context.WithTimeout(f.Context(), patience)
+	ctx, cancel := context.WithTimeout(f.Context(), waitLimit)
 	f.Cleanup(cancel)
 	r, err := http.NewRequestWithContext(ctx, method, target, body)
 	must(f.T, err)
@@ -208,7 +208,7 @@ func dial(t *testing.T, address string) rawConn {
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	must(t, conn.SetDeadline(time.Now().Add(waitLimit)))
 	return rawConn{t, conn.(*net.TCPConn), bufio.NewReader(conn)}
 }
 
@@ -246,7 +246,7 @@ func expect(t *testing.T, r io.Reader, want string) {
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	testutil.Eventually(t, patience, func() error {
+	testutil.Eventually(t, waitLimit, func() error {
 		if !condition() {
 			return errors.New("want that " + what)
 		}

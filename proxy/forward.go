@@ -32,15 +32,15 @@ const (
 	idleTimeoutHTTP2 = 90 * time.Second
 )
 
-// forwarder forwards the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
+// reverseProxy forwards the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
 // without the proxy.
-type forwarder struct {
+type reverseProxy struct {
 	proxy     *Proxy
 	transport *mesh.Transport
 	handler   http.Handler
 }
 
-func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []mesh.Option) (*forwarder, error) {
+func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options []mesh.Option) (*reverseProxy, error) {
 	base := &http.Transport{ // It has no proxy, because http_proxy may name this one.
 		Protocols:             new(http.Protocols),
 		DialContext:           (&net.Dialer{Timeout: connectTimeout}).DialContext,
@@ -59,9 +59,9 @@ func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []
 	if err != nil {
 		return nil, err
 	}
-	f := &forwarder{proxy: p, transport: transport}
+	rp := &reverseProxy{proxy: p, transport: transport}
 	reverse := httputil.ReverseProxy{
-		Rewrite: f.rewrite, Transport: f, BufferPool: new(bufferPool), FlushInterval: flushInterval,
+		Rewrite: rp.rewrite, Transport: rp, BufferPool: new(bufferPool), FlushInterval: flushInterval,
 		ModifyResponse: func(r *http.Response) error { closeIfUnread(r.Request, r.Header); return nil },
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			closeIfUnread(r, w.Header())
@@ -71,7 +71,7 @@ func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []
 	}
 	grpc := reverse
 	grpc.FlushInterval = 0 // gRPC sends an error as headers that end the stream. A flush would separate the two.
-	f.handler = traced(tracers, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	rp.handler = traced(tracers, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Content-Type"] = nil // Otherwise net/http guesses one if the instance has sent none.
 		if isGRPC(r) {
 			grpc.ServeHTTP(w, r)
@@ -79,7 +79,7 @@ func newForwarder(p *Proxy, http2 bool, tracers trace.TracerProvider, options []
 			reverse.ServeHTTP(w, r)
 		}
 	}))
-	return f, nil
+	return rp, nil
 }
 
 func isGRPC(r *http.Request) bool {
@@ -101,7 +101,7 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 
 // rewrite prepares the request for the instance. It restores what [httputil.ReverseProxy] removes for the edge of a network: the
 // caller may itself be a gateway that has set these headers.
-func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
+func (rp *reverseProxy) rewrite(r *httputil.ProxyRequest) {
 	in, out := r.In, r.Out
 	out.URL.Scheme, out.URL.Host, out.URL.RawQuery = cmp.Or(in.URL.Scheme, "http"), in.Host, in.URL.RawQuery
 	out.Trailer = in.Trailer // Its values arrive with the end of the body.
@@ -110,7 +110,7 @@ func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
 			out.Header[name] = values
 		}
 	}
-	if !f.proxy.address.IP.IsLoopback() { // The instance can't see the caller's address otherwise.
+	if !rp.proxy.address.IP.IsLoopback() { // The instance can't see the caller's address otherwise.
 		caller, _, _ := net.SplitHostPort(in.RemoteAddr)
 		out.Header.Set("X-Forwarded-For", strings.Join(append(in.Header["X-Forwarded-For"], caller), ", "))
 	}
@@ -118,11 +118,11 @@ func (f *forwarder) rewrite(r *httputil.ProxyRequest) {
 }
 
 // RoundTrip makes the call, and counts it. It returns when the response headers have arrived.
-func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
+func (rp *reverseProxy) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	start := time.Now()
-	service, err := f.proxy.destination(r.Context(), r.URL.Hostname(), r.Header)
+	service, err := rp.proxy.destination(r.Context(), r.URL.Hostname(), r.Header)
 	if err == nil {
-		response, err = f.send(service, r)
+		response, err = rp.send(service, r)
 	}
 	var code string
 	switch {
@@ -132,14 +132,14 @@ func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err err
 		code = "canceled"
 	default:
 		code = strconv.Itoa(classify(err).status)
-		f.proxy.recordError(r.Context(), service, r.URL.Host, err)
+		rp.proxy.recordError(r.Context(), service, r.URL.Host, err)
 	}
-	f.proxy.metrics.requests.WithLabelValues(service, code).Inc()
-	f.proxy.metrics.duration.WithLabelValues(service).Observe(time.Since(start).Seconds())
+	rp.proxy.metrics.requests.WithLabelValues(service, code).Inc()
+	rp.proxy.metrics.duration.WithLabelValues(service).Observe(time.Since(start).Seconds())
 	return response, err
 }
 
-func (f *forwarder) send(service string, r *http.Request) (*http.Response, error) {
+func (rp *reverseProxy) send(service string, r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "http" {
 		return nil, fmt.Errorf("%w: its scheme is %q: use http, or CONNECT for TLS", errUnsupported, r.URL.Scheme)
 	}
@@ -152,7 +152,7 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 	if err := prepareBody(r); err != nil {
 		return nil, err
 	}
-	response, err := f.transport.RoundTrip(r)
+	response, err := rp.transport.RoundTrip(r)
 	if err != nil && service == "" {
 		return nil, &hostError{r.URL.Host, err}
 	}
@@ -161,7 +161,7 @@ func (f *forwarder) send(service string, r *http.Request) (*http.Response, error
 		tries = failed.Tries
 	}
 	if tries > 1 {
-		f.proxy.metrics.retries.WithLabelValues(service).Add(float64(tries - 1))
+		rp.proxy.metrics.retries.WithLabelValues(service).Add(float64(tries - 1))
 	}
 	return response, err
 }

@@ -57,8 +57,8 @@ func TestRequestAndResponsePassUnchanged(t *testing.T) {
 
 func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
 	f := newFixture(t)
-	f.instance("p1", answer("p1"))
-	f.instance("p2", answer("p2"))
+	f.instance("p1", respondWith("p1"))
+	f.instance("p2", respondWith("p2"))
 	f.register("payments", "dead", closedPort)
 	served, calls := map[string]bool{}, 0
 	eventually(t, "both instances have served calls", func() bool {
@@ -73,7 +73,7 @@ func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
 func TestStrategyAndZone(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Strategy, c.Zone = "round-robin", "near" })
 	for id, zone := range map[string]string{"a": "near", "b": "near", "c": "far"} {
-		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: serve(t, answer(id))})
+		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: serve(t, respondWith(id))})
 	}
 	var order strings.Builder
 	for range 12 {
@@ -177,7 +177,7 @@ func (f *fixture) grpcInstance(id string, options ...grpc.ServerOption) *health.
 func (f *fixture) grpcClient(service string) (context.Context, healthpb.HealthClient) {
 	conn, err := grpc.NewClient("passthrough:///"+f.address, grpc.WithAuthority(service), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(f.T, err)
-	ctx, cancel := context.WithTimeout(f.Context(), patience)
+	ctx, cancel := context.WithTimeout(f.Context(), waitLimit)
 	f.Cleanup(func() { cancel(); _ = conn.Close() })
 	return ctx, healthpb.NewHealthClient(conn)
 }
@@ -251,7 +251,7 @@ func TestDrainWaitsForTheProxy(t *testing.T) {
 	slow := dial(t, f.address).send("POST / HTTP/1.1\r\nHost: payments\r\n\r\n")
 	<-began
 
-	f.instance("new", answer("new"))
+	f.instance("new", respondWith("new"))
 	drained := make(chan error, 1)
 	go func() {
 		defer stopped.Store(true)

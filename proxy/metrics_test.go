@@ -22,7 +22,7 @@ func (f *fixture) wantMetrics(lines ...string) {
 func TestMetrics(t *testing.T) {
 	port := listen(t, "127.0.0.1:0")
 	f := newFixture(t, func(c *Config) { c.Metrics = port })
-	handler := failOnce(answer("paid"))
+	handler := failOnce(respondWith("paid"))
 	f.instance("p1", handler)
 	f.instance("p2", handler)
 	f.get("http://payments/").want("paid")

@@ -70,7 +70,7 @@ type Proxy struct {
 	metrics  *metrics
 	services services
 
-	http1, http2 *forwarder
+	http1, http2 *reverseProxy
 	dialer       *mesh.Dialer
 
 	server      *http.Server
@@ -135,8 +135,8 @@ func (p *Proxy) openMesh(c Config) error {
 	}
 	// These three start no goroutines before their first call, so an error leaves nothing to close.
 	var errs [3]error
-	p.http1, errs[0] = newForwarder(p, false, c.Tracers, options)
-	p.http2, errs[1] = newForwarder(p, true, c.Tracers, options)
+	p.http1, errs[0] = newReverseProxy(p, false, c.Tracers, options)
+	p.http2, errs[1] = newReverseProxy(p, true, c.Tracers, options)
 	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
 	return cmp.Or(errs[:]...)
 }

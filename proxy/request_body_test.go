@@ -137,7 +137,7 @@ func TestErrorDoesNotWaitForTheBody(t *testing.T) {
 		wantError(http.StatusBadGateway, "connection_refused", "dead")
 }
 
-func TestInstanceAnswersExpect(t *testing.T) {
+func TestInstanceRespondsToExpect(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/refuse" {

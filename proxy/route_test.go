@@ -37,7 +37,7 @@ func TestSpellingsOfAHostShareConnections(t *testing.T) {
 func TestOtherHostsAreCalledDirectlyOnLoopback(t *testing.T) {
 	f := newFixture(t)
 	f.registry.Stop()
-	other := fmt.Sprint("127.0.0.1:", serve(t, answer("other")))
+	other := fmt.Sprint("127.0.0.1:", serve(t, respondWith("other")))
 	f.get("http://" + other).want("other")
 	f.getDirectly(other, "/").want("other")
 

@@ -25,15 +25,15 @@ func TestUnknownNamesLeaveNothingBehind(t *testing.T) {
 	if metrics := f.getDirectly("", "/metrics").body; strings.Contains(metrics, "made-up") {
 		t.Errorf("the metrics have labels with unknown names:\n%s", metrics)
 	}
-	f.register("made-up-0", "m1", serve(t, answer("found")))
+	f.register("made-up-0", "m1", serve(t, respondWith("found")))
 	f.get("http://made-up-0").want("found")
 }
 
 func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.instance("p1", answer("paid"))
-	f.register("orders", "o1", serve(t, answer("ordered")))
+	f.instance("p1", respondWith("paid"))
+	f.register("orders", "o1", serve(t, respondWith("ordered")))
 	f.get("http://payments/").want("paid")
 
 	f.registry.Stop()
@@ -45,7 +45,7 @@ func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
 func TestProxyStartsFromTheCacheFileWhileTheRegistryIsDown(t *testing.T) {
 	server := clienttest.NewServer()
 	defer server.Close()
-	server.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, answer("paid"))})
+	server.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, respondWith("paid"))})
 	config := client.Config{Addrs: []string{server.URL}, CacheFile: filepath.Join(t.TempDir(), "cache")}
 	for range 2 {
 		sdk, err := client.New(config)
@@ -60,7 +60,7 @@ func TestProxyStartsFromTheCacheFileWhileTheRegistryIsDown(t *testing.T) {
 
 func TestCacheAgeCountsOnlyServicesInUse(t *testing.T) {
 	f := newFixture(t)
-	f.instance("p1", answer("paid"))
+	f.instance("p1", respondWith("paid"))
 	f.get("http://payments/").want("paid")
 	f.registry.Stop()
 	eventually(t, "the cache has an age", func() bool { return f.proxy.services.cacheAge() > 0 })

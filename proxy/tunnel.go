@@ -77,14 +77,14 @@ func join(ctx context.Context, a, b duplexConn) {
 	closeBoth := func() { _, _ = a.Close(), b.Close() }
 	defer closeBoth()
 	defer context.AfterFunc(ctx, closeBoth)()
-	forward := func(to, from duplexConn) {
+	pipe := func(to, from duplexConn) {
 		if _, err := io.Copy(to, from); err != nil || to.CloseWrite() != nil {
 			closeBoth()
 		}
 	}
 	var back sync.WaitGroup
-	back.Go(func() { forward(a, b) })
-	forward(b, a)
+	back.Go(func() { pipe(a, b) })
+	pipe(b, a)
 	back.Wait()
 }
 

@@ -92,8 +92,8 @@ func TestTunnelToAnotherPortLeadsToAnInstance(t *testing.T) {
 
 func TestEachRequestInATunnelToPort80IsBalanced(t *testing.T) {
 	f := newFixture(t)
-	f.instance("p1", answer("p1"))
-	f.instance("p2", answer("p2"))
+	f.instance("p1", respondWith("p1"))
+	f.instance("p2", respondWith("p2"))
 	conn := dial(t, f.address).send("CONNECT payments:80 HTTP/1.1\r\n\r\n")
 	expect(t, conn.reader, "HTTP/1.1 200 OK\r\n\r\n")
 	served := map[string]bool{}

@@ -84,18 +84,18 @@ func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
 // nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
 // leader, health is nil, and the health depends on whether the node answers this one.
 func nodeHealth(node api.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
-	answers := node.State != api.StateUnknown
-	if health == nil && answers || health != nil && slices.Contains(health.Healthy, node.RaftID) {
+	responses := node.State != api.StateUnknown
+	if health == nil && responses || health != nil && slices.Contains(health.Healthy, node.RaftID) {
 		return api.NodeHealthy, time.Time{}
 	}
 	last, _ := events.Latest(
 		node.RaftID, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
 	switch {
-	case last.Type == store.NodeStopped && !answers:
+	case last.Type == store.NodeStopped && !responses:
 		return api.NodeStopped, last.Time
 	case last.Type == store.NodeUnreachable:
 		return api.NodeUnreachable, cmp.Or(last.LastSeen, last.Time)
-	case answers:
+	case responses:
 		return api.NodeCatchingUp, time.Time{}
 	case node.LastContact != nil:
 		return api.NodeUnreachable, time.Now().Add(-time.Duration(*node.LastContact)).UTC()

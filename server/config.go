@@ -73,7 +73,7 @@ type Config struct {
 	DiskReserve uint64
 
 	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a share of it.
-	MemoryLimit budget.Memory
+	MemoryLimit budget.Node
 
 	// SnapshotThreshold and TrailingLogs are settings of Raft; see [cluster.Config]. 0 means the default.
 	SnapshotThreshold, TrailingLogs uint64

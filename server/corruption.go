@@ -25,8 +25,8 @@ const (
 	// disk of the machine is probably broken.
 	corruptionLimit = time.Hour
 
-	// handOverTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
-	handOverTimeout = 10 * time.Second
+	// transferTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
+	transferTimeout = 10 * time.Second
 )
 
 // ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state than the node. The next
@@ -58,15 +58,15 @@ func (s *Server) checkState(ctx context.Context) error {
 		"and gets a new copy of the state at the next start",
 		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
 	err := s.markCorrupted(check)
-	s.awaitHandOver(ctx)
+	s.awaitTransfer(ctx)
 	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
 		ErrStateCorrupted, check.index, check.own, check.others()), err)
 }
 
-// awaitHandOver waits until this node does not lead any more. The cluster hands leadership over, because [Server.unfit]
+// awaitTransfer waits until this node does not lead any more. The cluster hands leadership over, because [Server.checkCanLead]
 // returns an error.
-func (s *Server) awaitHandOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+func (s *Server) awaitTransfer(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	for s.member.IsLeader() && ctx.Err() == nil {
 		concurrent.Sleep(ctx, 20*time.Millisecond)

@@ -167,29 +167,29 @@ func replaceText(from, to string) func(content []byte) []byte {
 	return func(content []byte) []byte { return bytes.Replace(content, []byte(from), []byte(to), 1) }
 }
 
-// TestStartWithDamagedFiles changes the files of a stopped node. The node must start with the right state, or refuse to
+// TestStartWithCorruptedFiles changes the files of a stopped node. The node must start with the right state, or refuse to
 // start and explain what to do.
-func TestStartWithDamagedFiles(t *testing.T) {
+func TestStartWithCorruptedFiles(t *testing.T) {
 	original, state := newUsedNode(t, 2, trailingLogs+10)
 	other, _ := newUsedNode(t, 1, 0)
 	const (
-		checkpointMissing = "the checkpoint is missing"
-		checkpointDamaged = "the checkpoint is damaged"
-		snapshotDamaged   = "snapshot is corrupted"
-		joinAgain         = "let it join again"
+		checkpointMissing   = "the checkpoint is missing"
+		checkpointCorrupted = "the checkpoint is damaged"
+		snapshotCorrupted   = "snapshot is corrupted"
+		joinAgain           = "let it join again"
 	)
 	noSnapshot := []string{"the snapshot before the first entry of the Raft log is missing", joinAgain}
 	noLog := []string{"raft.db is missing or empty", joinAgain}
 
 	for _, c := range []struct {
 		name       string
-		damage     func(t *testing.T, n *testNode)
+		corrupt    func(t *testing.T, n *testNode)
 		startError []string // texts in the error, or nil if the node must start
 		log        string   // text that must be in the log once
 		quarantine string
 	}{
-		{name: "no damage", damage: func(*testing.T, *testNode) {}},
-		{name: "unfinished files", log: "unfinished snapshot", damage: func(t *testing.T, n *testNode) {
+		{name: "no damage", corrupt: func(*testing.T, *testNode) {}},
+		{name: "unfinished files", log: "unfinished snapshot", corrupt: func(t *testing.T, n *testNode) {
 			for _, name := range []string{"node.json.new", "state.db.new", "raft/snapshots/9-99-9.tmp/state.bin"} {
 				path := n.path(name)
 				err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("half"), 0o600))
@@ -200,38 +200,38 @@ func TestStartWithDamagedFiles(t *testing.T) {
 		}},
 
 		{name: "checkpoint missing", log: checkpointMissing,
-			damage: func(t *testing.T, n *testNode) { remove(t, n.path("state.db")) }},
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("state.db")) }},
 		{name: "checkpoint empty", log: checkpointMissing,
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), empty) }},
-		{name: "checkpoint truncated", log: checkpointDamaged, quarantine: "state.db-",
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), keepPages(3)) }},
-		{name: "checkpoint with a flipped bit", log: checkpointDamaged, quarantine: "state.db-",
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), flipBitInData) }},
-		{name: "checkpoint of zeros", log: checkpointDamaged, quarantine: "state.db-",
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), zero) }},
-		{name: "checkpoint and newest snapshot damaged", log: snapshotDamaged, quarantine: "state.db-",
-			damage: func(t *testing.T, n *testNode) {
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), empty) }},
+		{name: "checkpoint truncated", log: checkpointCorrupted, quarantine: "state.db-",
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), keepPages(3)) }},
+		{name: "checkpoint with a flipped bit", log: checkpointCorrupted, quarantine: "state.db-",
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), flipBitInData) }},
+		{name: "checkpoint of zeros", log: checkpointCorrupted, quarantine: "state.db-",
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), zero) }},
+		{name: "checkpoint and newest snapshot damaged", log: snapshotCorrupted, quarantine: "state.db-",
+			corrupt: func(t *testing.T, n *testNode) {
 				edit(t, n.path("state.db"), flipBitInData)
 				edit(t, n.snapshots()[1]+"/state.bin", flipBit)
 			}},
-		{name: "no checkpoint and no valid snapshot", startError: noSnapshot, damage: func(t *testing.T, n *testNode) {
+		{name: "no checkpoint and no valid snapshot", startError: noSnapshot, corrupt: func(t *testing.T, n *testNode) {
 			remove(t, n.path("state.db"), n.snapshots()[0])
 			edit(t, n.snapshots()[0]+"/meta.json", flipBit)
 		}},
 		{name: "checkpoint of another cluster", startError: []string{"belongs to cluster", "its own data directory"},
-			damage: func(t *testing.T, n *testNode) { replaceFile(t, n.path("state.db"), other.path("state.db")) }},
+			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("state.db"), other.path("state.db")) }},
 
-		{name: "snapshot with a flipped bit", log: snapshotDamaged, quarantine: "-",
-			damage: func(t *testing.T, n *testNode) { edit(t, n.snapshots()[1]+"/state.bin", flipBit) }},
-		{name: "snapshot with another index", log: snapshotDamaged, quarantine: "-",
-			damage: func(t *testing.T, n *testNode) {
+		{name: "snapshot with a flipped bit", log: snapshotCorrupted, quarantine: "-",
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.snapshots()[1]+"/state.bin", flipBit) }},
+		{name: "snapshot with another index", log: snapshotCorrupted, quarantine: "-",
+			corrupt: func(t *testing.T, n *testNode) {
 				edit(t, n.snapshots()[1]+"/meta.json", replaceText(`"Index":`, `"Index":1`))
 			}},
-		{name: "snapshot without checksum", log: snapshotDamaged, quarantine: "-",
-			damage: func(t *testing.T, n *testNode) { remove(t, n.snapshots()[1]+"/checksum") }},
+		{name: "snapshot without checksum", log: snapshotCorrupted, quarantine: "-",
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()[1]+"/checksum") }},
 		{name: "no snapshots", startError: noSnapshot,
-			damage: func(t *testing.T, n *testNode) { remove(t, n.snapshots()...) }},
-		{name: "snapshot of another node", startError: []string{"of another node"}, damage: func(t *testing.T, n *testNode) {
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()...) }},
+		{name: "snapshot of another node", startError: []string{"of another node"}, corrupt: func(t *testing.T, n *testNode) {
 			foreign := other.snapshots()[0]
 			err := os.CopyFS(n.path("raft", "snapshots", filepath.Base(foreign)), os.DirFS(foreign))
 			if err != nil && !errors.Is(err, fs.ErrExist) {
@@ -241,30 +241,30 @@ func TestStartWithDamagedFiles(t *testing.T) {
 		}},
 
 		{name: "log missing", startError: noLog,
-			damage: func(t *testing.T, n *testNode) { remove(t, n.path("raft", "raft.db")) }},
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("raft", "raft.db")) }},
 		{name: "log and checkpoint missing", startError: noLog,
-			damage: func(t *testing.T, n *testNode) { remove(t, n.path("raft", "raft.db"), n.path("state.db")) }},
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("raft", "raft.db"), n.path("state.db")) }},
 		{name: "log and snapshots missing", startError: noLog,
-			damage: func(t *testing.T, n *testNode) { remove(t, n.path("raft")) }},
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("raft")) }},
 		{name: "log truncated", startError: []string{"corrupted", "raft.db", joinAgain},
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), keepPages(5)) }},
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), keepPages(5)) }},
 		{name: "log with a flipped bit", startError: []string{"corrupted", "checksum", joinAgain},
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), flipBitInData) }},
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), flipBitInData) }},
 		{name: "log of zeros", startError: []string{"corrupted", "raft.db", joinAgain},
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), zero) }},
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), zero) }},
 		{name: "log of another node", startError: []string{"of another node", joinAgain},
-			damage: func(t *testing.T, n *testNode) { replaceFile(t, n.path("raft/raft.db"), other.path("raft/raft.db")) }},
+			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("raft/raft.db"), other.path("raft/raft.db")) }},
 
 		{name: "identity missing", startError: []string{"node.json", joinAgain},
-			damage: func(t *testing.T, n *testNode) { remove(t, n.path("node.json")) }},
+			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("node.json")) }},
 		{name: "identity with a flipped bit", startError: []string{"node.json is damaged", joinAgain},
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), flipBit) }},
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), flipBit) }},
 		{name: "identity truncated", startError: []string{"node.json is damaged", joinAgain},
-			damage: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), truncate) }},
+			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), truncate) }},
 		{name: "identity of another node", startError: []string{"of another node", joinAgain},
-			damage: func(t *testing.T, n *testNode) { replaceFile(t, n.path("node.json"), other.path("node.json")) }},
+			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("node.json"), other.path("node.json")) }},
 		{name: "identity of a newer format", startError: []string{"node.json has format 2", "start a newer muster"},
-			damage: func(t *testing.T, n *testNode) {
+			corrupt: func(t *testing.T, n *testNode) {
 				edit(t, n.path("node.json"), replaceText(`"format": 1`, `"format": 2`))
 			}},
 	} {
@@ -272,7 +272,7 @@ func TestStartWithDamagedFiles(t *testing.T) {
 			t.Parallel()
 			simulate(t, func(t *testing.T, network *testNetwork) {
 				n := network.clone(original)
-				c.damage(t, n)
+				c.corrupt(t, n)
 				if c.startError != nil {
 					n.wantStartError(c.startError...)
 					n.wantStartError(c.startError...) // The first start changes nothing.

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// A measurement ends after syncSamples syncs, or after the sync that exceeds syncBudget.
+	// A measurement ends after syncSamples syncs, or after the sync that exceeds maxSyncTime.
 	syncSamples = 5
-	syncBudget  = 500 * time.Millisecond
+	maxSyncTime = 500 * time.Millisecond
 
 	// syncTimeout is how long a request waits for a measurement.
 	syncTimeout = 3 * time.Second
@@ -63,7 +63,7 @@ func (s *Server) medianSyncTime() (median time.Duration, err error) {
 	defer func() { err = errors.Join(err, file.Close(), os.Remove(file.Name())) }()
 	page := make([]byte, 4096)
 	var durations []time.Duration
-	for total := time.Duration(0); len(durations) < syncSamples && total < syncBudget; {
+	for total := time.Duration(0); len(durations) < syncSamples && total < maxSyncTime; {
 		start := time.Now()
 		if _, err := file.WriteAt(page, 0); err != nil {
 			return 0, err

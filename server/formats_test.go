@@ -107,7 +107,7 @@ func TestBackupOfEveryVersionIsRestored(t *testing.T) {
 		n.stop()
 		n.conf.TLSDir = tlsDir
 		n.mustStart()
-		n.wantAnswers(want.InBackup, // without the fields that a restore changes
+		n.wantResponses(want.InBackup, // without the fields that a restore changes
 			"create_index", "modify_index", "incarnation", "CreateIndex", "ModifyIndex", "registration_id", "preserved")
 	})
 }
@@ -123,8 +123,8 @@ func (n *testNode) wantStored(want storedContent) {
 	if hash, _ := n.machine.HashAt(want.Index); hash.String() != want.StateHash {
 		n.t.Errorf("the state hash at index %d is %s, want %s", want.Index, hash, want.StateHash)
 	}
-	n.wantAnswers(want.InBackup)
-	n.wantAnswers(want.NotInBackup)
+	n.wantResponses(want.InBackup)
+	n.wantResponses(want.NotInBackup)
 	n.writeWithKey() // The instance exists, so only the stored result has this status.
 }
 
@@ -135,8 +135,8 @@ func (n *testNode) writeWithKey() {
 		"Idempotency-Key", "stored", "If-None-Match", "*")
 }
 
-// wantAnswers compares the answers of the node with those in content.json, except for some fields.
-func (n *testNode) wantAnswers(want map[string]any, except ...string) {
+// wantResponses compares the answers of the node with those in content.json, except for some fields.
+func (n *testNode) wantResponses(want map[string]any, except ...string) {
 	n.t.Helper()
 	ignored := cmp.FilterPath(func(p cmp.Path) bool {
 		entry, ok := p.Last().(cmp.MapIndex)
@@ -146,26 +146,26 @@ func (n *testNode) wantAnswers(want map[string]any, except ...string) {
 		stored, _ := entry.Values()
 		return !stored.IsValid() || slices.Contains(except, entry.Key().String())
 	}, cmp.Ignore())
-	if diff := cmp.Diff(want, n.answers(slices.Collect(maps.Keys(want))...), ignored); diff != "" || len(want) == 0 {
+	if diff := cmp.Diff(want, n.responses(slices.Collect(maps.Keys(want))...), ignored); diff != "" || len(want) == 0 {
 		n.t.Errorf("the answers differ from the %d stored ones (-stored +got):\n%s", len(want), diff)
 	}
 }
 
-// answers returns the answers to GET requests by their paths. It omits the index of an answer, which grows with each start.
-func (n *testNode) answers(paths ...string) map[string]any {
+// responses returns the answers to GET requests by their paths. It omits the index of an answer, which grows with each start.
+func (n *testNode) responses(paths ...string) map[string]any {
 	n.t.Helper()
-	answers := map[string]any{}
+	responses := map[string]any{}
 	for _, path := range paths {
-		var answer any
-		if err := json.Unmarshal([]byte(n.request(200, "GET "+path, "")), &answer); err != nil {
+		var response any
+		if err := json.Unmarshal([]byte(n.request(200, "GET "+path, "")), &response); err != nil {
 			n.t.Fatal(err)
 		}
-		if object, ok := answer.(map[string]any); ok {
+		if object, ok := response.(map[string]any); ok {
 			delete(object, "index")
 		}
-		answers[path] = answer
+		responses[path] = response
 	}
-	return answers
+	return responses
 }
 
 // request sends a request such as "GET /v1/me" with the stored token, and returns the body. Headers are pairs of name and value.

@@ -55,7 +55,7 @@ func writeFormats(t *testing.T, dir, version string) {
 		n := network.newFormatsNode()
 		n.conf.DataDir, n.conf.Version = filepath.Join(dir, "data"), version
 		n.mustStart()
-		operator := &auth.Token{Name: "operator", Hash: auth.Secret(storedSecret).Hash(), Rights: auth.Rights{Operator: true}}
+		operator := &auth.Token{Name: "operator", Hash: auth.Secret(storedSecret).Hash(), Permissions: auth.Permissions{Operator: true}}
 		if _, err := (RaftLog{n.member}).Propose(t.Context(), fsm.CreateToken(operator)); err != nil {
 			t.Fatal(err)
 		}
@@ -95,9 +95,9 @@ func (n *testNode) stopAndDescribe() storedContent {
 	until, self := "?until="+time.Now().UTC().Format(time.RFC3339Nano), n.node.Self()
 	content := storedContent{
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
-		InBackup: n.answers("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance", "/v1/tokens",
+		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance", "/v1/tokens",
 			"/v1/health/service/consul-old", "/v1/health/service/consul-new"),
-		NotInBackup: n.answers("/v1/services", "/v1/transitions"+until, "/v1/cluster/events"+until),
+		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until, "/v1/cluster/events"+until),
 	}
 	time.Sleep(time.Second)
 	machine := n.machine
@@ -125,7 +125,7 @@ func (n *testNode) changeEverything(service string) {
 // interruptRestore begins a restore that fails, and commits only some of its steps.
 func (n *testNode) interruptRestore(steps int) {
 	errInterrupted := errors.New("interrupted")
-	propose := func(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+	propose := func(ctx context.Context, op fsm.Command) (fsm.Result, error) {
 		if steps--; steps < 0 {
 			return fsm.Result{}, errInterrupted
 		}

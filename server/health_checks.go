@@ -80,7 +80,7 @@ func newOwnEndpoints(local ...string) *ownEndpoints {
 func (e *ownEndpoints) get() []netip.AddrPort { return *e.resolved.Load() }
 
 // update adds the addresses of the other nodes. Only one goroutine may call it at a time.
-func (e *ownEndpoints) update(nodes []cluster.Peer) {
+func (e *ownEndpoints) update(nodes []cluster.MemberAddresses) {
 	addresses := slices.Clone(e.local)
 	for _, n := range nodes {
 		addresses = append(addresses, n.HTTPAddr, n.PeerAddr, n.GossipAddr)

@@ -11,17 +11,17 @@ import (
 type RaftLog struct{ *cluster.Member }
 
 // Propose implements [node.Log]. If there is no leader, it waits for one.
-func (l RaftLog) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
-	return resultOf(l.Member.Propose(ctx, commandOf(op)))
+func (l RaftLog) Propose(ctx context.Context, command fsm.Command) (fsm.Result, error) {
+	return resultOf(l.Member.Propose(ctx, encodeCommand(command)))
 }
 
 // ProposeAsLeader implements [node.Log].
-func (l RaftLog) ProposeAsLeader(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
-	return resultOf(l.Member.ProposeAsLeader(ctx, commandOf(op)))
+func (l RaftLog) ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error) {
+	return resultOf(l.Member.ProposeAsLeader(ctx, encodeCommand(command)))
 }
 
-func commandOf(op fsm.Operation) cluster.Command {
-	return cluster.Command{Data: op.Command(), Keys: op.Keys(), Version: op.MinVersion(), Idempotent: op.Idempotent()}
+func encodeCommand(command fsm.Command) cluster.EncodedCommand {
+	return cluster.EncodedCommand{Data: command.Encode(), Keys: command.Keys(), Version: command.MinVersion(), Idempotent: command.Idempotent()}
 }
 
 func resultOf(response any, err error) (fsm.Result, error) {

@@ -130,7 +130,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 
 	// The parts that answer other nodes and follow the state. They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
-	s.member.Handle(callStateHash, s.stateChecker.answer)
+	s.member.Handle(callStateHash, s.stateChecker.handleHashRequest)
 	s.createChecker()
 	log := RaftLog{s.member}
 	s.node = node.New(node.Config{
@@ -204,11 +204,11 @@ func (s *Server) Close(ctx context.Context) error {
 }
 
 func (s *Server) closeUnlessStalled(ctx context.Context) error {
-	closed := make(chan error, 1)
-	go func() { closed <- s.close(ctx) }()
+	secure := make(chan error, 1)
+	go func() { secure <- s.close(ctx) }()
 	for {
 		select {
-		case err := <-closed:
+		case err := <-secure:
 			return err
 		case <-time.After(time.Second):
 			if err := s.stalls.Err(); err != nil {
@@ -326,11 +326,11 @@ func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transpor
 		Join: c.Join, BootstrapExpect: c.BootstrapExpect, BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin,
 		NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
 		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
-		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, Unfit: s.unfit, Log: c.Logger,
+		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, CheckCanLead: s.checkCanLead, Log: c.Logger,
 		Events: s.machine, Run: s.run, Disk: s.disk.Latest, Stalls: s.stalls, StateHash: s.stateHash, MemoryLimit: c.MemoryLimit,
 		Tracer: c.tracer(),
 	}
 }
 
-// unfit returns the reason why this node should not be the leader, or nil.
-func (s *Server) unfit() error { return cmp.Or(s.machine.Healthy(), s.disk.Err()) }
+// checkCanLead returns the reason why this node should not be the leader, or nil.
+func (s *Server) checkCanLead() error { return cmp.Or(s.machine.Healthy(), s.disk.Err()) }

@@ -94,15 +94,15 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 
 // ask returns the hash of another node's state at an index. The node may not know it.
 func (c *stateChecker) ask(ctx context.Context, id string, index uint64) (hash codec.Hash, err error) {
-	answer, err := c.cluster.Call(ctx, id, callStateHash, binary.BigEndian.AppendUint64(nil, index))
-	if err != nil || len(answer) != 1+len(hash) || answer[0] != stateHashVersion {
+	response, err := c.cluster.Call(ctx, id, callStateHash, binary.BigEndian.AppendUint64(nil, index))
+	if err != nil || len(response) != 1+len(hash) || response[0] != stateHashVersion {
 		return hash, cmp.Or(err, errors.New("the node has no hash that can be compared"))
 	}
-	return codec.Hash(answer[1:]), nil
+	return codec.Hash(response[1:]), nil
 }
 
-// answer answers [callStateHash]. The answer is empty if this node does not know the hash.
-func (c *stateChecker) answer(ctx context.Context, request []byte) ([]byte, error) {
+// handleHashRequest answers [callStateHash]. The answer is empty if this node does not know the hash.
+func (c *stateChecker) handleHashRequest(ctx context.Context, request []byte) ([]byte, error) {
 	if len(request) != 8 {
 		return nil, errors.New("a request for a state hash must contain an index")
 	}

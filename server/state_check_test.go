@@ -25,7 +25,7 @@ import (
 func (n *testNode) corruptState(id string) {
 	i := registry.Instance{Service: "payments", ID: id, Address: "10.6.6.6", Port: 666}
 	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
-	entry := n.machine.EncodeEntry(write.MinVersion(), n.member.RaftID(), [][]byte{write.Command()})
+	entry := n.machine.EncodeEntry(write.MinVersion(), n.member.RaftID(), [][]byte{write.Encode()})
 	n.machine.Apply(&raft.Log{Index: n.machine.Catalog().State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry})
 }
 
@@ -115,7 +115,7 @@ func TestCorruptedLeaderStopsAndJoinsItsClusterAgain(t *testing.T) {
 
 // Other nodes send heartbeats and the results of checks to the leader. They try the next leader only after
 // [fault.ErrNotLeader].
-func TestOnlyALeaderWithAHealthyStateAnswersHeartbeatsAndReports(t *testing.T) {
+func TestOnlyALeaderWithAHealthyStateServesHeartbeatsAndReports(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {
 		nodes := network.startCluster()

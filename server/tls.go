@@ -100,6 +100,6 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 	return []prometheus.Collector{
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"}, func() float64 { return float64(s.tls.Expiry().Node.Unix()) }),
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "authority"},
-			func() float64 { return float64(s.tls.Expiry().Authority.Unix()) }),
+			func() float64 { return float64(s.tls.Expiry().CA.Unix()) }),
 	}
 }

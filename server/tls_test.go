@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-func TestNodeIsClosedOrOnLoopbackOrInsecure(t *testing.T) {
+func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"--http-addr 10.0.0.1:1 is not a loopback": func(c *Config) { c.HTTPAddr = "10.0.0.1:1" },
 		"--peer-addr :1 is not a loopback":         func(c *Config) { c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1" },
@@ -41,20 +41,20 @@ func TestNodeIsClosedOrOnLoopbackOrInsecure(t *testing.T) {
 	}
 }
 
-// closedNode is a closed cluster of one node with real sockets, and the folders of those who may try its ports.
-type closedNode struct {
+// secureNode is a closed cluster of one node with real sockets, and the folders of those who may try its ports.
+type secureNode struct {
 	*testNode
-	pki     string
-	holders map[string]string // folders by description
+	pki      string
+	subjects map[string]string // folders by description
 }
 
-func startClosedNode(t *testing.T) closedNode {
+func startSecureNode(t *testing.T) secureNode {
 	pki, foreign := testutil.NewPKI(t), testutil.NewPKI(t)
-	n := closedNode{newTestNode(t, "n1"), pki, map[string]string{
+	n := secureNode{newTestNode(t, "n1"), pki, map[string]string{
 		"no certificate": "", "node": filepath.Join(pki, "n2"), "operator": filepath.Join(pki, "operator"),
 		"node of another authority": filepath.Join(foreign, "n1"), "operator of another authority": filepath.Join(foreign, "operator"),
-		"node of another cluster":     testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleNode, Name: "s1"}),
-		"operator of another cluster": testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleOperator, Name: "s2"}),
+		"node of another cluster":     testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
+		"operator of another cluster": testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s2"}),
 	}}
 	n.conf.TLSDir = filepath.Join(pki, "n1")
 	n.mustStart()
@@ -78,12 +78,12 @@ func as(t *testing.T, dir string, maxVersion uint16) *tls.Config {
 func rawRequest(conn net.Conn, text string) string {
 	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	_, _ = io.WriteString(conn, text)
-	answer := make([]byte, 4096)
-	n, err := conn.Read(answer)
+	response := make([]byte, 4096)
+	n, err := conn.Read(response)
 	if err != nil {
 		return "error: " + err.Error()
 	}
-	line, _, _ := strings.Cut(string(answer[:n]), "\r")
+	line, _, _ := strings.Cut(string(response[:n]), "\r")
 	return line
 }
 
@@ -107,21 +107,21 @@ const (
 
 func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 	t.Parallel()
-	n := startClosedNode(t)
-	for holder, dir := range n.holders {
+	n := startSecureNode(t)
+	for subject, dir := range n.subjects {
 		want := "HTTP/1.1 401"
-		if holder == "operator" {
+		if subject == "operator" {
 			want = "HTTP/1.1 200"
-		} else if strings.HasSuffix(holder, "another authority") {
+		} else if strings.HasSuffix(subject, "another authority") {
 			want = "error"
 		}
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			if got := rawRequest(connect(t, n.HTTPAddr(), as(t, dir, version)), listTokens); !strings.HasPrefix(got, want) {
-				t.Errorf("%s with %s: got %q, want %s", holder, tls.VersionName(version), got, want)
+				t.Errorf("%s with %s: got %q, want %s", subject, tls.VersionName(version), got, want)
 			}
 		}
 	}
-	if got := rawRequest(connect(t, n.HTTPAddr(), as(t, n.holders["operator"], tls.VersionTLS11)), listTokens); !strings.HasPrefix(got, "error") {
+	if got := rawRequest(connect(t, n.HTTPAddr(), as(t, n.subjects["operator"], tls.VersionTLS11)), listTokens); !strings.HasPrefix(got, "error") {
 		t.Errorf("TLS 1.1: got %q, want an error", got)
 	}
 	if got := rawRequest(connect(t, n.HTTPAddr(), nil), "GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
@@ -131,16 +131,16 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 
 func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
 	t.Parallel()
-	n := startClosedNode(t)
+	n := startSecureNode(t)
 	opens := func(config *tls.Config) bool {
 		return !strings.HasPrefix(rawRequest(connect(t, n.PeerAddr(), config), startOfHTTP2), "error")
 	}
-	for holder, dir := range n.holders {
-		if got := opens(as(t, dir, tls.VersionTLS13)); got != (holder == "node") {
-			t.Errorf("%s opens the port: %t", holder, got)
+	for subject, dir := range n.subjects {
+		if got := opens(as(t, dir, tls.VersionTLS13)); got != (subject == "node") {
+			t.Errorf("%s opens the port: %t", subject, got)
 		}
 	}
-	if opens(nil) || opens(as(t, n.holders["node"], tls.VersionTLS12)) {
+	if opens(nil) || opens(as(t, n.subjects["node"], tls.VersionTLS12)) {
 		t.Error("the port opens without TLS, or with TLS 1.2")
 	}
 	testutil.Eventually(t, testTimeout, func() error {
@@ -154,8 +154,8 @@ func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
 // A node must not send its log to another server that has taken over the address of a node.
 func TestNodeVerifiesWhomItCalls(t *testing.T) {
 	t.Parallel()
-	n := startClosedNode(t)
-	for holder, dir := range n.holders {
+	n := startSecureNode(t)
+	for subject, dir := range n.subjects {
 		if dir == "" {
 			continue
 		}
@@ -169,19 +169,19 @@ func TestNodeVerifiesWhomItCalls(t *testing.T) {
 			verified = n.tls.PeerConfig().VerifyConnection(s)
 			return nil
 		}
-		if err := tls.Client(here, config).Handshake(); err != nil || (verified == nil) != (holder == "node") {
-			t.Errorf("a server with the certificate of %s: %v, %v", holder, verified, err)
+		if err := tls.Client(here, config).Handshake(); err != nil || (verified == nil) != (subject == "node") {
+			t.Errorf("a server with the certificate of %s: %v, %v", subject, verified, err)
 		}
 		_ = here.Close()
 	}
 }
 
-func TestRemovedAuthorityLosesItsOpenConnections(t *testing.T) {
+func TestRemovedCALosesItsOpenConnections(t *testing.T) {
 	t.Parallel()
-	n, next := startClosedNode(t), testutil.NewPKI(t)
-	thief := connect(t, n.PeerAddr(), as(t, n.holders["node"], 0))
+	n, next := startSecureNode(t), testutil.NewPKI(t)
+	thief := connect(t, n.PeerAddr(), as(t, n.subjects["node"], 0))
 	rawRequest(thief, startOfHTTP2+"\x00\x00\x00\x04\x00\x00\x00\x00\x00") // with empty settings
-	operator := &nethttp.Client{Transport: &nethttp.Transport{TLSClientConfig: as(t, n.holders["operator"], 0)}}
+	operator := &nethttp.Client{Transport: &nethttp.Transport{TLSClientConfig: as(t, n.subjects["operator"], 0)}}
 	defer operator.CloseIdleConnections()
 	status := func() int {
 		response, err := operator.Get(n.URL() + api.PathTokens)
@@ -208,20 +208,20 @@ func TestRemovedAuthorityLosesItsOpenConnections(t *testing.T) {
 
 func TestGossipNeedsTheKey(t *testing.T) {
 	t.Parallel()
-	n := startClosedNode(t)
+	n := startSecureNode(t)
 	udp, _ := net.ResolveUDPAddr("udp", n.GossipAddr())
 	for _, key := range [][]byte{nil, make([]byte, 32)} {
 		config := memberlist.DefaultLocalConfig()
 		config.BindAddr, config.BindPort, config.SecretKey, config.LogOutput = "127.0.0.1", 0, key, io.Discard
-		stranger, err := memberlist.Create(config)
+		foreign, err := memberlist.Create(config)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, joinErr := stranger.Join([]string{n.GossipAddr()})
-		if _, pingErr := stranger.Ping(n.member.RaftID(), udp); joinErr == nil || pingErr == nil {
+		_, joinErr := foreign.Join([]string{n.GossipAddr()})
+		if _, pingErr := foreign.Ping(n.member.RaftID(), udp); joinErr == nil || pingErr == nil {
 			t.Errorf("with the key %x, a join returns %v and a ping %v, want errors", key, joinErr, pingErr)
 		}
-		_ = stranger.Shutdown()
+		_ = foreign.Shutdown()
 	}
 }
 
@@ -251,7 +251,7 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 // Memberlist panics if it gets a message with a valid signature, the old version of its encryption, and no valid padding.
 func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
 	t.Parallel()
-	n := startClosedNode(t)
+	n := startSecureNode(t)
 	if got := rawRequest(connect(t, n.GossipAddr(), nil), "\x00\x00\x00\x00\x00"); !strings.HasPrefix(got, "error") {
 		t.Errorf("a stranger gets the answer %q, which it could change and send back", got)
 	}

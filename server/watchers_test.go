@@ -187,7 +187,7 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 	})
 }
 
-func TestCallsAboutOneNodeAreForwarded(t *testing.T) {
+func TestCallsAboutOneNodeAreRelayed(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {
 		ctx, caller := t.Context(), node.Caller{}

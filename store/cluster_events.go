@@ -36,8 +36,8 @@ const (
 
 // The causes of events.
 const (
-	CauseHandedOver = "handed_over" // the previous leader transferred its leadership
-	CauseLost       = "lost"        // the previous leader failed or lost its quorum
+	CauseTransferred = "handed_over" // the previous leader transferred its leadership
+	CauseLost        = "lost"        // the previous leader failed or lost its quorum
 
 	CauseFirstStart = "first_start" // the node has a new data directory
 	CauseAfterStop  = "after_stop"  // the previous run was stopped in an orderly way

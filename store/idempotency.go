@@ -125,7 +125,7 @@ func ErrorCodeOf(err error) ErrorCode {
 func (c ErrorCode) Err() error { return codedErrors[c] }
 
 func (r *IdempotencyRecord) fields(c *codec.Coder) {
-	codec.Text(c, 2, "key", &r.Key)
+	codec.String(c, 2, "key", &r.Key)
 	codec.Array(c, 3, "request", r.Request[:])
 	codec.Number(c, 4, "index", &r.Index)
 	codec.Enum(c, 5, "error", &r.Error, ErrorCode(len(codedErrors)))

@@ -124,14 +124,14 @@ func DecodeToken(b []byte) (*auth.Token, error) {
 
 func tokenFields(t *auth.Token) func(*codec.Coder) {
 	return func(c *codec.Coder) {
-		codec.Text(c, 1, "name", &t.Name)
+		codec.String(c, 1, "name", &t.Name)
 		codec.Array(c, 2, "hash", t.Hash[:])
 		codec.Number(c, 3, "created_at", &t.CreatedAt)
 		codec.Number(c, 4, "expires_at", &t.ExpiresAt)
-		codec.Texts(c, 5, "read", (*[]string)(&t.Rights.Read))
-		codec.Texts(c, 6, "write", (*[]string)(&t.Rights.Write))
-		codec.Bool(c, 7, "checks", &t.Rights.Checks)
-		codec.Bool(c, 8, "metrics", &t.Rights.Metrics)
-		codec.Bool(c, 9, "operator", &t.Rights.Operator)
+		codec.Strings(c, 5, "read", (*[]string)(&t.Permissions.Read))
+		codec.Strings(c, 6, "write", (*[]string)(&t.Permissions.Write))
+		codec.Bool(c, 7, "checks", &t.Permissions.Checks)
+		codec.Bool(c, 8, "metrics", &t.Permissions.Metrics)
+		codec.Bool(c, 9, "operator", &t.Permissions.Operator)
 	}
 }

@@ -93,8 +93,8 @@ func newCounter(_ testing.TB, n int) func() string {
 	for i := range n {
 		list = append(list, address(i))
 	}
-	var turn atomic.Uint64
-	return func() string { return list[turn.Add(1)%uint64(n)] }
+	var next atomic.Uint64
+	return func() string { return list[next.Add(1)%uint64(n)] }
 }
 
 // newTwoChoices returns the minimum for p2c: two random numbers and the comparison of two counters, one of which changes

@@ -11,27 +11,27 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// closedSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of its clusters
+// secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of its clusters
 // can exist at a time.
-func closedSystem(program string) *system {
+func secureSystem(binary string) *system {
 	var (
 		pki    string
 		config *tls.Config
 		token  struct{ Secret string }
 	)
-	s := musterSystem("closed", program)
+	s := musterSystem("closed", binary)
 	s.lacks = map[feature]string{sdk: "it only shows what TLS and tokens cost"}
 	s.beforeStart = func(c *cluster) error {
 		pki = filepath.Join(c.dir, "pki")
-		holders := []auth.Holder{{Role: auth.RoleOperator, Name: "operator"}}
+		subjects := []auth.Subject{{Role: auth.RoleOperator, Name: "operator"}}
 		for _, host := range c.hosts {
-			holders = append(holders, auth.Holder{Role: auth.RoleNode, Name: host, Hosts: []string{host}})
+			subjects = append(subjects, auth.Subject{Role: auth.RoleNode, Name: host, Hosts: []string{host}})
 		}
-		if err := auth.Init(pki, "", holders...); err != nil {
+		if err := auth.Init(pki, "", subjects...); err != nil {
 			return err
 		}
-		authorities, err := auth.OpenAuthorities(filepath.Join(pki, auth.AuthorityFile))
-		config = &tls.Config{RootCAs: authorities.Get()}
+		caPool, err := auth.OpenCAPool(filepath.Join(pki, auth.CAFile))
+		config = &tls.Config{RootCAs: caPool.Get()}
 		return err
 	}
 	open := s.arguments
@@ -40,7 +40,7 @@ func closedSystem(program string) *system {
 	}
 	s.afterStart = func(ctx context.Context, c *cluster) error {
 		return await(ctx, func(ctx context.Context) error {
-			output, err := exec.CommandContext(ctx, program, "token", "create", "bench", "--write", "service-*", "-o", "json",
+			output, err := exec.CommandContext(ctx, binary, "token", "create", "bench", "--write", "service-*", "-o", "json",
 				"--addr", c.hosts[0]+clientPort, "--tls-dir", filepath.Join(pki, "operator")).Output()
 			if err != nil {
 				return fmt.Errorf("muster token create: %w", err)

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience limits each wait for a cluster.
-const patience = 3 * time.Minute
+// waitLimit limits each wait for a cluster.
+const waitLimit = 3 * time.Minute
 
 // cluster is three processes of a system.
 type cluster struct {
@@ -90,7 +90,7 @@ func (c *cluster) start(host string) error {
 		return err
 	}
 	defer log.Close()
-	process := exec.Command(c.program, c.arguments(dir, host, c.hosts)...)
+	process := exec.Command(c.binary, c.arguments(dir, host, c.hosts)...)
 	process.Stdout, process.Stderr = log, log
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := process.Start(); err != nil {
@@ -170,7 +170,7 @@ func checkDiscovery(ctx context.Context, node connection, service string, q quer
 }
 
 // ask uses a new connection and a short timeout, because gRPC waits for a second after a refused connection.
-func (c *cluster) ask(ctx context.Context, host string, question func(context.Context, connection) error) error {
+func (c *cluster) ask(ctx context.Context, host string, query func(context.Context, connection) error) error {
 	node, err := c.connect(host)
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func (c *cluster) ask(ctx context.Context, host string, question func(context.Co
 	defer node.close()
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	return question(ctx, node)
+	return query(ctx, node)
 }
 
 // awaitIdle waits until the nodes together use less than a third of a core for the given time.
@@ -219,7 +219,7 @@ func (c *cluster) memory() (float64, error) {
 
 // await repeats try until it succeeds. If that takes too long, it returns the last error.
 func await(ctx context.Context, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()
 	for {
 		if err := try(ctx); err == nil || ctx.Err() != nil {

@@ -51,7 +51,7 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 // results that are close in time can be compared.
 func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) error {
 	began := time.Now()
-	for range r.turns {
+	for range r.samples {
 		for _, n := range rand.Perm(len(clusters)) {
 			if !clusters[n].supports(r) {
 				continue
@@ -97,8 +97,8 @@ func (c *comparison) median(at cell, f figure) float64 {
 // ratios divides a figure of one system by that of another, for each turn in which both have it.
 func (c *comparison) ratios(row, dividend, divisor string, f figure) (ratios []float64) {
 	a, b := c.results[cell{row, dividend}], c.results[cell{row, divisor}]
-	for turn := range min(len(a), len(b)) {
-		if x, y := f.of(a[turn]), f.of(b[turn]); x > 0 && y > 0 {
+	for sample := range min(len(a), len(b)) {
+		if x, y := f.of(a[sample]), f.of(b[sample]); x > 0 && y > 0 {
 			ratios = append(ratios, x/y)
 		}
 	}

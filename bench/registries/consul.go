@@ -17,9 +17,9 @@ performance { raft_multiplier = 1 }
 limits { http_max_conns_per_client = 10000 }
 ports { http = 17300, server = 17301, serf_lan = 17302, serf_wan = -1, dns = -1 }`
 
-func consulSystem(program string) *system {
+func consulSystem(binary string) *system {
 	return &system{
-		name: "Consul", program: program,
+		name: "Consul", binary: binary,
 		arguments: func(dir, host string, hosts []string) []string {
 			arguments := []string{
 				"agent", "-server", "-bootstrap-expect", "3", "-node", strings.ReplaceAll(host, ".", "-"), "-data-dir", dir,
@@ -47,7 +47,7 @@ type consulConnection struct {
 
 func (c consulConnection) isLeader(ctx context.Context) (bool, error) {
 	err := c.expect(ctx, http.MethodGet, "/v1/status/leader", "", peerPort)
-	return strings.Contains(c.answer.String(), c.host+peerPort), err
+	return strings.Contains(c.response.String(), c.host+peerPort), err
 }
 
 // register spreads each service over the same 100 nodes of the catalog.
@@ -82,8 +82,8 @@ func (c consulConnection) discover(ctx context.Context, service string, q query)
 // watch uses blocking queries. Each answer has the whole service.
 func (c consulConnection) watch(ctx context.Context, service string) (func() ([]byte, error), error) {
 	_, header, err := c.call(ctx, http.MethodGet, consulPath(service, filtered), "") // a short answer, for its index
-	return func() (answer []byte, err error) {
-		answer, header, err = c.call(ctx, http.MethodGet, consulPath(service, local)+"&index="+header.Get("X-Consul-Index"), "")
-		return answer, err
+	return func() (response []byte, err error) {
+		response, header, err = c.call(ctx, http.MethodGet, consulPath(service, local)+"&index="+header.Get("X-Consul-Index"), "")
+		return response, err
 	}, err
 }

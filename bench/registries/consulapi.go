@@ -61,11 +61,11 @@ func withConsulAPI(s *system, dnsFlags func(host string) []string) *system {
 // consulAPIGroups returns the rows. A load runs for d in each turn.
 func consulAPIGroups(d time.Duration) []group {
 	return []group{{rows: []row{
-		{"health/service, 10 instances", state, cpu, loadTurns, atAllNodes(smallService.health(defaultMode), d)},
-		{"health/service, 10 instances, stale", state, cpu, loadTurns, atAllNodes(smallService.health(staleMode), d)},
-		{"health/service, 100 instances", state, cpu, loadTurns, atAllNodes(largeService.health(defaultMode), d)},
-		{"health/service, 100 instances, stale", state, cpu, loadTurns, atAllNodes(largeService.health(staleMode), d)},
-		{"DNS A, 10 instances", state, cpu, loadTurns, atAllNodes(smallService.lookUp, d)},
+		{"health/service, 10 instances", state, cpu, loadSamples, atAllNodes(smallService.health(defaultMode), d)},
+		{"health/service, 10 instances, stale", state, cpu, loadSamples, atAllNodes(smallService.health(staleMode), d)},
+		{"health/service, 100 instances", state, cpu, loadSamples, atAllNodes(largeService.health(defaultMode), d)},
+		{"health/service, 100 instances, stale", state, cpu, loadSamples, atAllNodes(largeService.health(staleMode), d)},
+		{"DNS A, 10 instances", state, cpu, loadSamples, atAllNodes(smallService.lookUp, d)},
 		{"one change to 5,000 blocking queries", state, cpu, 1, blockingQueries(5000, defaultMode, 4*d)},
 		{"one change to 5,000 blocking queries, stale", state, cpu, 1, blockingQueries(5000, staleMode, 4*d)},
 	}}}
@@ -100,9 +100,9 @@ func blockingQueries(queries int, mode string, d time.Duration) measurement {
 		read := s.reader(mode)
 		watch := func(node connection, ctx context.Context, _ string) (func() ([]byte, error), error) {
 			_, index, err := read(ctx, node, 0)
-			return func() (answer []byte, err error) {
-				answer, index, err = read(ctx, node, index)
-				return answer, err
+			return func() (response []byte, err error) {
+				response, index, err = read(ctx, node, index)
+				return response, err
 			}, err
 		}
 		return measureChanges(ctx, c, c.hosts, s.first, queries, watch, d)
@@ -177,7 +177,7 @@ func (s agentService) reader(mode string) func(ctx context.Context, node connect
 		if index > 0 {
 			path += fmt.Sprint("&index=", index)
 		}
-		answer, header, err := node.(*agentConnection).api.call(ctx, http.MethodGet, path, "")
+		response, header, err := node.(*agentConnection).api.call(ctx, http.MethodGet, path, "")
 		if err != nil {
 			return nil, 0, err
 		}
@@ -187,18 +187,18 @@ func (s agentService) reader(mode string) func(ctx context.Context, node connect
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if !correct[string(answer)] {
-			if err := s.checkHealth(answer); err != nil {
+		if !correct[string(response)] {
+			if err := s.checkHealth(response); err != nil {
 				return nil, 0, fmt.Errorf("GET %s: %w", path, err)
 			}
-			correct[string(answer)] = true
+			correct[string(response)] = true
 		}
-		return answer, next, nil
+		return response, next, nil
 	}
 }
 
 // checkHealth returns an error unless the answer has exactly the instances, each with its node, its fields and its passing check.
-func (s agentService) checkHealth(answer []byte) error {
+func (s agentService) checkHealth(response []byte) error {
 	type check struct{ ServiceID, Status string }
 	var entries []struct {
 		Node    struct{ Node string }
@@ -210,7 +210,7 @@ func (s agentService) checkHealth(answer []byte) error {
 			Meta                 map[string]string
 		}
 	}
-	if err := json.Unmarshal(answer, &entries); err != nil {
+	if err := json.Unmarshal(response, &entries); err != nil {
 		return err
 	}
 	var addresses []string
@@ -233,20 +233,20 @@ func (s agentService) lookUp(_ context.Context, node connection, _ int) (err err
 			return err
 		}
 	}
-	question := new(dns.Msg).SetQuestion(s.first.service()+".service.consul.", dns.TypeA).SetEdns0(1232, false)
-	answer, _, err := new(dns.Client).ExchangeWithConn(question, c.udp)
+	query := new(dns.Msg).SetQuestion(s.first.service()+".service.consul.", dns.TypeA).SetEdns0(1232, false)
+	response, _, err := new(dns.Client).ExchangeWithConn(query, c.udp)
 	if err != nil {
 		return err
 	}
 	var addresses []string
-	for _, record := range answer.Answer {
-		if a, ok := record.(*dns.A); ok && a.Hdr.Name == question.Question[0].Name {
+	for _, record := range response.Answer {
+		if a, ok := record.(*dns.A); ok && a.Hdr.Name == query.Question[0].Name {
 			addresses = append(addresses, a.A.String())
 		}
 	}
-	records := len(answer.Answer) + len(answer.Ns) + len(answer.Extra)
-	if answer.Rcode != dns.RcodeSuccess || answer.Truncated || answer.IsEdns0() == nil || records != len(addresses)+1 {
-		return fmt.Errorf("want a complete answer with only A records and OPT, got:\n%v", answer)
+	records := len(response.Answer) + len(response.Ns) + len(response.Extra)
+	if response.Rcode != dns.RcodeSuccess || response.Truncated || response.IsEdns0() == nil || records != len(addresses)+1 {
+		return fmt.Errorf("want a complete answer with only A records and OPT, got:\n%v", response)
 	}
 	return s.checkAddresses(addresses)
 }

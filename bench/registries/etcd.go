@@ -12,9 +12,9 @@ import (
 	"go.uber.org/zap"
 )
 
-func etcdSystem(program string) *system {
+func etcdSystem(binary string) *system {
 	return &system{
-		name: "etcd", program: program,
+		name: "etcd", binary: binary,
 		arguments: func(dir, host string, hosts []string) []string {
 			var members []string
 			for _, h := range hosts {
@@ -34,9 +34,9 @@ func etcdSystem(program string) *system {
 }
 
 // sharedEtcdSystem is etcd with the load that suits it best: gRPC sends concurrent requests on one connection together.
-func sharedEtcdSystem(program string) *system {
+func sharedEtcdSystem(binary string) *system {
 	const reason = "it only shows what one connection changes for writes"
-	s := etcdSystem(program)
+	s := etcdSystem(binary)
 	s.name, s.sharesConnection, s.lacks = "shared etcd", true, map[feature]string{state: reason, leases: reason, sdk: reason}
 	return s
 }
@@ -85,12 +85,12 @@ func (c etcdConnection) discover(ctx context.Context, service string, q query) (
 	if q != linearizable {
 		options = append(options, clientv3.WithSerializable())
 	}
-	answer, err := c.client.Get(ctx, service+"/", options...)
+	response, err := c.client.Get(ctx, service+"/", options...)
 	if err != nil {
 		return 0, err
 	}
 	n := 0
-	for _, kv := range answer.Kvs {
+	for _, kv := range response.Kvs {
 		if q != filtered || bytes.Contains(kv.Value, []byte(`"canary"`)) {
 			n++
 		}
@@ -99,16 +99,16 @@ func (c etcdConnection) discover(ctx context.Context, service string, q query) (
 }
 
 func (c etcdConnection) watch(ctx context.Context, service string) (func() ([]byte, error), error) {
-	answers := c.client.Watch(ctx, service+"/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	responses := c.client.Watch(ctx, service+"/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	next := func() (values []byte, err error) {
-		answer, open := <-answers
+		response, open := <-responses
 		if !open {
 			return nil, cmp.Or(ctx.Err(), errors.New("the watch has ended"))
 		}
-		for _, event := range answer.Events {
+		for _, event := range response.Events {
 			values = append(values, event.Kv.Value...)
 		}
-		return values, answer.Err()
+		return values, response.Err()
 	}
 	_, err := next() // the notice that the watch was created
 	return next, err

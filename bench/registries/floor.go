@@ -6,10 +6,10 @@ import (
 )
 
 // floorSystem is the program in the folder floor.
-func floorSystem(program string) *system {
+func floorSystem(binary string) *system {
 	const reason = "it only writes at the leader"
 	return &system{
-		name: "floor", program: program,
+		name: "floor", binary: binary,
 		arguments: func(dir, host string, hosts []string) []string { return append([]string{dir, host}, hosts...) },
 		connect:   func(host string) (connection, error) { return floorConnection{http: newHTTPConnection(host)}, nil },
 		lacks:     map[feature]string{forwarding: reason, state: reason, leases: reason, sdk: reason},

@@ -217,13 +217,13 @@ func term(ctx context.Context, c *cluster) (int, error) {
 	}
 	node := newHTTPConnection(hosts[leader])
 	defer node.close()
-	answer, _, err := node.call(ctx, http.MethodGet, "/v1/cluster", "")
+	response, _, err := node.call(ctx, http.MethodGet, "/v1/cluster", "")
 	if err != nil {
 		return 0, err
 	}
 	var status struct{ Term int }
-	if err := json.Unmarshal(answer, &status); err != nil || status.Term == 0 {
-		return 0, fmt.Errorf("the answer has no term: %.300s", answer)
+	if err := json.Unmarshal(response, &status); err != nil || status.Term == 0 {
+		return 0, fmt.Errorf("the answer has no term: %.300s", response)
 	}
 	return status.Term, nil
 }

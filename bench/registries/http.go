@@ -14,7 +14,7 @@ type httpConnection struct {
 	url       string
 	transport *http.Transport
 	header    http.Header // is sent with each request
-	answer    bytes.Buffer
+	response  bytes.Buffer
 }
 
 func newHTTPConnection(host string) *httpConnection {
@@ -49,22 +49,22 @@ func (c *httpConnection) call(ctx context.Context, method, path, body string) ([
 		return nil, nil, err
 	}
 	defer response.Body.Close()
-	c.answer.Reset()
-	_, err = c.answer.ReadFrom(response.Body)
-	return c.answer.Bytes(), response.Header, err
+	c.response.Reset()
+	_, err = c.response.ReadFrom(response.Body)
+	return c.response.Bytes(), response.Header, err
 }
 
 // expect returns an error unless the answer contains want.
 func (c *httpConnection) expect(ctx context.Context, method, path, body, want string) error {
-	answer, _, err := c.call(ctx, method, path, body)
-	if err == nil && !bytes.Contains(answer, []byte(want)) {
-		return fmt.Errorf("%s %s: the answer lacks %s: %.300s", method, path, want, answer)
+	response, _, err := c.call(ctx, method, path, body)
+	if err == nil && !bytes.Contains(response, []byte(want)) {
+		return fmt.Errorf("%s %s: the answer lacks %s: %.300s", method, path, want, response)
 	}
 	return err
 }
 
 // count returns how often the answer to a GET contains text.
 func (c *httpConnection) count(ctx context.Context, path, text string) (int, error) {
-	answer, _, err := c.call(ctx, http.MethodGet, path, "")
-	return bytes.Count(answer, []byte(text)), err
+	response, _, err := c.call(ctx, http.MethodGet, path, "")
+	return bytes.Count(response, []byte(text)), err
 }

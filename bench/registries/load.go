@@ -97,7 +97,7 @@ func (l *load) close() {
 
 // run repeats the operation until done reports true for the number of the next one.
 func (l *load) run(ctx context.Context, do operation, done func(n int) bool) result {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	ctx, cancel := context.WithTimeout(ctx, 2*waitLimit)
 	defer cancel()
 	var (
 		mu        sync.Mutex

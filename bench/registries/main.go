@@ -99,7 +99,7 @@ func runGrowth(ctx context.Context, o options) error {
 		}
 	}
 	var steps []replicaCosts
-	err := withCluster(ctx, musterSystem("Muster", muster.program), func(c *cluster) (err error) {
+	err := withCluster(ctx, musterSystem("Muster", muster.binary), func(c *cluster) (err error) {
 		steps, err = measureReplicas(ctx, c, d)
 		return err
 	})
@@ -122,7 +122,7 @@ func runComparison(ctx context.Context, o options) error {
 	c, err := compare(ctx, systems, groups, o.rounds)
 	page := map[string]any{
 		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
-		"Rounds": o.rounds, "Kills": killTurns, "Loads": loadTurns, "Duration": o.duration,
+		"Rounds": o.rounds, "Kills": killSamples, "Loads": loadSamples, "Duration": o.duration,
 	}
 	var failed failures
 	for _, f := range c.failed {
@@ -162,9 +162,9 @@ func choose(o options) ([]*system, []group, error) {
 		}
 		systems, all = consulAPISystems(filepath.Join(o.bin, "muster"), consul), consulAPIGroups(o.duration)
 	}
-	systems = slices.DeleteFunc(systems, func(s *system) bool { return s.program == "" || !systemPattern.MatchString(s.name) })
-	if closed := closedSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" && systemPattern.MatchString(closed.name) {
-		systems = slices.Insert(systems, 0, closed) // The ratios divide the first system by the others.
+	systems = slices.DeleteFunc(systems, func(s *system) bool { return s.binary == "" || !systemPattern.MatchString(s.name) })
+	if secure := secureSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" && systemPattern.MatchString(secure.name) {
+		systems = slices.Insert(systems, 0, secure) // The ratios divide the first system by the others.
 	}
 
 	var selected []group

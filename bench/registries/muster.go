@@ -16,9 +16,9 @@ import (
 )
 
 // musterSystem starts a read replica at a host that is not one of the three of its cluster.
-func musterSystem(name, program string, flags ...string) *system {
+func musterSystem(name, binary string, flags ...string) *system {
 	return &system{
-		name: name, program: program,
+		name: name, binary: binary,
 		arguments: func(dir, host string, hosts []string) []string {
 			role := "--bootstrap-expect=3"
 			if !slices.Contains(hosts, host) {

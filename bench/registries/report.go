@@ -180,11 +180,11 @@ func conditions(systems []*system, began time.Time) string {
 
 func version(s *system) string {
 	if s.name == "Consul" { // Its releases have no version in their build information.
-		text, _ := exec.Command(s.program, "version").Output()
+		text, _ := exec.Command(s.binary, "version").Output()
 		line, _, _ := strings.Cut(string(text), "\n")
 		return strings.TrimPrefix(line, "Consul ")
 	}
-	info, err := buildinfo.ReadFile(s.program)
+	info, err := buildinfo.ReadFile(s.binary)
 	if err != nil {
 		return "unknown version"
 	}

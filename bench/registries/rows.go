@@ -17,7 +17,7 @@ type row struct {
 	name    string
 	needs   feature
 	figure  figure // the one that is compared
-	turns   int    // of each system in a round
+	samples int    // of each system in a round
 	measure measurement
 }
 
@@ -38,25 +38,25 @@ const (
 
 // The turns of a system in a round.
 const (
-	killTurns = 2
-	loadTurns = 6
+	killSamples = 2
+	loadSamples = 6
 )
 
 // groups returns all rows. A load runs for d in each turn.
 func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
-			{"leader killed: next write at a follower", state, p50, killTurns, failover(false)},
-			{"leader killed: next write through the SDK", sdk, p50, killTurns, failover(true)},
-			{"register, 1 client at the leader", writes, p50, loadTurns, registration(1, leader, d)},
-			{"register, 1 client at a follower", forwarding, p50, loadTurns, registration(1, follower, d)},
-			{"register, 16 clients at the leader", writes, rate, loadTurns, registration(16, leader, d)},
-			{"register, 16 clients at a follower", forwarding, rate, loadTurns, registration(16, follower, d)},
-			{"register, 128 clients at the leader", writes, rate, loadTurns, registration(128, leader, d)},
-			{"register, 128 clients at a follower", forwarding, rate, loadTurns, registration(128, follower, d)},
-			{"discover", state, rate, loadTurns, discovery(local, serviceSize, d)},
-			{"discover with a filter", state, rate, loadTurns, discovery(filtered, canaries, d)},
-			{"discover, linearizable", state, rate, loadTurns, discovery(linearizable, serviceSize, d)},
+			{"leader killed: next write at a follower", state, p50, killSamples, failover(false)},
+			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(true)},
+			{"register, 1 client at the leader", writes, p50, loadSamples, registration(1, leader, d)},
+			{"register, 1 client at a follower", forwarding, p50, loadSamples, registration(1, follower, d)},
+			{"register, 16 clients at the leader", writes, rate, loadSamples, registration(16, leader, d)},
+			{"register, 16 clients at a follower", forwarding, rate, loadSamples, registration(16, follower, d)},
+			{"register, 128 clients at the leader", writes, rate, loadSamples, registration(128, leader, d)},
+			{"register, 128 clients at a follower", forwarding, rate, loadSamples, registration(128, follower, d)},
+			{"discover", state, rate, loadSamples, discovery(local, serviceSize, d)},
+			{"discover with a filter", state, rate, loadSamples, discovery(filtered, canaries, d)},
+			{"discover, linearizable", state, rate, loadSamples, discovery(linearizable, serviceSize, d)},
 			{"one change to 5,000 watchers", state, p50, 1, fanOut(5000, 4*d)},
 		}},
 		{once: true, rows: []row{
@@ -218,7 +218,7 @@ type watchFunc func(node connection, ctx context.Context, service string) (next 
 func measureChanges(
 	ctx context.Context, c *cluster, hosts []string, changed instance, watchers int, watch watchFunc, d time.Duration,
 ) (result, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()
 	l, err := newLoad(c, 1+watchers, hosts...)
 	if err != nil {

@@ -16,8 +16,8 @@ const (
 
 // system is a registry that is measured.
 type system struct {
-	name    string
-	program string // the path
+	name   string
+	binary string // the path
 
 	// arguments returns the command line of the node at host.
 	arguments func(dir, host string, hosts []string) []string

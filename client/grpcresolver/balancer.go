@@ -63,20 +63,20 @@ type clientBalancer struct {
 	streams             streamMethods
 	updatePending       atomic.Bool // whether a delayed publish is scheduled
 
-	mu           sync.Mutex // guards the fields below
-	closed       bool
-	lb           *lb.Balancer // nil until the resolver has sent instances
-	service      *lb.Service
-	source       *connSource
-	serviceName  string
-	recorder     traffic.Recorder // can be nil
-	picker       *picker          // the last one; can be nil
-	members      []member         // as last passed to source
-	emptyErr     error            // why there are no instances
-	resolving    bool             // during UpdateClientConnState
-	state        connState
-	publishedAt  time.Time
-	publishedLen int // ready connections in the last picker
+	mu            sync.Mutex // guards the fields below
+	closed        bool
+	lb            *lb.Balancer // nil until the resolver has sent instances
+	service       *lb.Service
+	source        *connSource
+	serviceName   string
+	recorder      traffic.Recorder // can be nil
+	picker        *picker          // the last one; can be nil
+	instanceConns []instanceConn   // as last passed to source
+	emptyErr      error            // why there are no instances
+	resolving     bool             // during UpdateClientConnState
+	state         connState
+	publishedAt   time.Time
+	publishedLen  int // ready connections in the last picker
 }
 
 // connState is the last state that the connections have reported.
@@ -86,8 +86,8 @@ type connState struct {
 	ready    int
 }
 
-// member is an instance with the state of its connection.
-type member struct {
+// instanceConn is an instance with the state of its connection.
+type instanceConn struct {
 	instance *registry.Instance
 	ready    bool
 }
@@ -193,14 +193,14 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 // updateMembers passes the instances to the [lb.Balancer] if they or their connections have changed. The caller must
 // hold b.mu.
 func (b *clientBalancer) updateMembers() {
-	members := make([]member, 0, len(b.state.children))
+	instanceConns := make([]instanceConn, 0, len(b.state.children))
 	for _, c := range b.state.children {
-		members = append(members, member{instanceOf(c.Endpoint), c.State.ConnectivityState == connectivity.Ready})
+		instanceConns = append(instanceConns, instanceConn{instanceOf(c.Endpoint), c.State.ConnectivityState == connectivity.Ready})
 	}
-	slices.SortFunc(members, func(x, y member) int { return strings.Compare(x.instance.ID, y.instance.ID) })
-	if b.members == nil || !slices.Equal(members, b.members) {
-		b.members = members
-		b.source.update(members, b.service)
+	slices.SortFunc(instanceConns, func(x, y instanceConn) int { return strings.Compare(x.instance.ID, y.instance.ID) })
+	if b.instanceConns == nil || !slices.Equal(instanceConns, b.instanceConns) {
+		b.instanceConns = instanceConns
+		b.source.update(instanceConns, b.service)
 	}
 }
 
@@ -230,9 +230,9 @@ func newConnSource() *connSource {
 
 // update replaces the instances. It returns when calls use them, or when the source is closed. It is not safe for
 // concurrent use.
-func (s *connSource) update(members []member, service *lb.Service) {
-	instances := make([]registry.Instance, 0, len(members))
-	for _, m := range members {
+func (s *connSource) update(instanceConns []instanceConn, service *lb.Service) {
+	instances := make([]registry.Instance, 0, len(instanceConns))
+	for _, m := range instanceConns {
 		i := *m.instance
 		if !m.ready {
 			i.Status = registry.Unhealthy

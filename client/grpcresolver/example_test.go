@@ -47,8 +47,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	answer, err := healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{})
-	fmt.Println(answer.GetStatus(), err)
+	response, err := healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{})
+	fmt.Println(response.GetStatus(), err)
 
 	if err := conn.Close(); err != nil {
 		log.Fatal(err)

@@ -174,7 +174,7 @@ func TestConnSourceUpdate(t *testing.T) {
 	}
 	for n := range 500 {
 		ready := n % 2
-		source.update([]member{{instances[0], ready == 0}, {instances[1], ready == 1}}, service)
+		source.update([]instanceConn{{instances[0], ready == 0}, {instances[1], ready == 1}}, service)
 		for range 2 {
 			call, err := service.Acquire(t.Context(), lb.Query{})
 			if err != nil {
@@ -191,7 +191,7 @@ func TestConnSourceUpdate(t *testing.T) {
 	}
 	_ = b.Close()
 	close(source.closed)
-	source.update([]member{{instances[0], true}}, service) // must not block
+	source.update([]instanceConn{{instances[0], true}}, service) // must not block
 	if _, err := service.Acquire(t.Context(), lb.Query{}); !errors.Is(err, lb.ErrClosed) {
 		t.Errorf("after Close: %v, want %v", err, lb.ErrClosed)
 	}

@@ -110,9 +110,9 @@ func serveMethods(methods map[string]method, repeated *atomic.Int64) grpc.Stream
 	}
 }
 
-// answers runs the callers at the same time. It returns the answers by call. It omits the calls that fail at every
+// responses runs the callers at the same time. It returns the answers by call. It omits the calls that fail at every
 // instance, because an open circuit breaker may reject them.
-func answers(conn *grpc.ClientConn, callers [][]burst) map[string]string {
+func responses(conn *grpc.ClientConn, callers [][]burst) map[string]string {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	all := map[string]string{}
@@ -135,8 +135,8 @@ func answers(conn *grpc.ClientConn, callers [][]burst) map[string]string {
 	return all
 }
 
-// TestSameAnswersAsPlainGRPC compares a connection to a service with a plain one to one of its instances.
-func TestSameAnswersAsPlainGRPC(t *testing.T) {
+// TestSameResponsesAsPlainGRPC compares a connection to a service with a plain one to one of its instances.
+func TestSameResponsesAsPlainGRPC(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var list []method
 		methods := map[string]method{}
@@ -179,7 +179,7 @@ func TestSameAnswersAsPlainGRPC(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer conn.Close()
-				return answers(conn, callers)
+				return responses(conn, callers)
 			}
 			opts, err := grpcresolver.DialOptions(lb.Local(reg))
 			if err != nil {

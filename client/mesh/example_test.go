@@ -87,7 +87,7 @@ func ExampleDialer() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	answer, err := io.ReadAll(c)
-	fmt.Println(string(answer), err)
+	response, err := io.ReadAll(c)
+	fmt.Println(string(response), err)
 	// Output: +PONG <nil>
 }

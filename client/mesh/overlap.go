@@ -29,12 +29,12 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 	return limit
 }
 
-// attempt is a try together with the tries that overlap it because it is slow. A slow try always continues, because every
+// tryGroup is a try together with the tries that overlap it because it is slow. A slow try always continues, because every
 // instance may take as long.
 //
 // A try needs a turn to send its request, and takes it when it gets a connection. An attempt begins with one turn. So of
 // several tries that wait for a connection, only one is sent. A try that overlaps a slow response adds a turn.
-type attempt struct {
+type tryGroup struct {
 	call               *call
 	first              result         // valid after firstDone
 	firstDone, decided sync.WaitGroup // unlike channels, these need no allocation
@@ -51,9 +51,9 @@ type attempt struct {
 	full    bool // whether no more tries start
 }
 
-// attempt makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
-func (c *call) attempt() result {
-	a := &attempt{call: c, free: 1}
+// tryWithHedges makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
+func (c *call) tryWithHedges() result {
+	a := &tryGroup{call: c, free: 1}
 	first, err := c.startTry(a, c.pick)
 	if err != nil {
 		return result{err: err}
@@ -65,7 +65,7 @@ func (c *call) attempt() result {
 	}
 	a.firstDone.Add(1)
 	a.decided.Add(1)
-	timer := time.AfterFunc(delay, a.overlap)
+	timer := time.AfterFunc(delay, a.hedge)
 	a.first = first.send()
 	if timer.Stop() {
 		return a.first
@@ -75,62 +75,62 @@ func (c *call) attempt() result {
 	return a.best
 }
 
-// takeTurn gives a try the next turn, if one is free.
-func (a *attempt) takeTurn(t *try) bool {
+// takePermit gives a try the next turn, if one is free.
+func (a *tryGroup) takePermit(t *try) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.free <= 0 {
 		return false
 	}
 	a.free, a.taken = a.free-1, a.taken+1
-	t.turn.Store(a.taken)
+	t.permit.Store(a.taken)
 	return true
 }
 
-func (a *attempt) addTurns(n int64) {
+func (a *tryGroup) addPermits(n int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.free += n
 }
 
-func (a *attempt) hasFreeTurn() bool {
+func (a *tryGroup) hasFreePermit() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.free > 0
 }
 
-// canOverlap reports whether a request may be sent to several instances at once. The caller sets the values of a trailer while
+// canHedge reports whether a request may be sent to several instances at once. The caller sets the values of a trailer while
 // the body is read, so only one try at a time can read them.
-func (c *call) canOverlap() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
+func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
 
 // The three delays count from the start of the latest try. They return never if the call allows no such try.
 
-func (a *attempt) connectDelay() time.Duration {
+func (a *tryGroup) connectDelay() time.Duration {
 	if c := a.call; c.maxRetries > 0 && c.req.Trailer == nil {
 		return slowAfter(c.ctx, a.latest.start, slowConnection)
 	}
 	return never
 }
 
-func (a *attempt) responseDelay() time.Duration {
+func (a *tryGroup) responseDelay() time.Duration {
 	c := a.call
 	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
 	delay := slowAfter(c.ctx, a.latest.start, slowResponse)
-	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canOverlap() && !c.isStream() {
+	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canHedge() && !c.isStream() {
 		return delay
 	}
 	return never
 }
 
-func (a *attempt) hedgeDelay() time.Duration {
-	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.canOverlap() {
+func (a *tryGroup) hedgeDelay() time.Duration {
+	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.canHedge() {
 		return c.hedging.delay(c.service.latencies)
 	}
 	return never
 }
 
-// overlap starts tries until the result of the attempt is known, and then cancels those that still run.
-func (a *attempt) overlap() {
+// hedge starts tries until the result of the attempt is known, and then cancels those that still run.
+func (a *tryGroup) hedge() {
 	defer a.decided.Done()
 	a.results, a.running = make(chan result), []*try{a.latest}
 	go func() {
@@ -146,7 +146,7 @@ func (a *attempt) overlap() {
 		case <-due:
 		case r := <-a.results:
 			a.running = slices.DeleteFunc(a.running, func(t *try) bool { return t == r.try })
-			if isGood(r) || a.best.try == nil || r.try.turn.Load() < a.best.try.turn.Load() { // Of equal results, the earlier one counts.
+			if isGood(r) || a.best.try == nil || r.try.permit.Load() < a.best.try.permit.Load() { // Of equal results, the earlier one counts.
 				a.best = better(r, a.best)
 			} else {
 				a.best = better(a.best, r)
@@ -167,27 +167,27 @@ func isGood(r result) bool { return r.response != nil && r.response.StatusCode <
 
 // decides reports whether the best result so far is that of the attempt. An error status waits for earlier tries, because
 // it can be their effect: for example, they have deleted the resource, or hold its idempotency key.
-func (a *attempt) decides(best result) bool {
+func (a *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
 	}
-	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), a.hasFreeTurn()
+	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), a.hasFreePermit()
 	return !slices.ContainsFunc(a.running, func(t *try) bool {
-		turn := t.turn.Load()
+		permit := t.permit.Load()
 		if final {
-			return turn > 0 && turn < best.try.turn.Load()
+			return permit > 0 && permit < best.try.permit.Load()
 		}
-		return turn > 0 || free
+		return permit > 0 || free
 	})
 }
 
 // startIfDue starts another try if the latest one is slow or has failed to connect. It returns the time until the next check.
-func (a *attempt) startIfDue() time.Duration {
+func (a *tryGroup) startIfDue() time.Duration {
 	c := a.call
 	if a.full || c.ended() != nil {
 		return never
 	}
-	free, hedge := a.hasFreeTurn(), a.hedgeDelay()
+	free, hedge := a.hasFreePermit(), a.hedgeDelay()
 	slow := a.responseDelay()
 	if free {
 		slow = a.connectDelay()
@@ -201,13 +201,13 @@ func (a *attempt) startIfDue() time.Duration {
 		return delay - waited
 	case waited < slow:
 		a.hedges++
-		a.startWithTurn()
+		a.startWithPermit()
 	case free:
 		a.latest.slow = true
 		a.start()
 	default:
 		a.latest.slow = true
-		if a.startWithTurn() {
+		if a.startWithPermit() {
 			c.retries.Add(1)
 		}
 	}
@@ -215,7 +215,7 @@ func (a *attempt) startIfDue() time.Duration {
 }
 
 // start starts a try at an instance that the call has not tried.
-func (a *attempt) start() bool {
+func (a *tryGroup) start() bool {
 	t, err := a.call.startTry(a, a.call.pickUntried)
 	if err != nil {
 		a.full = true
@@ -226,15 +226,15 @@ func (a *attempt) start() bool {
 	return true
 }
 
-// startWithTurn starts a try that is sent in addition to the earlier ones, if the budget allows that.
-func (a *attempt) startWithTurn() bool {
+// startWithPermit starts a try that is sent in addition to the earlier ones, if the budget allows that.
+func (a *tryGroup) startWithPermit() bool {
 	if !a.call.spendBudget() {
 		a.full = true
 		return false
 	}
-	a.addTurns(1)
+	a.addPermits(1)
 	if !a.start() {
-		a.addTurns(-1)
+		a.addPermits(-1)
 		a.call.service.budget.refund()
 		return false
 	}
@@ -242,7 +242,7 @@ func (a *attempt) startWithTurn() bool {
 }
 
 // cancelOthers cancels the tries that have lost. A try counts against its instance only if it was slow and the winner was not.
-func (a *attempt) cancelOthers(winner result) {
+func (a *tryGroup) cancelOthers(winner result) {
 	for _, t := range a.running {
 		if t.slow && winner.response != nil && !winner.try.slow {
 			t.cancel(errTryTimeout)

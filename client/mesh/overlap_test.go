@@ -63,8 +63,8 @@ func TestTriesShareTheDeadline(t *testing.T) {
 	})
 }
 
-// TestOnlyReadsOverlap: the first request takes a minute, and the caller has no deadline.
-func TestOnlyReadsOverlap(t *testing.T) {
+// TestOnlyReadsAreHedged: the first request takes a minute, and the caller has no deadline.
+func TestOnlyReadsAreHedged(t *testing.T) {
 	for _, c := range []struct {
 		method      string
 		second      int // status

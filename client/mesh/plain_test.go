@@ -122,16 +122,16 @@ func (a *application) serve(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// answer is what a caller gets.
-type answer struct {
+// stubResponse is what a caller gets.
+type stubResponse struct {
 	status int
 	text   string
 	err    error
 }
 
 // run returns the answers by call.
-func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (answers map[string]answer, app *application) {
-	answers, app = map[string]answer{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
+func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (responses map[string]stubResponse, app *application) {
+	responses, app = map[string]stubResponse{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestService(t)
 		var handlers []http.HandlerFunc
@@ -174,14 +174,14 @@ func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (answers map[stri
 						a := st.call(t.Context(), client, id)
 						mu.Lock()
 						defer mu.Unlock()
-						answers[id] = a
+						responses[id] = a
 					})
 				}
 			})
 		}
 		callers.Wait()
 	})
-	return answers, app
+	return responses, app
 }
 
 func (st step) repeat(call func(int)) {
@@ -196,7 +196,7 @@ func (st step) repeat(call func(int)) {
 	}
 }
 
-func (st step) call(ctx context.Context, client *http.Client, id string) answer {
+func (st step) call(ctx context.Context, client *http.Client, id string) stubResponse {
 	if st.Timeout == 0 && (st.Mistake == "length" || st.Path == "/panic") {
 		// Such a call always fails. net/http repeats it as long as it gets connections from earlier dials, which may never end.
 		st.Timeout = time.Minute
@@ -224,9 +224,9 @@ func (st step) call(ctx context.Context, client *http.Client, id string) answer 
 	}
 	r, err := client.Do(req)
 	if err != nil {
-		return answer{err: err}
+		return stubResponse{err: err}
 	}
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	return answer{r.StatusCode, r.Header.Get("Call") + " " + string(text), err}
+	return stubResponse{r.StatusCode, r.Header.Get("Call") + " " + string(text), err}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// roundPause is the average pause before a call tries all instances a second time. One of them may have recovered.
-const roundPause = 20 * time.Millisecond
+// repeatPause is the average pause before a call tries all instances a second time. One of them may have recovered.
+const repeatPause = 20 * time.Millisecond
 
 // call is one RoundTrip with all its tries.
 type call struct {
@@ -33,7 +33,7 @@ type call struct {
 	hedging    *Hedging // can be nil
 
 	tried         lb.Tried     // instances that were tried in this round
-	lastRound     bool         // whether the call ends when it has tried all instances
+	noRepeat      bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
@@ -103,9 +103,9 @@ func (c *call) isStream() bool {
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
 	c.service.budget.addCall()
-	best := c.attempt()
+	best := c.tryWithHedges()
 	for last := best; c.prepareRetry(last); {
-		if last = c.attempt(); errors.Is(last.err, breaker.ErrOpen) {
+		if last = c.tryWithHedges(); errors.Is(last.err, breaker.ErrOpen) {
 			c.notRetried = last.err
 		}
 		if last.try == nil && best.sent {
@@ -157,7 +157,7 @@ func (c *call) prepareRetry(r result) bool {
 	if r.response != nil {
 		c.statusRetries++
 		if len(r.response.Header["Retry-After"]) > 0 {
-			c.lastRound = true // Only other instances may be called at once.
+			c.noRepeat = true // Only other instances may be called at once.
 		}
 		prefetch(r.response)
 	}
@@ -192,14 +192,14 @@ func (c *call) spendBudget() bool {
 // pick chooses an instance that the call has not tried. If all were tried, a second round begins after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
-	if c.lastRound || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
+	if c.noRepeat || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
-	if !concurrent.Sleep(c.ctx, roundPause/2+rand.N(roundPause)) {
+	if !concurrent.Sleep(c.ctx, repeatPause/2+rand.N(repeatPause)) {
 		return picked, err
 	}
 	c.tried.Reset()
-	c.lastRound = true
+	c.noRepeat = true
 	return c.pickUntried()
 }
 

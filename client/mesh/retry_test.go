@@ -108,7 +108,7 @@ func TestRequestWithUsedBodyIsNotRetried(t *testing.T) {
 	eventually(t, "the body is closed", body.closed.Load)
 }
 
-func TestSecondRound(t *testing.T) {
+func TestInstancesAreTriedASecondTime(t *testing.T) {
 	s := newTestService(t)
 	var n counter
 	s.serve(func(w http.ResponseWriter, r *http.Request) {

@@ -29,7 +29,7 @@ var (
 // stream that never ends. The try ends when the response body has been read or closed, or when there is no response.
 type try struct {
 	call     *call
-	attempt  *attempt
+	group    *tryGroup
 	picked   lb.Call
 	pool     *pool
 	request  *http.Request
@@ -39,7 +39,7 @@ type try struct {
 	start    time.Time
 	cancel   context.CancelCauseFunc
 	timer    tryTimer
-	turn     atomic.Int64 // 0 until the try has one
+	permit   atomic.Int64 // 0 until the try has one
 	slow     bool         // only the attempt uses this
 	sending  sending
 	once     sync.Once
@@ -48,12 +48,12 @@ type try struct {
 }
 
 // startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
-func (c *call) startTry(a *attempt, pick func() (lb.Call, error)) (_ *try, err error) {
+func (c *call) startTry(a *tryGroup, pick func() (lb.Call, error)) (_ *try, err error) {
 	if !c.service.throttle.admit() {
 		increment(c.ctx, c.transport.telemetry.throttles, c.service.name)
 		return nil, c.service.throttle.err()
 	}
-	t := &try{call: c, attempt: a}
+	t := &try{call: c, group: a}
 	for t.pool == nil { // It is nil if the instance was removed after it was chosen.
 		if t.picked, err = pick(); err != nil {
 			c.service.throttle.count(lb.Outcome{})
@@ -184,8 +184,8 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	s.asked, s.connected, s.http2, s.reused = true, true, t.pool.isHTTP2(info.Conn), info.Reused
 	s.writeError.Store(false)
 	switch {
-	case t.turn.Load() == 0:
-		if !t.attempt.takeTurn(t) {
+	case t.permit.Load() == 0:
+		if !t.group.takePermit(t) {
 			t.abort(info.Conn, errLost)
 		}
 	case refused && s.canMove:

@@ -23,19 +23,19 @@ var (
 	// ErrRefused means that the other node takes no calls from this process. Nothing was done.
 	ErrRefused = errors.New("refuses this node")
 
-	// ErrNoAnswer means that a call was sent and no complete answer came. The other node may have handled the call.
-	ErrNoAnswer = errors.New("no answer")
+	// ErrNoResponse means that a call was sent and no complete answer came. The other node may have handled the call.
+	ErrNoResponse = errors.New("no answer")
 )
 
 // Call sends a request of up to 4 MiB to a node, and returns the answer of its [Handler]. After [fault.ErrNotLeader],
-// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoAnswer] the other node may have handled the call. Any other
+// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call. Any other
 // error is that of the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	body, err := p.Stream(ctx, to, name, request)
 	if err != nil {
 		return nil, err
 	}
-	return readAnswer(body, to)
+	return readResponse(body, to)
 }
 
 // CallLocal calls a handler of this node, without a connection.
@@ -64,33 +64,33 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 	case errors.Is(err, ErrUnreachable):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoAnswer, err)
+		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	case response.StatusCode == http.StatusOK:
 		return response.Body, nil
 	}
-	answer, err := readAnswer(response.Body, to)
+	received, err := readResponse(response.Body, to)
 	switch {
 	case err != nil:
 		return nil, err
 	case response.StatusCode == http.StatusMisdirectedRequest:
 		return nil, fault.ErrNotLeader
 	case response.StatusCode == http.StatusForbidden:
-		return nil, fmt.Errorf("node %s %w: %w", to.HostPort, ErrRefused, decodeError(answer))
+		return nil, fmt.Errorf("node %s %w: %w", to.HostPort, ErrRefused, decodeError(received))
 	}
-	return nil, decodeError(answer)
+	return nil, decodeError(received)
 }
 
-// readAnswer reads and closes the body of a response.
-func readAnswer(body io.ReadCloser, from Address) ([]byte, error) {
+// readResponse reads and closes the body of a response.
+func readResponse(body io.ReadCloser, from Address) ([]byte, error) {
 	defer body.Close()
-	answer, err := io.ReadAll(io.LimitReader(body, maxAnswer+1))
+	received, err := io.ReadAll(io.LimitReader(body, maxResponse+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("call node %s: %w: %w", from.HostPort, ErrNoAnswer, err)
-	case len(answer) > maxAnswer:
-		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", from.HostPort, ErrNoAnswer, maxAnswer)
+		return nil, fmt.Errorf("call node %s: %w: %w", from.HostPort, ErrNoResponse, err)
+	case len(received) > maxResponse:
+		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", from.HostPort, ErrNoResponse, maxResponse)
 	}
-	return answer, nil
+	return received, nil
 }
 
 const (
@@ -103,9 +103,9 @@ const (
 	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
 	maxRequest = 4 << 20
 
-	// maxAnswer limits the size of an answer. The answer to a batch has all instances that the batch has changed: up to
+	// maxResponse limits the size of an answer. The answer to a batch has all instances that the batch has changed: up to
 	// 512, each with up to 64 KiB and the output of its checks.
-	maxAnswer = 64 << 20
+	maxResponse = 64 << 20
 
 	// maxStreams limits how many calls of one node are in progress.
 	maxStreams = 4096
@@ -116,9 +116,9 @@ const (
 	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small ones.
 	smallRequest = 256 << 10
 
-	// An answer of up to smallAnswer bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
+	// An answer of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
 	// gets no deadline, because setting one costs processor time in each linearizable read.
-	smallAnswer = 2 << 10
+	smallResponse = 2 << 10
 
 	// requestTimeout is how long a caller may take to send its request.
 	requestTimeout = 10 * time.Second
@@ -194,9 +194,9 @@ func (p *Port) startHandler() bool {
 	return !p.closed
 }
 
-// answer answers one call: a POST with the name of the call in the path and the request in the body. The status 421
+// serveCall answers one call: a POST with the name of the call in the path and the request in the body. The status 421
 // (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
-func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
+func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	from := parseProcess(r.Header.Get(headerFrom))
 	isMember := p.config.IsMember != nil && p.config.IsMember(from)
 	receive, finish := p.limitCall(w, r, isMember)
@@ -211,7 +211,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if own == "" {
-		p.config.Hear(theirs, r.RemoteAddr, name)
+		p.config.RecordCluster(theirs, r.RemoteAddr, name)
 	}
 	if to := r.Header.Get(headerTo); to != "" && to != p.config.RaftID {
 		writeWrongNode(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
@@ -240,8 +240,8 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 		serveStream(w, r, stream, request)
 		return
 	}
-	answer, err := handler(r.Context(), request)
-	if !isMember || len(answer) > smallAnswer {
+	received, err := handler(r.Context(), request)
+	if !isMember || len(received) > smallResponse {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(streamStallTimeout))
 	}
 	switch {
@@ -250,7 +250,7 @@ func (p *Port) answer(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		writeError(w, http.StatusInternalServerError, err)
 	default:
-		_, _ = w.Write(answer) // fails if the caller is gone
+		_, _ = w.Write(received) // fails if the caller is gone
 	}
 }
 
@@ -358,7 +358,7 @@ func writeWrongNode(w http.ResponseWriter, status int, err error) {
 func decodeError(b []byte) error {
 	e := new(EncodedError)
 	if err := json.Unmarshal(b, e); err != nil {
-		return fmt.Errorf("%w that can be read: %w", ErrNoAnswer, err)
+		return fmt.Errorf("%w that can be read: %w", ErrNoResponse, err)
 	}
 	return e.Decode()
 }

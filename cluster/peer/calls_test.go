@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
+func TestCallReturnsTheResponseOrTheError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newPeerPair(t, "A", "A", map[string]Handler{
@@ -27,17 +27,17 @@ func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
 			},
 			"fail":   func(context.Context, []byte) ([]byte, error) { return nil, errors.New("the disk is full") },
 			"large":  func(context.Context, []byte) ([]byte, error) { return make([]byte, 2*maxRequest), nil },
-			"larger": func(context.Context, []byte) ([]byte, error) { return make([]byte, maxAnswer+1), nil },
+			"larger": func(context.Context, []byte) ([]byte, error) { return make([]byte, maxResponse+1), nil },
 		})
 		defer k.end(t)
-		if answer, err := k.call(t, "double", []byte("ab")); err != nil || string(answer) != "abab" {
-			t.Errorf("got %q, %v, want abab", answer, err)
+		if response, err := k.call(t, "double", []byte("ab")); err != nil || string(response) != "abab" {
+			t.Errorf("got %q, %v, want abab", response, err)
 		}
-		if answer, err := k.call(t, "double", nil); err != nil || len(answer) != 0 {
-			t.Errorf("an empty request: %q, %v, want an empty answer", answer, err)
+		if response, err := k.call(t, "double", nil); err != nil || len(response) != 0 {
+			t.Errorf("an empty request: %q, %v, want an empty answer", response, err)
 		}
-		if answer, err := k.call(t, "large", nil); err != nil || len(answer) != 2*maxRequest {
-			t.Errorf("a large answer: %d bytes, %v, want %d", len(answer), err, 2*maxRequest)
+		if response, err := k.call(t, "large", nil); err != nil || len(response) != 2*maxRequest {
+			t.Errorf("a large answer: %d bytes, %v, want %d", len(response), err, 2*maxRequest)
 		}
 		if _, err := k.call(t, "lead", nil); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node that is not the leader: %v", err)
@@ -50,8 +50,8 @@ func TestCallReturnsTheAnswerOrTheError(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), message) || nothingDone {
 				t.Errorf("%s: %v, want %q", name, err, message)
 			}
-			if errors.Is(err, ErrNoAnswer) != (name == "larger") { // After ErrNoAnswer the outcome is unknown.
-				t.Errorf("%s: errors.Is(%v, ErrNoAnswer) is wrong", name, err)
+			if errors.Is(err, ErrNoResponse) != (name == "larger") { // After ErrNoResponse the outcome is unknown.
+				t.Errorf("%s: errors.Is(%v, ErrNoResponse) is wrong", name, err)
 			}
 		}
 	})
@@ -188,8 +188,8 @@ func TestCallLocalNeedsNoConnection(t *testing.T) {
 	p := openPortOn(t, unresponsiveNetwork{newPipeNetwork()}, "here:1", "A")
 	defer p.Close()
 	p.Handle("echo", JSONHandler(func(_ context.Context, text string) ([]byte, error) { return []byte(text), nil }))
-	if answer, err := p.CallLocal(t.Context(), "echo", []byte(`"hello"`)); err != nil || string(answer) != "hello" {
-		t.Errorf("the answer is %q (%v), want hello", answer, err)
+	if response, err := p.CallLocal(t.Context(), "echo", []byte(`"hello"`)); err != nil || string(response) != "hello" {
+		t.Errorf("the answer is %q (%v), want hello", response, err)
 	}
 	if _, err := p.CallLocal(t.Context(), "unknown", nil); err == nil {
 		t.Error("a call without a handler succeeded, want an error")
@@ -286,8 +286,8 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 			},
 		})
 		type result struct {
-			answer []byte
-			err    error
+			response []byte
+			err      error
 		}
 		slow, stuck := make(chan result, 1), make(chan result, 1)
 		go func() { a, err := k.call(t, "slow", nil); slow <- result{a, err} }()
@@ -301,8 +301,8 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 		if _, err := k.call(t, "slow", nil); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a call during the stop: %v, want ErrNotLeader", err)
 		}
-		if r := <-slow; r.err != nil || string(r.answer) != "done" {
-			t.Errorf("a call in progress: %q, %v, want done", r.answer, r.err)
+		if r := <-slow; r.err != nil || string(r.response) != "done" {
+			t.Errorf("a call in progress: %q, %v, want done", r.response, r.err)
 		}
 		if r := <-stuck; r.err == nil {
 			t.Error("a blocked call returned no error")
@@ -313,8 +313,8 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 		if running != 0 {
 			t.Error("a handler runs after the stop")
 		}
-		if answer, err := k.call(t, "slow", nil); err == nil {
-			t.Errorf("a call after the stop: %q, want an error", answer)
+		if response, err := k.call(t, "slow", nil); err == nil {
+			t.Errorf("a call after the stop: %q, want an error", response)
 		}
 		k.end(t)
 	})
@@ -360,12 +360,12 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 }
 
 // The name of a node still has the address that another node has got.
-func TestNameIsResolvedAgainAfterAnotherNodeHasAnswered(t *testing.T) {
+func TestNameIsResolvedAgainAfterAnotherNodeHasResponded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stranger, network := openTestPort(t, "B")
+		foreignNode, network := openTestPort(t, "B")
 		caller := openPortOn(t, network, "there:1", "A")
-		go stranger.Serve() //nolint:errcheck // ends with the port
-		defer (&peerPair{caller, stranger}).end(t)
+		go foreignNode.Serve() //nolint:errcheck // ends with the port
+		defer (&peerPair{caller, foreignNode}).end(t)
 		if _, err := caller.Call(t.Context(), here, "ping", nil); !errors.Is(err, ErrRefused) {
 			t.Fatalf("the other cluster answers %v, want ErrRefused", err)
 		}

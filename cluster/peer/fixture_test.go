@@ -80,7 +80,7 @@ func openTestPort(t *testing.T, clusterID string) (*Port, *pipeNetwork) {
 func openPortOn(t *testing.T, network Network, at, clusterID string, logs ...io.Writer) *Port {
 	t.Helper()
 	p, err := Open(t.Context(), Config{
-		Network: network, Listen: at, RaftID: "v", ClusterID: func() string { return clusterID }, Hear: func(_, _, _ string) {},
+		Network: network, Listen: at, RaftID: "v", ClusterID: func() string { return clusterID }, RecordCluster: func(_, _, _ string) {},
 		Admit: func(context.Context, Process, string) error { return nil },
 		Log:   slog.New(slog.NewTextHandler(io.MultiWriter(logs...), nil)),
 	})

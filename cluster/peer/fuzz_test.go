@@ -31,8 +31,8 @@ func FuzzConnection(f *testing.F) {
 			go func() { _, _ = conn.Write(b) }()
 			_, _ = io.Copy(io.Discard, conn)
 			_ = conn.Close()
-			if answer, err := pair.call(t, "echo", []byte("a")); err != nil || string(answer) != "a" {
-				t.Errorf("the next call returns %q, %v; want its request", answer, err)
+			if response, err := pair.call(t, "echo", []byte("a")); err != nil || string(response) != "a" {
+				t.Errorf("the next call returns %q, %v; want its request", response, err)
 			}
 		})
 	})

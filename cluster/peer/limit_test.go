@@ -61,8 +61,8 @@ func (k *peerPair) startUnfinished(t *testing.T, size int64) <-chan error {
 	go func() {
 		response, err := k.caller.client.Do(r)
 		if err == nil {
-			answer, _ := io.ReadAll(response.Body)
-			err = errors.Join(decodeError(answer), response.Body.Close())
+			body, _ := io.ReadAll(response.Body)
+			err = errors.Join(decodeError(body), response.Body.Close())
 		}
 		result <- err
 	}()
@@ -121,7 +121,7 @@ func TestSlowCallerHasADeadline(t *testing.T) {
 	})
 }
 
-func TestCallsOfStrangersAreEndedAlsoWhileTheyAreHandled(t *testing.T) {
+func TestCallsOfForeignNodesAreEndedAlsoWhileTheyAreHandled(t *testing.T) {
 	t.Parallel()
 	limitedPair(t, false, func(t *testing.T, pair *peerPair) {
 		errs := make(chan error, 3)
@@ -132,8 +132,8 @@ func TestCallsOfStrangersAreEndedAlsoWhileTheyAreHandled(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		if len(errs) == 0 || !errors.Is(<-errs, ErrNoAnswer) {
-			t.Error("no call has ended with ErrNoAnswer, want that the connection is closed")
+		if len(errs) == 0 || !errors.Is(<-errs, ErrNoResponse) {
+			t.Error("no call has ended with ErrNoResponse, want that the connection is closed")
 		}
 	})
 }

@@ -29,9 +29,9 @@ type Config struct {
 	RaftID    string        // of this node
 	ClusterID func() string // of this node; "" while it has none
 
-	// Hear gets the cluster and the address of each sender while this node has no cluster. The parameter call is the name of
+	// RecordCluster gets the cluster and the address of each sender while this node has no cluster. The parameter call is the name of
 	// the call, or "" for a Raft connection.
-	Hear func(clusterID, from, call string)
+	RecordCluster func(clusterID, from, call string)
 
 	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of Hear.
 	Admit func(ctx context.Context, from Process, call string) error
@@ -113,7 +113,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	p.server = &http.Server{
-		Handler:           http.HandlerFunc(p.answer),
+		Handler:           http.HandlerFunc(p.serveCall),
 		Protocols:         protocols,
 		ReadHeaderTimeout: 5 * time.Second,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10},

@@ -49,7 +49,7 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	clusterID, raftID, from, err := readPreamble(conn)
 	own := p.config.ClusterID()
 	if err == nil && own == "" {
-		p.config.Hear(clusterID, conn.RemoteAddr().String(), "")
+		p.config.RecordCluster(clusterID, conn.RemoteAddr().String(), "")
 	}
 	if err == nil && clusterID == own && raftID == p.config.RaftID {
 		err = p.config.Admit(p.connections.ctx, parseProcess(from), "")

@@ -66,9 +66,9 @@ func TestRaftAndCallsShareThePeerPort(t *testing.T) {
 		if _, err := p.raft.Accept(); err != nil {
 			t.Errorf("Raft's connection: %v", err)
 		}
-		answer, err := p.Call(t.Context(), here, "echo", []byte("hello"))
-		if err != nil || string(answer) != "hello" {
-			t.Errorf("the call: %q, %v, want hello", answer, err)
+		response, err := p.Call(t.Context(), here, "echo", []byte("hello"))
+		if err != nil || string(response) != "hello" {
+			t.Errorf("the call: %q, %v, want hello", response, err)
 		}
 		p.client.CloseIdleConnections()
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-func (p *program) clusterEvents() *cobra.Command {
+func (p *cli) clusterEvents() *cobra.Command {
 	var since, until string
 	var limit uint
 	cmd := &cobra.Command{
@@ -65,7 +65,7 @@ func describeEvent(e api.ClusterEvent) string {
 	case store.LeaderElected:
 		text := fmt.Sprintf("became the leader in term %d", e.Term)
 		switch {
-		case e.Cause == store.CauseHandedOver:
+		case e.Cause == store.CauseTransferred:
 			return withReason(fmt.Sprintf("%s: %s handed over", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
 			return text + ", after it had lost the leadership"

@@ -15,9 +15,9 @@ const (
 	// maxPendingOutput limits the output in bytes that waits for a slow reader.
 	maxPendingOutput = 1 << 20
 
-	// outputPatience is how long a write waits for the reader. Without it, a panic could end the process before the lines that
+	// outputTimeout is how long a write waits for the reader. Without it, a panic could end the process before the lines that
 	// explain it are written.
-	outputPatience = 10 * time.Millisecond
+	outputTimeout = 10 * time.Millisecond
 
 	// flushTimeout is how long the process waits for the reader before it exits.
 	flushTimeout = time.Second
@@ -25,7 +25,7 @@ const (
 
 // detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald restarts. It is
 // for commands whose purpose is not their output. The others end quietly with their reader, as usual.
-func (p *program) detachOutput(reportLost lossReport) {
+func (p *cli) detachOutput(reportLost lossReport) {
 	// By default, a write to a closed pipe ends the process. If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.stdout = &detachedWriter{file: p.stdout, reportLost: reportLost}
@@ -33,7 +33,7 @@ func (p *program) detachOutput(reportLost lossReport) {
 }
 
 // flushOutput waits until detached output is written, but not for a reader that does not keep up.
-func (p *program) flushOutput() {
+func (p *cli) flushOutput() {
 	for _, w := range []io.Writer{p.stdout, p.stderr} {
 		if d, ok := w.(*detachedWriter); ok {
 			d.flush()
@@ -74,12 +74,12 @@ func (d *detachedWriter) Write(text []byte) (int, error) {
 		d.done, d.busySince = make(chan struct{}), time.Now()
 		go d.writePending()
 	}
-	done, patience := d.done, outputPatience-time.Since(d.busySince)
+	done, timeout := d.done, outputTimeout-time.Since(d.busySince)
 	d.mu.Unlock()
-	if patience > 0 {
+	if timeout > 0 {
 		select {
 		case <-done:
-		case <-time.After(patience):
+		case <-time.After(timeout):
 		}
 	}
 	return len(text), nil

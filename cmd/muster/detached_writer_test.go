@@ -42,8 +42,8 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 			}
 		}
 		d.flush()
-		if took := time.Since(start); took != outputPatience+flushTimeout {
-			t.Errorf("the reader has blocked the writes for %s, want %s", took, outputPatience+flushTimeout)
+		if took := time.Since(start); took != outputTimeout+flushTimeout {
+			t.Errorf("the reader has blocked the writes for %s, want %s", took, outputTimeout+flushTimeout)
 		}
 		close(file.resume)
 		synctest.Wait()
@@ -104,7 +104,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		}
 		output := newStalledWriter()
 		ctx, interrupt := context.WithCancel(t.Context())
-		p := program{
+		p := cli{
 			stdout: output, stderr: output, environ: environment(addr),
 			startNode: func(_ context.Context, c server.Config) (runningServer, error) {
 				c.Logger.Error("something to log")

@@ -46,11 +46,11 @@ type devCommand struct {
 
 	tls devTLSDir // "" unless secure is set
 
-	memory   budget.Memory     // of each node
+	memory   budget.Node       // of each node
 	exporter *tracing.Exporter // nil if traces are off
 }
 
-func (p *program) dev() *cobra.Command {
+func (p *cli) dev() *cobra.Command {
 	var d devCommand
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -92,7 +92,7 @@ func (d *devCommand) validate() error {
 }
 
 // runDev runs the cluster until ctx ends or a node fails.
-func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
+func (p *cli) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err := checkPorts(ctx, d.listenAddresses()...); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	}
 	memory := limitMemory(log)
 	defer memory.start()()
-	d.memory = budget.Memory(memory.limit) / budget.Memory(d.nodes)
+	d.memory = budget.Node(memory.limit) / budget.Node(d.nodes)
 	start := time.Now()
 	nodes, err := p.startDevNodes(ctx, d, dir, log)
 	if err == nil {
@@ -159,11 +159,11 @@ func (d *devCommand) startSamples(ctx context.Context, nodes []*devNode) (*demo.
 		registry.URLs = append(registry.URLs, n.URL())
 	}
 	if d.secure {
-		authorities, err := auth.OpenAuthorities(d.tls.file(auth.AuthorityFile))
+		caPool, err := auth.OpenCAPool(d.tls.file(auth.CAFile))
 		if err != nil {
 			return nil, err
 		}
-		registry.TokenFile, registry.Authorities = d.tls.tokenFile(), authorities.Get()
+		registry.TokenFile, registry.CAPool = d.tls.tokenFile(), caPool.Get()
 	}
 	return demo.StartSamples(ctx, registry, d.exporter)
 }
@@ -201,7 +201,7 @@ type devNode struct {
 }
 
 // startDevNodes starts the nodes one by one. After an error, it returns those that were started.
-func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
+func (p *cli) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
 	var join []string
 	for i := range d.nodes {
 		c := server.Config{
@@ -249,7 +249,7 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 }
 
 // restart starts a failed node again at the same addresses.
-func (p *program) restart(ctx context.Context, n *devNode) error {
+func (p *cli) restart(ctx context.Context, n *devNode) error {
 	c := n.config
 	c.HTTPAddr, c.GossipAddr, c.DNSAddr = n.HTTPAddr(), n.GossipAddr(), n.DNSAddr()
 	if err := closeNode(ctx, n.runningServer); err != nil {
@@ -263,7 +263,7 @@ func (p *program) restart(ctx context.Context, n *devNode) error {
 }
 
 // waitForFailure waits until a node fails, or returns nil when ctx ends. It restarts a node whose state is corrupted.
-func (p *program) waitForFailure(ctx context.Context, nodes []*devNode) error {
+func (p *cli) waitForFailure(ctx context.Context, nodes []*devNode) error {
 	waiting, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
 		waiting.Go(func() error {

@@ -25,13 +25,13 @@ func (d devTLSDir) issue(nodes int) error {
 	if err := auth.Init(string(d), ""); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	authority, err := auth.OpenAuthority(string(d), "")
+	ca, err := auth.OpenCA(string(d), "")
 	if err != nil {
 		return err
 	}
-	_, err = authority.Issue(auth.Holder{Role: auth.RoleOperator, Name: "operator"})
+	_, err = ca.Issue(auth.Subject{Role: auth.RoleOperator, Name: "operator"})
 	for i := 0; i < nodes && err == nil; i++ {
-		_, err = authority.Issue(auth.Holder{Role: auth.RoleNode, Name: nodeName(i)})
+		_, err = ca.Issue(auth.Subject{Role: auth.RoleNode, Name: nodeName(i)})
 	}
 	return err
 }
@@ -46,8 +46,8 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 		return err
 	}
 	defer client.Close()
-	rights := auth.Rights{Write: auth.Patterns{auth.AllServices}, Checks: true, Metrics: true}
-	created, err := apiclient.Retry(ctx, client, apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Rights: rights}))
+	permissions := auth.Permissions{Write: auth.Patterns{auth.AllServices}, Checks: true, Metrics: true}
+	created, err := apiclient.Retry(ctx, client, apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Permissions: permissions}))
 	if err != nil {
 		return fmt.Errorf("create a token: %w", err)
 	}
@@ -70,5 +70,5 @@ A call without a token is refused:
 The operator's certificate creates tokens with fewer rights:
 
   muster token create reader --read hello --tls-dir %[5]s
-`, first, last, d.file(auth.AuthorityFile), d.tokenFile(), d.operator())
+`, first, last, d.file(auth.CAFile), d.tokenFile(), d.operator())
 }

@@ -36,10 +36,10 @@ type result struct {
 // contain spaces, follow.
 func run(t *testing.T, addr, line string, more ...string) result {
 	t.Helper()
-	return runProgram(t, program{environ: environment(addr)}, line, more...)
+	return runBinary(t, cli{environ: environment(addr)}, line, more...)
 }
 
-func runProgram(t *testing.T, p program, line string, more ...string) result {
+func runBinary(t *testing.T, p cli, line string, more ...string) result {
 	t.Helper()
 	var stdout, stderr buffer
 	p.stdout, p.stderr = &stdout, &stderr
@@ -94,10 +94,10 @@ type command struct {
 
 func start(t *testing.T, addr, line string, more ...string) *command {
 	t.Helper()
-	return startProgram(t, program{environ: environment(addr)}, line, more...)
+	return startBinary(t, cli{environ: environment(addr)}, line, more...)
 }
 
-func startProgram(t *testing.T, p program, line string, more ...string) *command {
+func startBinary(t *testing.T, p cli, line string, more ...string) *command {
 	t.Helper()
 	ctx, interrupt := context.WithCancel(t.Context())
 	t.Cleanup(interrupt)

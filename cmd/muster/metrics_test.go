@@ -20,7 +20,7 @@ import (
 
 // test/interop has the same checks with promtool and Prometheus, also of labels and queries.
 func TestMetricsOfANode(t *testing.T) {
-	families, err := startClosedNode(t).Gather()
+	families, err := startSecureNode(t).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,12 +61,12 @@ func TestMetricsOfANode(t *testing.T) {
 	})
 }
 
-// startClosedNode runs muster server with a real node until the test ends. It returns the metrics after the node has answered a request.
-func startClosedNode(t *testing.T) prometheus.Gatherer {
+// startSecureNode runs muster server with a real node until the test ends. It returns the metrics after the node has answered a request.
+func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
 	urls := make(chan string, 1)
-	p := program{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
+	p := cli{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
 		defer close(urls)
 		config, config.BootstrapDelay = c, 0
 		n, err := startNode(ctx, config)
@@ -76,13 +76,13 @@ func startClosedNode(t *testing.T) prometheus.Gatherer {
 		return n, err
 	}}
 	dir := testutil.NewPKI(t) + "/n1"
-	command := startProgram(t, p, serverLine(t), "--tls-dir", dir)
+	command := startBinary(t, p, serverLine(t), "--tls-dir", dir)
 	t.Cleanup(func() { command.stop(exitOK) })
-	authorities, err := auth.OpenAuthorities(dir + "/" + auth.AuthorityFile)
+	caPool, err := auth.OpenCAPool(dir + "/" + auth.CAFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities.Get()}, DisableKeepAlives: true}}
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: caPool.Get()}, DisableKeepAlives: true}}
 	response, err := client.Get(<-urls + api.PathHealthz)
 	if err != nil {
 		t.Fatal(err)

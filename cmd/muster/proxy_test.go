@@ -93,7 +93,7 @@ func TestRunWithProxy(t *testing.T) {
 	c.wantStatus(exitOK)
 }
 
-func TestRunStartsProgramWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
+func TestRunStartsProcessWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
 	t.Setenv("OTEL_TRACES_EXPORTER", "console")
 	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").want(exitOK, "console\n")
 	run(t, serveInstances(t), "proxy --listen 127.0.0.1:0").wantError(exitUsage, "OTEL_TRACES_EXPORTER")

@@ -40,7 +40,7 @@ type runFlags struct {
 	proxy     proxyFlags
 }
 
-func (p *program) runCommand() *cobra.Command {
+func (p *cli) runCommand() *cobra.Command {
 	r := runFlags{registrationFlags: registrationFlags{metadata: keyValues{}}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE --port PORT [flags] -- COMMAND [ARGUMENT...]",
@@ -125,7 +125,7 @@ func (r *runFlags) build(service string) (registry.Instance, error) {
 }
 
 // setAddress sets the default address of an instance that has none.
-func (p *program) setAddress(ctx context.Context, instance *registry.Instance) error {
+func (p *cli) setAddress(ctx context.Context, instance *registry.Instance) error {
 	if instance.Address != "" {
 		return nil
 	}
@@ -141,9 +141,9 @@ func (p *program) setAddress(ctx context.Context, instance *registry.Instance) e
 }
 
 // runRegistered runs a program and keeps it registered until it exits or is told to stop.
-func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
-	program := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
-	program.Stdin, program.Stdout, program.Stderr = os.Stdin, p.stdout, p.stderr
+func (p *cli) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
+	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
+	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.stdout, p.stderr
 	p.detachOutput(reportLostLines) // The program itself writes directly to the terminal or pipe.
 
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
@@ -160,9 +160,9 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 			return err
 		}
 		defer stop(runProxyStop)
-		program.Env = append(os.Environ(), proxyVariables(address)...)
+		child.Env = append(os.Environ(), proxyVariables(address)...)
 	}
-	return supervisor.Run(ctx, program, supervisor.Config{
+	return supervisor.Run(ctx, child, supervisor.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
 		SetAddress: p.setAddress,
 		Observe: func(ctx context.Context, r *client.Registration) {

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestRunListsProgramWhileItsPortIsOpen(t *testing.T) {
+func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	t.Parallel()
 	s := clienttest.NewServer()
 	defer s.Close()
@@ -87,7 +87,7 @@ func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 	}
 }
 
-func TestRunDeregistersIfOneNodeDoesNotAnswer(t *testing.T) {
+func TestRunDeregistersIfOneNodeDoesNotRespond(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)
 	stalled := newProxy(t, addr, func(_ nethttp.ResponseWriter, r *nethttp.Request) bool {

@@ -72,7 +72,7 @@ func (e *nodeError) Error() string {
 
 func (e *nodeError) Unwrap() error { return e.err }
 
-func (p *program) server() *cobra.Command {
+func (p *cli) server() *cobra.Command {
 	c := server.Config{Meta: keyValues{}}
 	var log logFlags
 	cmd := &cobra.Command{
@@ -127,7 +127,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			c.Metrics = prometheus.NewRegistry()
 			memory := limitMemory(c.Logger)
 			defer memory.start()()
-			c.MemoryLimit = budget.Memory(memory.limit)
+			c.MemoryLimit = budget.Node(memory.limit)
 			if err := errors.Join(
 				cluster.ExportRaftMetrics(c.Metrics),
 				memory.register(c.Metrics),
@@ -201,7 +201,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 }
 
 // runServer runs a node until ctx ends or the node fails.
-func (p *program) runServer(ctx context.Context, c server.Config) error {
+func (p *cli) runServer(ctx context.Context, c server.Config) error {
 	if err := checkPorts(ctx,
 		listenAddress{c.HTTPAddr, "--http-addr", []string{"tcp"}},
 		listenAddress{c.PeerAddr, "--peer-addr", []string{"tcp"}},

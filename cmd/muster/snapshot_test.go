@@ -115,7 +115,7 @@ func TestSnapshotInspectAndVerify(t *testing.T) {
 	run(t, addr, "snapshot inspect -o json "+path).want(exitOK, saved)
 }
 
-func TestDamagedSnapshotFile(t *testing.T) {
+func TestCorruptedSnapshotFile(t *testing.T) {
 	path, content := saveSnapshot(t)
 	flipped := bytes.Clone(content)
 	flipped[len(flipped)-20] ^= 4
@@ -248,7 +248,7 @@ func TestSnapshotSaveToDescriptorAppendsOnlyTheSnapshot(t *testing.T) {
 	must(t, err)
 	defer func() { _ = file.Close() }()
 	must(t, os.Symlink(inherit(t, file), dir+"/stdout"))
-	p := program{stdout: file, stderr: file, environ: environment(addr)}
+	p := cli{stdout: file, stderr: file, environ: environment(addr)}
 	if status := p.run(t.Context(), []string{"snapshot", "save", dir + "/stdout"}); status != exitOK {
 		t.Errorf("exit status %d, want 0", status)
 	}

@@ -40,7 +40,7 @@ func TestServerNotifiesSystemd(t *testing.T) {
 
 	startNode, _ := startStubs(newStubServer())
 	environ := func() []string { return []string{"NOTIFY_SOCKET=" + path} }
-	command := startProgram(t, program{environ: environ, startNode: startNode}, serverLine(t))
+	command := startBinary(t, cli{environ: environ, startNode: startNode}, serverLine(t))
 	wantMessage("READY=1\nSTATUS=ready")
 	command.stop(exitOK)
 	wantMessage("STOPPING=1\nSTATUS=stopping")

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-func (p *program) tls() *cobra.Command {
+func (p *cli) tls() *cobra.Command {
 	cmd := commandGroup("tls", "Make the certificates and keys of a closed cluster", p.tlsInit(), p.tlsIssue())
 	for _, sub := range cmd.Commands() {
 		p.disableConnectionFlags(sub)
@@ -40,8 +40,8 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.DurationVar(&f.expires, "expires", 0, "how long the certificates last (default 8760h for nodes, 2160h for operators)")
 }
 
-// holders validates the flags, and returns who gets a certificate.
-func (f *tlsFlags) holders() (holders []auth.Holder, _ error) {
+// subjects validates the flags, and returns who gets a certificate.
+func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 	if f.cluster != "" {
 		if err := auth.ValidateCluster(f.cluster); err != nil {
 			return nil, usagef("--cluster: %w", err)
@@ -52,27 +52,27 @@ func (f *tlsFlags) holders() (holders []auth.Holder, _ error) {
 	}
 	for _, node := range f.nodes {
 		name, hosts, hasHosts := strings.Cut(node, "=")
-		h := auth.Holder{Role: auth.RoleNode, Name: name, Validity: f.expires}
+		h := auth.Subject{Role: auth.RoleNode, Name: name, Validity: f.expires}
 		if hasHosts {
 			h.Hosts = strings.Split(hosts, ",")
 		}
-		holders = append(holders, h)
+		subjects = append(subjects, h)
 	}
 	for _, name := range f.operators {
-		holders = append(holders, auth.Holder{Role: auth.RoleOperator, Name: name, Validity: f.expires})
+		subjects = append(subjects, auth.Subject{Role: auth.RoleOperator, Name: name, Validity: f.expires})
 	}
-	for n, h := range holders {
+	for n, h := range subjects {
 		if err := h.Validate(); err != nil {
 			return nil, usagef("--%s: %w", h.Role, err)
 		}
-		if slices.ContainsFunc(holders[:n], func(other auth.Holder) bool { return other.Name == h.Name }) {
+		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == h.Name }) {
 			return nil, usagef("two certificates would have the folder %s: choose another name", h.Name)
 		}
 	}
-	return holders, nil
+	return subjects, nil
 }
 
-func (p *program) tlsInit() *cobra.Command {
+func (p *cli) tlsInit() *cobra.Command {
 	f := tlsFlags{operators: []string{"operator"}}
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
@@ -87,18 +87,18 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 			if len(f.nodes) == 0 {
 				return usagef("--node is missing: give each node with its address, such as --node n1=10.0.0.1")
 			}
-			holders, err := f.holders()
+			subjects, err := f.subjects()
 			if err != nil {
 				return err
 			}
-			err = auth.Init(f.dir, f.cluster, holders...)
+			err = auth.Init(f.dir, f.cluster, subjects...)
 			if errors.Is(err, fs.ErrExist) {
 				return fmt.Errorf("%w; nothing was changed: use 'muster tls issue' for more certificates, or another --dir", err)
 			}
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(p.stdout, describeFolders(f.dir, holders))
+			_, err = fmt.Fprint(p.stdout, describeDirectories(f.dir, subjects))
 			return err
 		},
 	}
@@ -106,13 +106,13 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 	return cmd
 }
 
-// describeFolders says what 'muster tls init' has written, and what to do with it.
-func describeFolders(dir string, holders []auth.Holder) string {
+// describeDirectories says what 'muster tls init' has written, and what to do with it.
+func describeDirectories(dir string, subjects []auth.Subject) string {
 	rows := [][]string{
-		{filepath.Join(dir, auth.AuthorityFile), "for all clients: --ca-file"},
-		{filepath.Join(dir, auth.AuthorityKeyFile), "only for 'muster tls issue'; keep it away from the nodes"},
+		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file"},
+		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes"},
 	}
-	for _, h := range holders {
+	for _, h := range subjects {
 		use := "has all rights: muster token create --tls-dir"
 		if h.Role == auth.RoleNode {
 			use = "for node " + h.Name + ": muster server --tls-dir"
@@ -122,7 +122,7 @@ func describeFolders(dir string, holders []auth.Holder) string {
 	return table([]string{"WRITTEN", "USE"}, rows)
 }
 
-func (p *program) tlsIssue() *cobra.Command {
+func (p *cli) tlsIssue() *cobra.Command {
 	var f tlsFlags
 	cmd := &cobra.Command{
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME)",
@@ -136,19 +136,19 @@ the new files within a second. The old certificate stays valid until it expires.
   muster tls issue --dir pki --operator anna --expires 24h`,
 		Args: exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			holders, err := f.holders()
+			subjects, err := f.subjects()
 			if err != nil {
 				return err
 			}
-			if len(holders) == 0 {
+			if len(subjects) == 0 {
 				return usagef("--node or --operator is missing")
 			}
-			authority, err := auth.OpenAuthority(f.dir, f.cluster)
+			ca, err := auth.OpenCA(f.dir, f.cluster)
 			if err != nil {
 				return fmt.Errorf("%w; --dir must be a folder that 'muster tls init' has made", err)
 			}
-			for _, h := range holders {
-				certificate, err := authority.Issue(h)
+			for _, h := range subjects {
+				certificate, err := ca.Issue(h)
 				if err != nil {
 					return err
 				}

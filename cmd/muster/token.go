@@ -12,11 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-func (p *program) token() *cobra.Command {
+func (p *cli) token() *cobra.Command {
 	return commandGroup("token", "Create, list and revoke the tokens of a closed cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
 }
 
-func (p *program) tokenCreate() *cobra.Command {
+func (p *cli) tokenCreate() *cobra.Command {
 	var r api.CreateTokenRequest
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -34,23 +34,23 @@ file of the client, and revoke the old one.`,
 				t := response.Body
 				p.hintf("keep the secret now: it can't be shown again")
 				return fmt.Sprintf("id       %s\nname     %s\nrights   %s\nexpires  %s\nsecret   %s\n",
-					t.ID, t.Name, showRights(t.Rights), showExpiry(t.ExpiresAt), t.Secret)
+					t.ID, t.Name, showPermissions(t.Permissions), showExpiry(t.ExpiresAt), t.Secret)
 			})
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringSliceVar((*[]string)(&r.Rights.Read), "read", nil, "`service` that the token may read, or a prefix with *; can be repeated")
-	flags.StringSliceVar((*[]string)(&r.Rights.Write), "write", nil, "`service` that the token may read and change, like --read")
-	flags.BoolVar(&r.Rights.Checks, "checks", false, "allow instances with health checks that the nodes run")
-	flags.BoolVar(&r.Rights.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
-	flags.BoolVar(&r.Rights.Operator, "operator", false, "allow everything")
+	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil, "`service` that the token may read, or a prefix with *; can be repeated")
+	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil, "`service` that the token may read and change, like --read")
+	flags.BoolVar(&r.Permissions.Checks, "checks", false, "allow instances with health checks that the nodes run")
+	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
+	flags.BoolVar(&r.Permissions.Operator, "operator", false, "allow everything")
 	flags.DurationVar((*time.Duration)(&r.ExpiresIn), "expires", 0, "how long the token lasts, such as 720h (default until it is revoked)")
 	annotate(flags, explicitFlag, "read", "write", "checks", "metrics", "operator")
 	return cmd
 }
 
-func (p *program) tokenList() *cobra.Command {
+func (p *cli) tokenList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the tokens with their rights",
@@ -59,7 +59,7 @@ func (p *program) tokenList() *cobra.Command {
 			return send(cmd.Context(), p, apiclient.ListTokens(), func(response apiclient.Response[api.TokenList]) string {
 				var rows [][]string
 				for _, t := range response.Body.Tokens {
-					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), showRights(t.Rights)})
+					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), showPermissions(t.Permissions)})
 				}
 				return table([]string{"ID", "NAME", "CREATED", "EXPIRES", "RIGHTS"}, rows)
 			})
@@ -67,7 +67,7 @@ func (p *program) tokenList() *cobra.Command {
 	}
 }
 
-func (p *program) tokenRevoke() *cobra.Command {
+func (p *cli) tokenRevoke() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke a token, and end its watches",
@@ -85,11 +85,11 @@ its watches and long polls. Its instances stay registered until their leases exp
 	}
 }
 
-func showRights(r auth.Rights) string {
-	var rights []string
-	add := func(granted bool, right auth.Right, patterns auth.Patterns) {
+func showPermissions(r auth.Permissions) string {
+	var permissions []string
+	add := func(granted bool, permission auth.Permission, patterns auth.Patterns) {
 		if granted {
-			rights = append(rights, strings.TrimSpace(string(right)+" "+strings.Join(patterns, ",")))
+			permissions = append(permissions, strings.TrimSpace(string(permission)+" "+strings.Join(patterns, ",")))
 		}
 	}
 	add(r.Operator, auth.Operator, nil)
@@ -97,7 +97,7 @@ func showRights(r auth.Rights) string {
 	add(len(r.Read) > 0, auth.Read, r.Read)
 	add(r.Checks, auth.Checks, nil)
 	add(r.Metrics, auth.Metrics, nil)
-	return strings.Join(rights, "; ")
+	return strings.Join(permissions, "; ")
 }
 
 func showExpiry(at time.Time) string {

@@ -63,19 +63,19 @@ func (a *assignment) others(service, id string) []string {
 
 // watchPeers reassigns the instances when nodes start or stop answering, until ctx ends.
 func (c *Checker) watchPeers(ctx context.Context) {
-	lastAnswers := map[string]time.Time{}
+	lastResponses := map[string]time.Time{}
 	for {
 		peers := c.config.Peers()
-		maps.DeleteFunc(lastAnswers, func(id string, _ time.Time) bool { return !slices.Contains(peers, id) })
+		maps.DeleteFunc(lastResponses, func(id string, _ time.Time) bool { return !slices.Contains(peers, id) })
 		for _, id := range peers {
-			if _, known := lastAnswers[id]; !known {
-				lastAnswers[id] = time.Now()
+			if _, known := lastResponses[id]; !known {
+				lastResponses[id] = time.Now()
 			}
 		}
 		for id := range c.callAll(ctx, peers, CallPing, nil, pingTimeout) {
-			lastAnswers[id] = time.Now()
+			lastResponses[id] = time.Now()
 		}
-		alive := slices.DeleteFunc(peers, func(id string) bool { return time.Since(lastAnswers[id]) > peerTimeout })
+		alive := slices.DeleteFunc(peers, func(id string) bool { return time.Since(lastResponses[id]) > peerTimeout })
 		if c.assignment.setPeers(alive) {
 			c.Reassign()
 		}

@@ -26,14 +26,14 @@ type testCluster struct {
 	*testing.T
 	nodes map[string]*testNode
 
-	mu      sync.Mutex
-	state   *catalog.State
-	term    uint64
-	leader  string // empty during an election
-	entries int
-	history []*history.Transition // the latest last
-	answer  func(node, instance string) probe.Result
-	probes  map[string][]time.Time // by instance
+	mu       sync.Mutex
+	state    *catalog.State
+	term     uint64
+	leader   string // empty during an election
+	entries  int
+	history  []*history.Transition // the latest last
+	response func(node, instance string) probe.Result
+	probes   map[string][]time.Time // by instance
 }
 
 type testNode struct {
@@ -57,7 +57,7 @@ func runCluster(t *testing.T, nodes int, test func(c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{T: t, nodes: map[string]*testNode{}, state: catalog.NewState(), probes: map[string][]time.Time{}}
-		c.setAnswer(func(string, string) probe.Result { return passed })
+		c.setResponse(func(string, string) probe.Result { return passed })
 		c.elect("n1")
 		for n := range nodes {
 			id := fmt.Sprintf("n%d", n+1)
@@ -92,15 +92,15 @@ func (c *testCluster) elect(leader string) {
 	c.leader = leader
 }
 
-func (c *testCluster) setAnswer(answer func(node, instance string) probe.Result) {
+func (c *testCluster) setResponse(response func(node, instance string) probe.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.answer = answer
+	c.response = response
 }
 
 // setFirst changes the answer of the first n instances. The others pass.
 func (c *testCluster) setFirst(n int, r probe.Result) {
-	c.setAnswer(func(_, instance string) probe.Result {
+	c.setResponse(func(_, instance string) probe.Result {
 		if instance < instanceID(n) {
 			return r
 		}
@@ -291,10 +291,10 @@ func (n *testNode) Probe(ctx context.Context, t probe.Target) probe.Result {
 		return probe.Result{Outcome: probe.Error}
 	}
 	n.mu.Lock()
-	answer := n.answer
+	response := n.response
 	n.probes[t.Address] = append(n.probes[t.Address], time.Now())
 	n.mu.Unlock()
-	r := answer(n.id, t.Address)
+	r := response(n.id, t.Address)
 	took := time.Millisecond
 	if r.Outcome == probe.Timeout {
 		took = time.Duration(t.Check.Timeout)
@@ -314,7 +314,7 @@ func (n *testNode) propose(_ context.Context, term uint64, ops []operation.Opera
 
 // isolate lets the checks of one node time out.
 func (c *testCluster) isolate(isolated string) {
-	c.setAnswer(func(node, _ string) probe.Result {
+	c.setResponse(func(node, _ string) probe.Result {
 		if node == isolated {
 			return timedOut
 		}

@@ -63,7 +63,7 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	return true
 }
 
-func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answers []confirmation) {
+func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (results []confirmation) {
 	target := probe.Target{Address: r.Instance.addressOf(&r.Check), Port: cmp.Or(r.Instance.Port, r.Check.Port), Check: r.Check}
 	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
 	request, err := json.Marshal(target)
@@ -71,13 +71,13 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (answer
 		return nil
 	}
 	for _, response := range c.callAll(ctx, nodes, CallConfirm, request, time.Duration(r.Check.Timeout)+confirmDelay) {
-		var answer confirmation
-		if json.Unmarshal(response, &answer) == nil {
-			answers = append(answers, answer)
+		var result confirmation
+		if json.Unmarshal(response, &result) == nil {
+			results = append(results, result)
 		}
 	}
-	slices.SortFunc(answers, func(a, b confirmation) int { return strings.Compare(a.Node, b.Node) }) // for a stable output
-	return answers
+	slices.SortFunc(results, func(a, b confirmation) int { return strings.Compare(a.Node, b.Node) }) // for a stable output
+	return results
 }
 
 // HandleConfirm answers [CallConfirm].

@@ -38,7 +38,7 @@ func TestIsolatedNodeTakesOutNothing(t *testing.T) {
 func TestUnconfirmedTimeoutTakesOutNothing(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
 		c.register(30, tcpCheck())
-		c.setAnswer(func(node, _ string) probe.Result {
+		c.setResponse(func(node, _ string) probe.Result {
 			if node == "n2" {
 				return timedOut
 			}
@@ -52,7 +52,7 @@ func TestUnconfirmedTimeoutTakesOutNothing(t *testing.T) {
 func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
 		c.register(60, tcpCheck())
-		c.setAnswer(func(node, _ string) probe.Result {
+		c.setResponse(func(node, _ string) probe.Result {
 			if node == "n3" {
 				return passed
 			}
@@ -111,7 +111,7 @@ func TestNodeThatIsCutOffFromItsPeersTakesOutNothing(t *testing.T) {
 			}
 			for range 10 { // Reports from the time of the failure must not arrive afterwards.
 				setCutOff(true)
-				c.setAnswer(func(node, _ string) probe.Result {
+				c.setResponse(func(node, _ string) probe.Result {
 					if node == "n3" {
 						return result
 					}

@@ -19,7 +19,7 @@ func TestFlappingInstanceIsDamped(t *testing.T) {
 		check.Interval, check.Timeout, check.Fall = registry.Duration(time.Second), registry.Duration(time.Second), 1
 		c.register(1, check)
 		start := time.Now()
-		c.setAnswer(func(string, string) probe.Result {
+		c.setResponse(func(string, string) probe.Result {
 			if int(time.Since(start)/time.Second)%2 == 0 {
 				return refused
 			}

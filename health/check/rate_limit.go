@@ -33,7 +33,7 @@ type rateLimit struct {
 // does not starve the others.
 type targetQueue struct {
 	tokens  *rate.Limiter
-	turns   []string              // the keys of waiting; a timer is set while there are any
+	order   []string              // the keys of waiting; a timer is set while there are any
 	waiting map[string]*list.List // of func(), by service
 }
 
@@ -67,7 +67,7 @@ func (l *rateLimit) queue(to netip.AddrPort) *targetQueue {
 	if now := time.Now(); now.Sub(l.cleaned) > time.Minute {
 		l.cleaned = now
 		maps.DeleteFunc(l.targets, func(_ netip.AddrPort, q *targetQueue) bool {
-			return len(q.turns) == 0 && q.tokens.Tokens() >= targetRate
+			return len(q.order) == 0 && q.tokens.Tokens() >= targetRate
 		})
 	}
 	if l.targets == nil {
@@ -88,7 +88,7 @@ func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cance
 	if checks == nil {
 		checks = list.New()
 		q.waiting[service] = checks
-		if q.turns = append(q.turns, service); len(q.turns) == 1 {
+		if q.order = append(q.order, service); len(q.order) == 1 {
 			l.schedule(q)
 		}
 	}
@@ -105,7 +105,7 @@ func (l *rateLimit) schedule(q *targetQueue) {
 	time.AfterFunc(q.tokens.Reserve().Delay(), func() {
 		l.mu.Lock()
 		grant := q.pop()
-		if len(q.turns) > 0 {
+		if len(q.order) > 0 {
 			l.schedule(q)
 		}
 		l.mu.Unlock()
@@ -115,11 +115,11 @@ func (l *rateLimit) schedule(q *targetQueue) {
 
 // pop removes the first check of the service whose turn it is.
 func (q *targetQueue) pop() (grant func()) {
-	for len(q.turns) > 0 {
-		service := q.turns[0]
-		q.turns = q.turns[1:]
+	for len(q.order) > 0 {
+		service := q.order[0]
+		q.order = q.order[1:]
 		if checks := q.waiting[service]; checks.Len() > 0 {
-			q.turns = append(q.turns, service)
+			q.order = append(q.order, service)
 			return checks.Remove(checks.Front()).(func())
 		}
 		delete(q.waiting, service)

@@ -75,7 +75,7 @@ func TestManyChecksOfOneServiceDoNotDelayOthers(t *testing.T) {
 
 func TestDelayedChecksOfSlowAddressDoNotBlockOthers(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
-		s.answer(busyAddress, probe.Timeout, 30*time.Second)
+		s.respond(busyAddress, probe.Timeout, 30*time.Second)
 		s.apply(registerAt("many", busyAddress, 5000)...)
 		s.apply(registerAt("other", otherAddress, 1)...)
 		s.after(2 * time.Second)
@@ -117,12 +117,12 @@ func TestConfirmationsAreLimited(t *testing.T) {
 		request, _ := json.Marshal(probe.Target{Address: busyAddress, Port: 80, Check: registered.Checks[0]})
 		outcomes := map[probe.Outcome]int{}
 		for range 1000 { // Each that runs takes 1 ms.
-			var answer confirmation
+			var result confirmation
 			response, _ := c.nodes["n1"].checker.HandleConfirm(c.Context(), request)
-			if err := json.Unmarshal(response, &answer); err != nil {
+			if err := json.Unmarshal(response, &result); err != nil {
 				c.Fatal(err)
 			}
-			outcomes[answer.Result.Outcome]++
+			outcomes[result.Result.Outcome]++
 		}
 		if ran := outcomes[probe.Passed]; ran < targetRate || ran > 2*targetRate || ran+outcomes[probe.Error] != 1000 {
 			c.Errorf("outcomes %v; want about %d passed, and no failures", outcomes, targetRate)
@@ -135,7 +135,7 @@ func TestFailureAtBusyAddressIsConfirmed(t *testing.T) {
 		_, _ = c.apply(append(registerAt("many", busyAddress, 1000), registerAt("payments", busyAddress, 1)...)...)
 		time.Sleep(10 * time.Second)
 		c.expect(registry.Healthy, 1)
-		c.setAnswer(func(string, string) probe.Result { return refused })
+		c.setResponse(func(string, string) probe.Result { return refused })
 		time.Sleep(5 * time.Second)
 		c.expect(registry.Unhealthy, 1)
 	})

@@ -25,7 +25,7 @@ func TestReportsArriveAfterAnElection(t *testing.T) {
 
 func TestImpossibleCheckExplainsItsUnknownStatus(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
-		c.setAnswer(func(string, string) probe.Result { return probe.Result{Outcome: probe.Error, Output: "forbidden"} })
+		c.setResponse(func(string, string) probe.Result { return probe.Result{Outcome: probe.Error, Output: "forbidden"} })
 		c.add("i0", tcpCheck())
 		time.Sleep(time.Minute)
 		if check := c.instance("i0").Checks[0]; check.Status != registry.Unknown || check.Output != "forbidden" || c.logEntries() != 2 {
@@ -37,12 +37,12 @@ func TestImpossibleCheckExplainsItsUnknownStatus(t *testing.T) {
 func TestForbiddenCheckIsNoLongerUnhealthy(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
 		c.add("i0", tcpCheck())
-		c.setAnswer(func(string, string) probe.Result { return probe.Result{Outcome: probe.Failed} })
+		c.setResponse(func(string, string) probe.Result { return probe.Result{Outcome: probe.Failed} })
 		time.Sleep(time.Minute)
 		if check := c.instance("i0").Checks[0]; check.Status != registry.Unhealthy {
 			t.Fatalf("the check failed, but its status is %s", check.Status)
 		}
-		c.setAnswer(func(string, string) probe.Result {
+		c.setResponse(func(string, string) probe.Result {
 			return probe.Result{Outcome: probe.Forbidden, Output: "forbidden"}
 		})
 		time.Sleep(time.Minute)
@@ -92,7 +92,7 @@ func TestOutputFollowsTheCurrentReason(t *testing.T) {
 
 func TestChangingOutputMakesFewLogEntries(t *testing.T) {
 	runCluster(t, 1, func(c *testCluster) {
-		c.setAnswer(func(string, string) probe.Result {
+		c.setResponse(func(string, string) probe.Result {
 			return probe.Result{Outcome: probe.Failed, Output: time.Now().String()}
 		})
 		c.add("a", registry.Check{Type: registry.CheckTCP, Interval: registry.Duration(time.Second)})

@@ -102,8 +102,8 @@ func (s *schedulerTest) report(_ context.Context, r Run) {
 	s.runs = append(s.runs, r)
 }
 
-// answer sets the result of later probes of an address.
-func (s *schedulerTest) answer(address string, outcome probe.Outcome, delay time.Duration) {
+// respond sets the result of later probes of an address.
+func (s *schedulerTest) respond(address string, outcome probe.Outcome, delay time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.results[address], s.delays[address] = probe.Result{Outcome: outcome}, delay
@@ -246,7 +246,7 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
 		s.apply(register("web-1"))
 		s.setStatus("web-1", registry.Healthy)
-		s.answer("web-1", probe.Failed, 0)
+		s.respond("web-1", probe.Failed, 0)
 		_, before := s.after(20 * time.Second) // two of the three failures that it takes
 
 		s.apply(register("web-1", func(i *registry.Instance) { i.Tags = []string{"v2"} }))
@@ -257,20 +257,20 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 			t.Errorf("after a new tag: %v, then %+v; want no run at once, then an unhealthy one of the new incarnation", probes, runs)
 		}
 
-		s.answer("web-1", probe.Passed, 0)
+		s.respond("web-1", probe.Passed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81 }))
 		if probes, runs = s.after(0); len(probes) != 1 || runs[0].Status != registry.Healthy {
 			t.Errorf("after a new port: %v: %+v; want one healthy run at once", probes, runs)
 		}
 
-		s.answer("web-1", probe.Failed, 0)
+		s.respond("web-1", probe.Failed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81; i.Checks[0].Path = "/other" }))
 		probes, runs = s.after(newCheckInterval)
 		if len(probes) != 1 || runs[0].Check.Path != "/other" || runs[0].Status != registry.Unhealthy {
 			t.Errorf("after a new path: %v: %+v; want one unhealthy run of /other at once", probes, runs)
 		}
 
-		s.answer("web-1", probe.Failed, 2*time.Second)
+		s.respond("web-1", probe.Failed, 2*time.Second)
 		s.after(11 * time.Second) // The check is running.
 		s.apply(operation.Deregister{Service: "web", ID: "web-1"})
 		if probes, runs = s.after(time.Minute); len(probes)+len(runs) > 0 || s.scheduler.Stats() != (Stats{}) {
@@ -288,7 +288,7 @@ func TestChecksBeginAnewAfterTheLeaseExpired(t *testing.T) {
 		lease := operation.LeaseName{Service: "web", ID: "web-1", Index: s.state.Service("web").Get("web-1").LeaseIndex}
 		s.apply(operation.ExpireLease{LeaseName: lease})
 
-		s.answer("web-1", probe.Failed, 0)
+		s.respond("web-1", probe.Failed, 0)
 		s.apply(process)
 		if probes, runs := s.after(0); len(probes) != 1 || runs[0].Status != registry.Unhealthy {
 			t.Errorf("the next process: %v: %+v; want one unhealthy run at once", probes, runs)
@@ -320,7 +320,7 @@ func TestSlowChecksDoNotDelayOthers(t *testing.T) {
 		s.start(s.config, 8)
 		s.apply(registerMany(200)...)
 		for k := range 100 {
-			s.answer("web-"+strconv.Itoa(k), probe.Timeout, 2*time.Second)
+			s.respond("web-"+strconv.Itoa(k), probe.Timeout, 2*time.Second)
 		}
 		s.after(time.Minute)
 		probes, _ := s.after(time.Minute)
@@ -341,7 +341,7 @@ func TestSlowChecksDoNotDelayOthers(t *testing.T) {
 func TestCheckThatTakesItsWholeIntervalRunsAgainAtOnce(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
 		s.apply(register("web-1", func(i *registry.Instance) { i.Checks[0].Timeout = registry.Duration(10 * time.Second) }))
-		s.answer("web-1", probe.Timeout, 10*time.Second+time.Millisecond)
+		s.respond("web-1", probe.Timeout, 10*time.Second+time.Millisecond)
 		s.after(30 * time.Second)
 		if probes, _ := s.after(time.Minute); len(probes) < 5 {
 			t.Errorf("%d runs in a minute; want at least 5", len(probes))

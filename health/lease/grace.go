@@ -67,9 +67,9 @@ func (m *Manager) newForwarders() (nodes []string) {
 // watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable node need time to find
 // another one, so the lessor must know.
 func (m *Manager) watchForwarder(ctx context.Context, node string) {
-	answered := false
+	responded := false
 	for m.ping(ctx, node) {
-		answered = true
+		responded = true
 		if !concurrent.Sleep(ctx, pingInterval) {
 			return
 		}
@@ -81,7 +81,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	delete(m.forwarders, node)
 	m.mu.Unlock()
 	m.lessor.NodeUnreachable(node)
-	if answered { // A node that never answers may still send heartbeats through another node. Do not log each time.
+	if responded { // A node that never answers may still send heartbeats through another node. Do not log each time.
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// handOverTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
-	handOverTimeout = 5 * time.Second
+	// transferTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
+	transferTimeout = 5 * time.Second
 
 	// agesPerLock is the number of ages that are sent and passed to the lessor at once. Heartbeats wait meanwhile.
 	agesPerLock = 1024
@@ -29,13 +29,13 @@ const (
 func (l *Lessor) Promote(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if term < l.term || term == l.term && (l.leading || l.handedOver) {
+	if term < l.term || term == l.term && (l.leading || l.transferred) {
 		return
 	}
 	if term > l.term {
 		clear(l.unreachable)
 	}
-	l.leading, l.handedOver, l.term = true, false, term
+	l.leading, l.transferred, l.term = true, false, term
 	l.termStart = l.clock.advance()
 	l.promotedAt = l.clock.last
 }
@@ -76,19 +76,19 @@ type Age struct {
 	Via   string // the node that forwarded the last heartbeat; empty if unknown or if its grace period was used
 }
 
-// HandOver returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
+// Transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
 // the term directly before (rule 5). Only the leader of the new term may request a hand-over.
 //
-// HandOver also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
+// Transfer also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
 // returned their ages.
-func (l *Lessor) HandOver(term uint64) []Age {
+func (l *Lessor) Transfer(term uint64) []Age {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term == 0 || term != l.term+1 { // rule 5
 		return nil
 	}
 	l.demote()
-	l.handedOver = true
+	l.transferred = true
 	ages := make([]Age, 0, len(l.leases))
 	for _, lease := range l.leases {
 		if lease.instance.expired {
@@ -103,7 +103,7 @@ func (l *Lessor) HandOver(term uint64) []Age {
 	return ages
 }
 
-// TakeOver continues leases at the ages that the previous leader returned from [Lessor.HandOver], so that a stopped instance
+// TakeOver continues leases at the ages that the previous leader returned from [Lessor.Transfer], so that a stopped instance
 // does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other than its own.
 //
 // The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may have
@@ -126,9 +126,9 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 }
 
 // takeOver asks all voters for the ages of their leases. Only the leader of the previous term has any; see
-// [Lessor.HandOver].
+// [Lessor.Transfer].
 func (m *Manager) takeOver(ctx context.Context, term uint64) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	var calls sync.WaitGroup
 	for _, voter := range m.cluster.Voters() {
@@ -146,7 +146,7 @@ func (m *Manager) takeOver(ctx context.Context, term uint64) {
 }
 
 func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (count int, err error) {
-	stream, err := m.cluster.Stream(ctx, voter, CallHandOver, strconv.AppendUint(nil, term, 10))
+	stream, err := m.cluster.Stream(ctx, voter, CallTransfer, strconv.AppendUint(nil, term, 10))
 	if err != nil {
 		return 0, err
 	}
@@ -169,14 +169,14 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 	}
 }
 
-// HandleHandOver answers [CallHandOver] with the ages of this node's leases, if it led in the term before the requested one.
-func (m *Manager) HandleHandOver(_ context.Context, request []byte, answer io.Writer) error {
+// HandleTransfer answers [CallTransfer] with the ages of this node's leases, if it led in the term before the requested one.
+func (m *Manager) HandleTransfer(_ context.Context, request []byte, response io.Writer) error {
 	term, err := strconv.ParseUint(string(request), 10, 64)
 	if err != nil {
 		return err
 	}
-	for ages := range slices.Chunk(m.lessor.HandOver(term), agesPerLock) {
-		if err := json.NewEncoder(answer).Encode(ages); err != nil {
+	for ages := range slices.Chunk(m.lessor.Transfer(term), agesPerLock) {
+		if err := json.NewEncoder(response).Encode(ages); err != nil {
 			return err
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-func TestHandOver(t *testing.T) {
+func TestTransfer(t *testing.T) {
 	f := newFixture(t)
 	f.renew(Renewed)
 	f.sleep(2 * time.Second)
 	next := f.newLessor()
 	next.Promote(2)
-	ages := f.lessor.HandOver(2)
+	ages := f.lessor.Transfer(2)
 	if len(ages) != 1 {
 		t.Fatalf("the ages are %v, want one", ages)
 	}
@@ -20,7 +20,7 @@ func TestHandOver(t *testing.T) {
 	if term := f.lessor.Renew("n2", []Heartbeat{{Service: "web", ID: "web-1"}}); term != 0 {
 		t.Error("the previous leader still renews leases")
 	}
-	if f.lessor.HandOver(3) != nil {
+	if f.lessor.Transfer(3) != nil {
 		t.Error("a leader hands over to another term than the next")
 	}
 	next.TakeOver(2, ages)
@@ -28,7 +28,7 @@ func TestHandOver(t *testing.T) {
 	f.wantDue(time.Second)
 }
 
-func TestLateHandOverDoesNotShortenLeases(t *testing.T) {
+func TestLateTransferDoesNotShortenLeases(t *testing.T) {
 	f := newFixture(t)
 	f.renew(Renewed)
 	next := f.newLessor()
@@ -38,7 +38,7 @@ func TestLateHandOverDoesNotShortenLeases(t *testing.T) {
 		f.sleep(Tick)
 		next.Due(8)
 	}
-	next.TakeOver(2, f.lessor.HandOver(2))
+	next.TakeOver(2, f.lessor.Transfer(2))
 	f.lessor = next
 	f.wantDue(time.Second / 2)
 }
@@ -46,7 +46,7 @@ func TestLateHandOverDoesNotShortenLeases(t *testing.T) {
 func TestTakeOverDoesNotExtendLeases(t *testing.T) {
 	f := newFixture(t)
 	f.renew(Renewed)
-	ages := f.lessor.HandOver(2)
+	ages := f.lessor.Transfer(2)
 	f.lessor = f.newLessor()
 	f.lessor.Promote(2)
 	f.sleep(time.Second)
@@ -54,11 +54,11 @@ func TestTakeOverDoesNotExtendLeases(t *testing.T) {
 	f.wantDue(2 * time.Second)
 }
 
-func TestHandOverIncludesForwardingNode(t *testing.T) {
+func TestTransferIncludesForwardingNode(t *testing.T) {
 	f := newFixture(t)
 	f.renew(Renewed)
 	f.sleep(2 * time.Second)
-	ages := f.lessor.HandOver(2)
+	ages := f.lessor.Transfer(2)
 	f.lessor = f.newLessor()
 	f.lessor.Promote(2)
 	f.lessor.TakeOver(2, ages)
@@ -70,7 +70,7 @@ func TestHandOverIncludesForwardingNode(t *testing.T) {
 func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 	f := newFixture(t)
 	f.sleep(2 * time.Second)
-	ages := f.lessor.HandOver(2)
+	ages := f.lessor.Transfer(2)
 	f.lessor = f.newLessor()
 	f.register(3 * time.Second) // The previous leader has not applied this.
 	f.lessor.Promote(2)

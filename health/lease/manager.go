@@ -17,7 +17,7 @@ import (
 const (
 	CallRenew    = "lease-renew"     // [Manager.HandleRenew]
 	CallPing     = "lease-ping"      // [Manager.HandlePing]
-	CallHandOver = "lease-hand-over" // [Manager.HandleHandOver], a stream
+	CallTransfer = "lease-hand-over" // [Manager.HandleTransfer], a stream
 )
 
 const (

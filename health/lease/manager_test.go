@@ -234,8 +234,8 @@ func (n *testNode) CallLeaderIdempotent(ctx context.Context, name string, reques
 		leader := n.leader
 		n.mu.Unlock()
 		if leader != "" {
-			if answer, err := n.Call(ctx, leader, name, request); err == nil {
-				return answer, nil
+			if response, err := n.Call(ctx, leader, name, request); err == nil {
+				return response, nil
 			}
 		}
 		if !concurrent.Sleep(ctx, 20*time.Millisecond) {
@@ -260,8 +260,8 @@ func (n *testNode) Stream(ctx context.Context, id, _ string, request []byte) (io
 	if err != nil {
 		return nil, err
 	}
-	var answer bytes.Buffer
-	return io.NopCloser(&answer), to.manager.HandleHandOver(ctx, request, &answer)
+	var response bytes.Buffer
+	return io.NopCloser(&response), to.manager.HandleTransfer(ctx, request, &response)
 }
 
 // reach waits until both nodes can be reached.

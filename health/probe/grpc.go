@@ -35,7 +35,7 @@ func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 		return Result{}, err
 	}
 	defer func() { _ = response.Body.Close() }()
-	answer, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
+	received, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
 	if err != nil {
 		return Result{}, err
 	}
@@ -44,10 +44,10 @@ func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	if err != nil {
 		return Result{Failed, "not a gRPC server"}, nil
 	}
-	return evaluateGRPC(codes.Code(code), answer, t), nil
+	return evaluateGRPC(codes.Code(code), received, t), nil
 }
 
-func evaluateGRPC(code codes.Code, answer []byte, t *Target) Result {
+func evaluateGRPC(code codes.Code, received []byte, t *Target) Result {
 	switch code {
 	case codes.OK:
 	case codes.Unimplemented:
@@ -58,7 +58,7 @@ func evaluateGRPC(code codes.Code, answer []byte, t *Target) Result {
 		return Result{Failed, fmt.Sprintf("gRPC error %s", code)}
 	}
 	var response healthpb.HealthCheckResponse
-	if len(answer) < grpcMessageStart || proto.Unmarshal(answer[grpcMessageStart:], &response) != nil {
+	if len(received) < grpcMessageStart || proto.Unmarshal(received[grpcMessageStart:], &response) != nil {
 		return Result{Failed, "invalid answer"}
 	}
 	if response.Status != healthpb.HealthCheckResponse_SERVING {

@@ -96,10 +96,10 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 }
 
 // The output must not contain what the server sent, because it need not be an HTTP server.
-func TestInvalidHTTPAnswerFails(t *testing.T) {
+func TestInvalidHTTPResponseFails(t *testing.T) {
 	p := newProber(t, probe.Config{})
 	const closed, invalid = "connection closed before the end of the answer", "invalid answer"
-	for name, c := range map[string]struct{ answer, output string }{
+	for name, c := range map[string]struct{ response, output string }{
 		"nothing":          {"", closed},
 		"another protocol": {"SSH-2.0-secret\r\n", invalid},
 		"endless header":   {"HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 70<<10), invalid},
@@ -111,7 +111,7 @@ func TestInvalidHTTPAnswerFails(t *testing.T) {
 			address := startTCP(t, func(conn net.Conn) {
 				defer conn.Close()
 				_, _ = http.ReadRequest(bufio.NewReader(conn))
-				fmt.Fprint(conn, c.answer)
+				fmt.Fprint(conn, c.response)
 			})
 			expect(t, p, target(t, address, registry.Check{Type: registry.CheckHTTP}), probe.Failed, c.output)
 		})

@@ -25,17 +25,17 @@ func (c *call) showOnAgent(i *registry.Instance) wireService {
 	return s
 }
 
-// answerAgent answers with a list of elements of type T about the instances that the caller's host has registered. It must not show
+// serveAgent answers with a list of elements of type T about the instances that the caller's host has registered. It must not show
 // others: Nomad deregisters the tasks that it finds there and does not run.
-func answerAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte) (Answer, error) {
+func serveAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	view, err := c.readLatest()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return c.answerList(func(l *list) []byte {
+	return c.serveList(func(l *list) []byte {
 		hosts := view.Hosts()
 		host := hosts.OfCaller()
 		own := slices.DeleteFunc(slices.Collect(hosts.Instances(host)), func(i *registry.Instance) bool { return !i.Consul.Agent })
@@ -43,8 +43,8 @@ func answerAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*reg
 	})
 }
 
-func agentServices(c *call) (Answer, error) {
-	return answerAgent[wireService](c, func(l *list, _ node.Hosts, _ node.Host, own []*registry.Instance) []byte {
+func agentServices(c *call) (Response, error) {
+	return serveAgent[wireService](c, func(l *list, _ node.Hosts, _ node.Host, own []*registry.Instance) []byte {
 		for _, i := range own {
 			l.add(c.showOnAgent(i), i.Consul.ID)
 		}
@@ -52,8 +52,8 @@ func agentServices(c *call) (Answer, error) {
 	})
 }
 
-func agentChecks(c *call) (Answer, error) {
-	return answerAgent[wireCheck](c, func(l *list, hosts node.Hosts, host node.Host, own []*registry.Instance) []byte {
+func agentChecks(c *call) (Response, error) {
+	return serveAgent[wireCheck](c, func(l *list, hosts node.Hosts, host node.Host, own []*registry.Instance) []byte {
 		var checks []wireCheck
 		if hosts.Exists(host) {
 			checks = registeredChecks(host)
@@ -69,28 +69,28 @@ func agentChecks(c *call) (Answer, error) {
 }
 
 // agentService answers with one instance. With the parameter hash, it waits until the answer has another one.
-func agentService(c *call) (Answer, error) {
+func agentService(c *call) (Response, error) {
 	q, err := c.query()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	deadline := time.Now().Add(min(q.wait, 2*defaultWait))
 	view, err := c.readLatest()
 	for err == nil {
 		i, refused := view.Hosts().AgentInstance(c.argument)
 		if refused != nil || i == nil {
-			return Answer{}, cmp.Or(refused, refuse(http.StatusNotFound, "unknown service ID: %s", c.argument))
+			return Response{}, cmp.Or(refused, refuse(http.StatusNotFound, "unknown service ID: %s", c.argument))
 		}
 		s := c.showOnAgent(i)
 		s.ContentHash = fmt.Sprintf("%016x", xxhash.Sum64(encode(s)))
 		if s.ContentHash != c.params.Get("hash") || !time.Now().Before(deadline) {
 			c.header.Set("X-Consul-Contenthash", s.ContentHash)
-			return c.answer(s)
+			return c.respond(s)
 		}
 		change := node.Poll{Service: i.Service, After: view.Index(), Timeout: time.Until(deadline)}
 		view, err = c.node.Wait(c.request.Context(), c.caller, node.Consistency{}, change)
 	}
-	return Answer{}, err
+	return Response{}, err
 }
 
 // agentHealth is the health of an instance with that of its host.
@@ -105,26 +105,26 @@ func (c *call) showHealth(i *registry.Instance, host node.Host) agentHealth {
 	return agentHealth{aggregate(checks), c.showOnAgent(i), checks}
 }
 
-func agentHealthByID(c *call) (Answer, error) {
+func agentHealthByID(c *call) (Response, error) {
 	view, err := c.readLatest()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	hosts := view.Hosts()
 	i, err := hosts.AgentInstance(c.argument)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	} else if i == nil {
-		return c.answerHealth("", jsonAnswer([]byte(`{"AggregatedStatus":"critical","Service":null,"Checks":null}`))), nil
+		return c.healthResponse("", jsonResponse([]byte(`{"AggregatedStatus":"critical","Service":null,"Checks":null}`))), nil
 	}
 	health := c.showHealth(i, hosts.Of(i))
-	answer, err := c.answer(health)
-	return c.answerHealth(health.AggregatedStatus, answer), err
+	response, err := c.respond(health)
+	return c.healthResponse(health.AggregatedStatus, response), err
 }
 
-func agentHealthByName(c *call) (Answer, error) {
+func agentHealthByName(c *call) (Response, error) {
 	var status string
-	answer, err := answerAgent[agentHealth](c, func(l *list, _ node.Hosts, host node.Host, own []*registry.Instance) []byte {
+	response, err := serveAgent[agentHealth](c, func(l *list, _ node.Hosts, host node.Host, own []*registry.Instance) []byte {
 		var checks []wireCheck
 		for _, i := range own {
 			if strings.EqualFold(i.Service, c.argument) {
@@ -137,26 +137,26 @@ func agentHealthByName(c *call) (Answer, error) {
 		return l.array()
 	})
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return c.answerHealth(status, answer), nil
+	return c.healthResponse(status, response), nil
 }
 
-// answerHealth tells an aggregated status by the status code, for the health checks of load balancers. "" means that nothing was found.
-func (c *call) answerHealth(status string, answer Answer) Answer {
+// healthResponse tells an aggregated status by the status code, for the health checks of load balancers. "" means that nothing was found.
+func (c *call) healthResponse(status string, response Response) Response {
 	switch status {
 	case passing:
 	case warning:
-		answer.Status = http.StatusTooManyRequests
+		response.Status = http.StatusTooManyRequests
 	case "":
-		answer.Status, status = http.StatusNotFound, "not found"
+		response.Status, status = http.StatusNotFound, "not found"
 	default:
-		answer.Status = http.StatusServiceUnavailable
+		response.Status = http.StatusServiceUnavailable
 	}
 	c.header.Set("X-Consul-Reason", status)
 	accept := c.request.Header.Get("Accept")
 	if c.params.Get("format") == "text" || strings.HasPrefix(accept, "text/plain") && !strings.Contains(accept, api.TypeJSON) {
-		return textAnswer(answer.Status, status)
+		return textResponse(response.Status, status)
 	}
-	return answer
+	return response
 }

@@ -59,11 +59,11 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || r.Connect != connect{} }
 
 // edit changes the state, and answers as the agent's endpoints do.
-func (c *call) edit(change func(*node.Edit) error) (Answer, error) {
-	return Answer{Status: http.StatusOK}, c.node.Edit(c.request.Context(), c.caller, change)
+func (c *call) edit(change func(*node.Edit) error) (Response, error) {
+	return Response{Status: http.StatusOK}, c.node.Edit(c.request.Context(), c.caller, change)
 }
 
-func registerService(c *call) (Answer, error) {
+func registerService(c *call) (Response, error) {
 	var r struct {
 		serviceRequest
 		Name   string
@@ -73,15 +73,15 @@ func registerService(c *call) (Answer, error) {
 	replace, err := c.flag("replace-existing-checks")
 	switch err := cmp.Or(err, c.decode(&r)); {
 	case err != nil:
-		return Answer{}, err
+		return Response{}, err
 	case r.Name == "":
-		return Answer{}, badRequest("Missing service name")
+		return Response{}, badRequest("Missing service name")
 	case r.usesConnect():
-		return Answer{}, badRequest("%s; register the service without Kind and Connect", noConnect)
+		return Response{}, badRequest("%s; register the service without Kind and Connect", noConnect)
 	}
 	requests := slices.DeleteFunc(append([]checkRequest{r.Check}, r.Checks...), checkRequest.isEmpty)
 	if len(requests) > registry.MaxChecks {
-		return Answer{}, badRequest("Invalid check: a service can have at most %d checks", registry.MaxChecks)
+		return Response{}, badRequest("Invalid check: a service can have at most %d checks", registry.MaxChecks)
 	}
 	return c.edit(func(e *node.Edit) error {
 		host := e.Hosts.OfCaller()
@@ -106,7 +106,7 @@ func registerService(c *call) (Answer, error) {
 }
 
 // editInstance changes the instance that the caller means with an ID.
-func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instance) error) (Answer, error) {
+func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instance) error) (Response, error) {
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentInstance(id)
 		if err != nil || i == nil {
@@ -116,7 +116,7 @@ func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instanc
 	})
 }
 
-func deregisterService(c *call) (Answer, error) {
+func deregisterService(c *call) (Response, error) {
 	return c.editInstance(c.argument, func(e *node.Edit, i *registry.Instance) error {
 		e.Deregister(i)
 		return nil
@@ -139,10 +139,10 @@ func (c *call) maintenance() (m registry.Maintenance, err error) {
 	return m, err
 }
 
-func setServiceMaintenance(c *call) (Answer, error) {
+func setServiceMaintenance(c *call) (Response, error) {
 	m, err := c.maintenance()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	return c.editInstance(c.argument, func(e *node.Edit, i *registry.Instance) error {
 		e.SetMaintenance(i, m)
@@ -151,10 +151,10 @@ func setServiceMaintenance(c *call) (Answer, error) {
 }
 
 // setHostMaintenance starts or ends the maintenance of the caller's host. As in Consul, that is a critical check.
-func setHostMaintenance(c *call) (Answer, error) {
+func setHostMaintenance(c *call) (Response, error) {
 	m, err := c.maintenance()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	return c.edit(func(e *node.Edit) error {
 		if host := e.Hosts.OfCaller(); m.Enabled {
@@ -172,16 +172,16 @@ func setHostMaintenance(c *call) (Answer, error) {
 }
 
 // registerCheck adds a check to an instance, or to the caller's host.
-func registerCheck(c *call) (Answer, error) {
+func registerCheck(c *call) (Response, error) {
 	var r struct {
 		checkRequest
 		ID, ServiceID string
 	}
 	if err := c.decode(&r); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	if r.Name == "" {
-		return Answer{}, badRequest("Missing check name")
+		return Response{}, badRequest("Missing check name")
 	}
 	add := func(e *node.Edit, i *registry.Instance) error {
 		check, err := r.check(cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
@@ -194,7 +194,7 @@ func registerCheck(c *call) (Answer, error) {
 	return c.edit(func(e *node.Edit) error { return add(e, e.Record(e.Hosts.OfCaller())) })
 }
 
-func deregisterCheck(c *call) (Answer, error) {
+func deregisterCheck(c *call) (Response, error) {
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentCheck(c.argument)
 		if err != nil || i == nil {
@@ -209,23 +209,23 @@ func (c *call) unknownCheck() error {
 	return refuse(http.StatusNotFound, "Unknown check ID %q on the host %s", c.argument, c.caller.Address)
 }
 
-func reportAs(status registry.Status) func(*call) (Answer, error) {
-	return func(c *call) (Answer, error) { return c.report(status, c.params.Get("note")) }
+func reportAs(status registry.Status) func(*call) (Response, error) {
+	return func(c *call) (Response, error) { return c.report(status, c.params.Get("note")) }
 }
 
-func updateCheck(c *call) (Answer, error) {
+func updateCheck(c *call) (Response, error) {
 	var r struct{ Status, Output string }
 	if err := c.decode(&r); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	status, ok := parseStatus(r.Status)
 	if !ok {
-		return Answer{}, badRequest("Invalid check status: %.100q", r.Status)
+		return Response{}, badRequest("Invalid check status: %.100q", r.Status)
 	}
 	return c.report(status, r.Output)
 }
 
-func (c *call) report(status registry.Status, output string) (Answer, error) {
+func (c *call) report(status registry.Status, output string) (Response, error) {
 	err := c.node.ReportCheck(c.request.Context(), c.caller, c.argument, registry.Report{Status: status, Output: output})
 	switch {
 	case errors.Is(err, registry.ErrCheckNotFound):
@@ -233,5 +233,5 @@ func (c *call) report(status registry.Status, output string) (Answer, error) {
 	case errors.Is(err, fault.ErrConflict):
 		err = refuse(http.StatusInternalServerError, "CheckID %q does not have associated TTL", c.argument)
 	}
-	return Answer{Status: http.StatusOK}, err
+	return Response{Status: http.StatusOK}, err
 }

@@ -32,17 +32,17 @@ type call struct {
 	filter *filter // nil unless the request has one
 }
 
-// Answer is a response without its other headers. The body may be shared, and may be empty.
-type Answer struct {
+// Response is a response without its other headers. The body may be shared, and may be empty.
+type Response struct {
 	Status      int
 	ContentType string
 	Body        []byte
 }
 
-func jsonAnswer(body []byte) Answer { return Answer{http.StatusOK, api.TypeJSON, body} }
+func jsonResponse(body []byte) Response { return Response{http.StatusOK, api.TypeJSON, body} }
 
-func textAnswer(status int, text string) Answer {
-	return Answer{status, "text/plain; charset=utf-8", []byte(text)}
+func textResponse(status int, text string) Response {
+	return Response{status, "text/plain; charset=utf-8", []byte(text)}
 }
 
 // refusal is an error with the status that Consul has for it.
@@ -61,37 +61,37 @@ func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// AnswerFor returns the answer for an error of package node. Consul's clients repeat a call after the status 500 and know some texts,
+// ResponseFor returns the answer for an error of package node. Consul's clients repeat a call after the status 500 and know some texts,
 // but they give up after 400, and take 401 to mean that there are no tokens.
-func AnswerFor(p *api.Problem) Answer {
+func ResponseFor(p *api.Problem) Response {
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
-		return textAnswer(http.StatusForbidden, "Permission denied: "+p.Detail)
+		return textResponse(http.StatusForbidden, "Permission denied: "+p.Detail)
 	case api.CodeNoLeader:
-		return textAnswer(http.StatusInternalServerError, "No cluster leader: "+p.Detail)
+		return textResponse(http.StatusInternalServerError, "No cluster leader: "+p.Detail)
 	case api.CodeInvalidRequest, api.CodeTooLarge, api.CodeRateLimited, api.CodeOverloaded, api.CodeNotReady:
-		return textAnswer(p.Status, p.Detail)
+		return textResponse(p.Status, p.Detail)
 	default:
-		return textAnswer(http.StatusInternalServerError, p.Detail)
+		return textResponse(http.StatusInternalServerError, p.Detail)
 	}
 }
 
 // finish turns a refusal into an answer, and indents JSON if the request asks for it.
-func (c *call) finish(answer Answer, err error) (Answer, error) {
+func (c *call) finish(response Response, err error) (Response, error) {
 	if r, ok := errors.AsType[*refusal](err); ok {
-		return textAnswer(r.status, r.text), nil
+		return textResponse(r.status, r.text), nil
 	}
-	if err != nil || answer.ContentType != api.TypeJSON || !c.params.Has("pretty") {
-		return answer, err
+	if err != nil || response.ContentType != api.TypeJSON || !c.params.Has("pretty") {
+		return response, err
 	}
 	const growth = 6 // of a list of empty texts, at the depth of tags
-	if err := c.caller.Hold(nil, growth*len(answer.Body)); err != nil {
-		return answer, err
+	if err := c.caller.Reserve(nil, growth*len(response.Body)); err != nil {
+		return response, err
 	}
-	indented := jsontext.Value(slices.Clone(answer.Body))
+	indented := jsontext.Value(slices.Clone(response.Body))
 	err = c.compute(func(context.Context) error { return indented.Indent(jsontext.WithIndent("    ")) })
 	indented = append(indented, '\n')
-	return Answer{answer.Status, answer.ContentType, indented}, err
+	return Response{response.Status, response.ContentType, indented}, err
 }
 
 func (c *call) compute(work func(context.Context) error) error {
@@ -107,10 +107,10 @@ func encode(v any) []byte {
 	return encoded
 }
 
-// answer returns an answer whose size has a small limit.
-func (c *call) answer(v any) (Answer, error) {
+// respond returns an answer whose size has a small limit.
+func (c *call) respond(v any) (Response, error) {
 	body := encode(v)
-	return jsonAnswer(body), c.caller.Hold(nil, len(body))
+	return jsonResponse(body), c.caller.Reserve(nil, len(body))
 }
 
 // decode decodes the body as leniently as Consul's clients need it: names may have any case and underscores, and may be unknown.

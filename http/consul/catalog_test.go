@@ -131,7 +131,7 @@ func TestBlockingQueryWakesOnlyForItsService(t *testing.T) {
 	})
 }
 
-func TestIndexOfAnotherClusterIsAnsweredAtOnce(t *testing.T) {
+func TestIndexOfAnotherClusterIsServedAtOnce(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a, start := c.from("10.0.0.1"), time.Now()
 		a.register(`{"Name": "web"}`)
@@ -164,7 +164,7 @@ func TestReadsWithoutALeader(t *testing.T) {
 	})
 }
 
-func TestQueriesDoNotShareTheirAnswers(t *testing.T) {
+func TestQueriesDoNotShareTheirResponses(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
 		a.register(`{"Name": "web", "ID": "a", "Tags": ["x"], "Meta": {"v": "1"},
@@ -196,7 +196,7 @@ func TestQueriesDoNotShareTheirAnswers(t *testing.T) {
 // slowLog lets a test change the state between the read and the write of an edit.
 type slowLog struct{ node.Log }
 
-func (l slowLog) Propose(ctx context.Context, op fsm.Operation) (fsm.Result, error) {
+func (l slowLog) Propose(ctx context.Context, op fsm.Command) (fsm.Result, error) {
 	time.Sleep(time.Second)
 	return l.Log.Propose(ctx, op)
 }
@@ -242,7 +242,7 @@ func TestLossOfANodeWakesQueriesForTheMembers(t *testing.T) {
 	})
 }
 
-func TestAnswerCountsWhileItGrows(t *testing.T) {
+func TestResponseCountsWhileItGrows(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
 		for n := range 600 {

@@ -36,7 +36,7 @@ type catalogCheck struct {
 }
 
 // editCatalog changes the state, and answers as the catalog's endpoints do. They have the status 500 for an invalid request.
-func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, node.Host) error) (Answer, error) {
+func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, node.Host) error) (Response, error) {
 	_, err := c.edit(func(e *node.Edit) error {
 		if err := cmp.Or(c.checkDatacenter(s.Datacenter), checkNamespace(s.Namespace, s.Partition)); err != nil {
 			return err
@@ -49,13 +49,13 @@ func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, nod
 	if _, refused := errors.AsType[*refusal](err); refused || errors.Is(err, registry.ErrInvalid) {
 		err = refuse(http.StatusInternalServerError, "%v", err)
 	}
-	return jsonAnswer([]byte("true")), err
+	return jsonResponse([]byte("true")), err
 }
 
-func registerInCatalog(c *call) (Answer, error) {
+func registerInCatalog(c *call) (Response, error) {
 	var r catalogRequest
 	if err := c.decode(&r); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	return c.editCatalog(r.Node, r.scope, func(e *node.Edit, host node.Host) error {
 		host, err := r.describe(e, host)
@@ -149,13 +149,13 @@ func (d *definition) checkType() string {
 }
 
 // deregisterFromCatalog removes an instance, or else a check, or else a whole host. What does not exist is no error.
-func deregisterFromCatalog(c *call) (Answer, error) {
+func deregisterFromCatalog(c *call) (Response, error) {
 	var r struct {
 		scope
 		Node, ServiceID, CheckID string
 	}
 	if err := c.decode(&r); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	return c.editCatalog(r.Node, r.scope, func(e *node.Edit, host node.Host) error {
 		switch {

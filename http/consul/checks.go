@@ -187,11 +187,11 @@ func addChecks(l *list, checks []wireCheck) {
 }
 
 // checksInState answers with all checks that have the status in the path.
-func checksInState(c *call) (Answer, error) {
+func checksInState(c *call) (Response, error) {
 	if c.argument == "" {
-		return Answer{}, badRequest("Missing check state")
+		return Response{}, badRequest("Missing check state")
 	}
-	return answerAll[wireCheck](c, func(view node.View, l *list) []byte {
+	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
 		add := func(checks []wireCheck) {
 			addChecks(l, slices.DeleteFunc(checks, func(check wireCheck) bool { return c.argument != "any" && c.argument != check.Status }))
 		}
@@ -209,11 +209,11 @@ func checksInState(c *call) (Answer, error) {
 }
 
 // checksOfNode answers with the checks of the host in the path and of its instances.
-func checksOfNode(c *call) (Answer, error) {
+func checksOfNode(c *call) (Response, error) {
 	if c.argument == "" {
-		return Answer{}, badRequest("Missing node name")
+		return Response{}, badRequest("Missing node name")
 	}
-	return answerAll[wireCheck](c, func(view node.View, l *list) []byte {
+	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
 		host := hosts.Named(c.argument)
 		exists := hosts.Exists(host)

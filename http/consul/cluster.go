@@ -39,15 +39,15 @@ func (c *call) showMember(host node.Host) wireMember {
 	return shown
 }
 
-func members(c *call) (Answer, error) {
+func members(c *call) (Response, error) {
 	if err := takeFilter[wireMember](c); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	all, err := c.node.Members(c.caller)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return c.answerList(func(l *list) []byte {
+	return c.serveList(func(l *list) []byte {
 		for _, m := range all {
 			l.add(c.showMember(node.Host{Name: m.ID, Address: m.Address, Member: &m}))
 		}
@@ -56,17 +56,17 @@ func members(c *call) (Answer, error) {
 }
 
 // self describes the caller's host as an agent. Clients ask for it first, so it needs no leader.
-func self(c *call) (Answer, error) {
+func self(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	datacenter, dnsPort, dnsAddrs := c.node.Datacenter(), -1, []string{}
 	if c.dnsAddr != "" {
 		dnsPort, dnsAddrs = node.PortOf(c.dnsAddr), []string{"tcp://" + c.dnsAddr, "udp://" + c.dnsAddr}
 	}
 	type fields = map[string]any
-	return c.answer(fields{
+	return c.respond(fields{
 		"Config": fields{
 			"Datacenter": datacenter, "PrimaryDatacenter": datacenter, "NodeName": host.Name, "NodeID": nodeID(host.Name),
 			"Server": host.Member != nil, "Version": version, "Revision": "muster",
@@ -79,33 +79,33 @@ func self(c *call) (Answer, error) {
 }
 
 // hostInfo answers agent/host, which go-micro uses as a ping. Muster knows only the name of the caller's host.
-func hostInfo(c *call) (Answer, error) {
+func hostInfo(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return c.answer(map[string]any{"Host": map[string]string{"hostname": host.Name}, "CollectionTime": time.Now().UnixNano()})
+	return c.respond(map[string]any{"Host": map[string]string{"hostname": host.Name}, "CollectionTime": time.Now().UnixNano()})
 }
 
 // leader answers with the peer address of the leader, or with "".
-func leader(c *call) (Answer, error) {
+func leader(c *call) (Response, error) {
 	all, err := c.node.Members(c.caller)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	for _, m := range all {
 		if m.State == api.StateLeader {
-			return c.answer(m.Peer)
+			return c.respond(m.Peer)
 		}
 	}
-	return c.answer("")
+	return c.respond("")
 }
 
 // peers answers with the peer addresses of the voters.
-func peers(c *call) (Answer, error) {
+func peers(c *call) (Response, error) {
 	all, err := c.node.Members(c.caller)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	var addresses []string
 	for _, m := range all {
@@ -113,7 +113,7 @@ func peers(c *call) (Answer, error) {
 			addresses = append(addresses, m.Peer)
 		}
 	}
-	return c.answer(addresses)
+	return c.respond(addresses)
 }
 
-func datacenters(c *call) (Answer, error) { return c.answer([]string{c.node.Datacenter()}) }
+func datacenters(c *call) (Response, error) { return c.respond([]string{c.node.Datacenter()}) }

@@ -46,7 +46,7 @@ func takeFilter[T any](c *call) error {
 			return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
 		}
 		const syntaxTreeBytes, instructionBytes = 16, 128
-		return c.caller.Hold(nil, syntaxTreeBytes*len(expression)+instructionBytes*c.filter.instructions)
+		return c.caller.Reserve(nil, syntaxTreeBytes*len(expression)+instructionBytes*c.filter.instructions)
 	})
 }
 

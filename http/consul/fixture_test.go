@@ -52,19 +52,19 @@ func withCluster(t *testing.T, test func(c cluster), options ...func(*node.Confi
 			c.members, c.servers = append(c.members, m), append(c.servers, server)
 		}
 		// A real cluster has also written something before its first client calls, so the index 1 is in the past.
-		c.propose(fsm.CreateToken(&auth.Token{Name: "first", Hash: auth.NewSecret().Hash(), Rights: auth.Rights{Metrics: true}}))
+		c.propose(fsm.CreateToken(&auth.Token{Name: "first", Hash: auth.NewSecret().Hash(), Permissions: auth.Permissions{Metrics: true}}))
 		test(c)
 	})
 }
 
-func (c cluster) propose(op fsm.Operation) {
+func (c cluster) propose(op fsm.Command) {
 	c.Helper()
 	if _, err := c.members[0].Propose(c.Context(), op); err != nil {
 		c.Fatal(err)
 	}
 }
 
-func closed(public ...string) func(*node.Config) {
+func secure(public ...string) func(*node.Config) {
 	return func(c *node.Config) { c.Access = &node.Access{Public: public} }
 }
 
@@ -88,9 +88,9 @@ func (c client) with(header, value string) client {
 	return c
 }
 
-func (c client) withToken(rights auth.Rights) client {
+func (c client) withToken(permissions auth.Permissions) client {
 	secret := auth.NewSecret()
-	c.propose(fsm.CreateToken(&auth.Token{Name: "test", Hash: secret.Hash(), Rights: rights}))
+	c.propose(fsm.CreateToken(&auth.Token{Name: "test", Hash: secret.Hash(), Permissions: permissions}))
 	return c.with("X-Consul-Token", string(secret))
 }
 
@@ -128,11 +128,11 @@ func (c client) register(body string) {
 // for the keys of an object.
 func (c client) wantValues(path, selector, want string) {
 	c.Helper()
-	var answer any
-	if err := json.Unmarshal(c.want(200, "", "GET", path, "").Body.Bytes(), &answer); err != nil {
+	var response any
+	if err := json.Unmarshal(c.want(200, "", "GET", path, "").Body.Bytes(), &response); err != nil {
 		c.Fatal(err)
 	}
-	if got := strings.Join(valuesAt(answer, strings.Split(selector, ".")), " "); got != want {
+	if got := strings.Join(valuesAt(response, strings.Split(selector, ".")), " "); got != want {
 		c.Fatalf("%s of %s: got %q, want %q", selector, path, got, want)
 	}
 }
@@ -195,33 +195,33 @@ func indexOf(w *httptest.ResponseRecorder) uint64 {
 // blocked is a blocking query in progress.
 type blocked struct {
 	client
-	path   string
-	index  uint64
-	answer chan *httptest.ResponseRecorder
+	path     string
+	index    uint64
+	response chan *httptest.ResponseRecorder
 }
 
 // block starts a blocking query at the current index. The path must have a query.
 func (c client) block(path string) blocked {
 	c.Helper()
 	b := blocked{c, path, indexOf(c.send("GET", path, "")), make(chan *httptest.ResponseRecorder, 1)}
-	go func() { b.answer <- c.send("GET", fmt.Sprintf("%s&index=%d", path, b.index), "") }()
+	go func() { b.response <- c.send("GET", fmt.Sprintf("%s&index=%d", path, b.index), "") }()
 	b.wantWaiting()
 	return b
 }
 
 func (b blocked) wantWaiting() {
 	b.Helper()
-	if synctest.Wait(); len(b.answer) > 0 {
-		b.Fatalf("%s has answered %s, want it to wait", b.path, (<-b.answer).Body)
+	if synctest.Wait(); len(b.response) > 0 {
+		b.Fatalf("%s has answered %s, want it to wait", b.path, (<-b.response).Body)
 	}
 }
 
 func (b blocked) wantWoken(text string) {
 	b.Helper()
-	if synctest.Wait(); len(b.answer) == 0 {
+	if synctest.Wait(); len(b.response) == 0 {
 		b.Fatalf("%s still waits, want an answer", b.path)
 	}
-	if w := <-b.answer; indexOf(w) <= b.index || !strings.Contains(w.Body.String(), text) {
+	if w := <-b.response; indexOf(w) <= b.index || !strings.Contains(w.Body.String(), text) {
 		b.Fatalf("%s: got %s at index %d, want %q after index %d", b.path, w.Body, indexOf(w), text, b.index)
 	}
 }

@@ -42,7 +42,7 @@ func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.I
 func (l *list) add(v any, keys ...string) {
 	if !l.failed() && l.call.filter.matches(v) {
 		e := element{strings.Join(keys, "\x00"), encode(v)}
-		l.elements, l.err = append(l.elements, e), l.call.caller.Hold(nil, len(e.encoded))
+		l.elements, l.err = append(l.elements, e), l.call.caller.Reserve(nil, len(e.encoded))
 	}
 }
 
@@ -72,24 +72,24 @@ func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
 	return append(b, end)
 }
 
-// answerList answers with what build returns after it has filled a list.
-func (c *call) answerList(build func(*list) []byte) (answer Answer, err error) {
+// serveList answers with what build returns after it has filled a list.
+func (c *call) serveList(build func(*list) []byte) (response Response, err error) {
 	err = c.compute(func(ctx context.Context) error {
 		l := &list{call: c, ctx: ctx}
-		answer = jsonAnswer(build(l))
+		response = jsonResponse(build(l))
 		return l.err
 	})
-	return answer, err
+	return response, err
 }
 
-// answerAll answers a blocking query about all services with a list of elements of type T.
-func answerAll[T any](c *call, build func(node.View, *list) []byte) (Answer, error) {
+// serveAll answers a blocking query about all services with a list of elements of type T.
+func serveAll[T any](c *call, build func(node.View, *list) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	view, err := c.readAll()
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return c.answerList(func(l *list) []byte { return build(view, l) })
+	return c.serveList(func(l *list) []byte { return build(view, l) })
 }

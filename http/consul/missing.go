@@ -14,11 +14,11 @@ const (
 func missingRoutes() []Route {
 	all := []Route{
 		{Name: "consul_kv", path: "kv/", handle: readKeys},
-		{Name: "consul_missing", path: "acl/", handle: func(*call) (Answer, error) {
-			return Answer{}, refuse(http.StatusUnauthorized, "ACL support disabled: use 'muster token' to manage the tokens of Muster")
+		{Name: "consul_missing", path: "acl/", handle: func(*call) (Response, error) {
+			return Response{}, refuse(http.StatusUnauthorized, "ACL support disabled: use 'muster token' to manage the tokens of Muster")
 		}},
 	}
-	add := func(handle func(*call) (Answer, error), paths ...string) {
+	add := func(handle func(*call) (Response, error), paths ...string) {
 		for _, path := range paths {
 			all = append(all, Route{Name: "consul_missing", path: path, handle: handle})
 		}
@@ -39,25 +39,25 @@ func missingRoutes() []Route {
 	return all
 }
 
-func missing(what string) func(*call) (Answer, error) {
-	return func(c *call) (Answer, error) {
-		return Answer{}, refuse(http.StatusNotImplemented, "%s %.200s is not implemented: %s", c.request.Method, c.request.URL.Path, what)
+func missing(what string) func(*call) (Response, error) {
+	return func(c *call) (Response, error) {
+		return Response{}, refuse(http.StatusNotImplemented, "%s %.200s is not implemented: %s", c.request.Method, c.request.URL.Path, what)
 	}
 }
 
 // alwaysEmpty answers a read with an empty list, and refuses a write.
-func alwaysEmpty(what string) func(*call) (Answer, error) {
-	return func(c *call) (Answer, error) {
+func alwaysEmpty(what string) func(*call) (Response, error) {
+	return func(c *call) (Response, error) {
 		if c.request.Method != http.MethodGet {
 			return missing(what)(c)
 		}
-		return jsonAnswer([]byte("[]")), c.readNothing()
+		return jsonResponse([]byte("[]")), c.readNothing()
 	}
 }
 
 // readKeys answers as an empty store does, because many programs read optional keys. A program that has kept its configuration
 // there starts with its defaults, so the read is logged.
-func readKeys(c *call) (Answer, error) {
+func readKeys(c *call) (Response, error) {
 	if c.request.Method != http.MethodGet {
 		return missing(noKeys)(c)
 	}
@@ -65,5 +65,5 @@ func readKeys(c *call) (Answer, error) {
 		c.keyLog.Warn("a client has read a key of Consul's key-value store, which is always empty in Muster",
 			"key", c.argument[:min(len(c.argument), 200)], "from", c.caller.Address)
 	}
-	return Answer{Status: http.StatusNotFound}, c.readNothing()
+	return Response{Status: http.StatusNotFound}, c.readNothing()
 }

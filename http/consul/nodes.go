@@ -119,8 +119,8 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	return all
 }
 
-func catalogNodes(c *call) (Answer, error) {
-	return answerAll[wireNode](c, func(view node.View, l *list) []byte {
+func catalogNodes(c *call) (Response, error) {
+	return serveAll[wireNode](c, func(view node.View, l *list) []byte {
 		for key, host := range c.allHosts(l, view.Hosts()) {
 			l.add(c.showNode(host), strings.ToLower(host.Name), key)
 		}
@@ -128,17 +128,17 @@ func catalogNodes(c *call) (Answer, error) {
 	})
 }
 
-func catalogNode(c *call) (Answer, error) { return c.answerNode((*list).object, "null") }
-func catalogNodeServices(c *call) (Answer, error) {
-	return c.answerNode((*list).array, `{"Node":null,"Services":null}`)
+func catalogNode(c *call) (Response, error) { return c.serveNode((*list).object, "null") }
+func catalogNodeServices(c *call) (Response, error) {
+	return c.serveNode((*list).array, `{"Node":null,"Services":null}`)
 }
 
-// answerNode answers with the host in the path and its instances.
-func (c *call) answerNode(join func(*list) []byte, ifUnknown string) (Answer, error) {
+// serveNode answers with the host in the path and its instances.
+func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, error) {
 	if c.argument == "" {
-		return Answer{}, badRequest("Missing node name")
+		return Response{}, badRequest("Missing node name")
 	}
-	return answerAll[wireService](c, func(view node.View, l *list) []byte {
+	return serveAll[wireService](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
 		host, taken := hosts.Named(c.argument), map[string]bool{}
 		for i := range l.from(hosts.AllInstances()) {

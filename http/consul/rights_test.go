@@ -6,13 +6,13 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-func writes(services ...string) auth.Rights { return auth.Rights{Write: services} }
+func writes(services ...string) auth.Permissions { return auth.Permissions{Write: services} }
 
 // Both programs run on the same host, so only their tokens tell them apart.
-func TestWriteNeedsTheRightForEveryServiceThatItChanges(t *testing.T) {
+func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		host := c.from("10.0.0.1")
-		owner, other := host.withToken(writes("db")), host.withToken(auth.Rights{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
+		owner, other := host.withToken(writes("db")), host.withToken(auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
 		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", "TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
 		owner.register(db)
 		owner.register(`{"Name": "db", "ID": "db2"}`)
@@ -49,14 +49,14 @@ func TestWriteNeedsTheRightForEveryServiceThatItChanges(t *testing.T) {
 		other.want(403, "_hosts", "PUT", "catalog/register", `{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
 		c.from("10.0.0.2").with("X-Consul-Token", string(auth.NewSecret())).want(403, "token is wrong", "GET", "agent/self", "")
 		unchanged()
-		c.from("10.0.0.2").withToken(auth.Rights{Read: auth.Patterns{"*"}}).want(403, "", "PUT", "agent/maintenance?enable=true", "")
-	}, closed())
+		c.from("10.0.0.2").withToken(auth.Permissions{Read: auth.Patterns{"*"}}).want(403, "", "PUT", "agent/maintenance?enable=true", "")
+	}, secure())
 }
 
 func TestReadsShowOnlyReadableServices(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		anonymous := c.from("10.0.0.1")
-		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Rights{Read: auth.Patterns{"web"}})
+		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Permissions{Read: auth.Patterns{"web"}})
 		for _, name := range []string{"web", "WEB", "db", "open"} {
 			all.register(`{"Name": "` + name + `", "Check": {"TTL": "1m"}}`)
 		}
@@ -82,14 +82,14 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 			anonymous.want(403, "", "GET", path, "")
 			anonymous.want(200, "", "GET", path+"?token="+reader.headers["X-Consul-Token"], "")
 		}
-	}, closed("open"))
+	}, secure("open"))
 }
 
 // No other service is on the hosts yet, so a stranger could only harm those that come later.
 func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		c.from("10.0.0.1").withToken(writes("db")).put("agent/maintenance?enable=true", "")
-		stranger := c.from("10.6.6.6").withToken(writes("web"))
+		otherTenant := c.from("10.6.6.6").withToken(writes("web"))
 		unchanged := c.wantNoWrite()
 		for _, call := range [][2]string{
 			{"catalog/register", `{"Node": "10.0.0.1", "SkipNodeUpdate": true, "Service": {"Service": "web"}}`},
@@ -98,12 +98,12 @@ func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 			{"catalog/deregister", `{"Node": "10.0.0.1"}`},
 			{"catalog/deregister", `{"Node": "10.0.0.1", "CheckID": "_node_maintenance"}`},
 		} {
-			stranger.want(403, "write on service _hosts", "PUT", call[0], call[1])
+			otherTenant.want(403, "write on service _hosts", "PUT", call[0], call[1])
 		}
-		stranger.want(500, "reserved", "PUT", "catalog/register",
+		otherTenant.want(500, "reserved", "PUT", "catalog/register",
 			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", "Address": "10.6.6.6"}}`)
-		stranger.with("Authorization", "Bearer "+stranger.headers["X-Consul-Token"]).
+		otherTenant.with("Authorization", "Bearer "+otherTenant.headers["X-Consul-Token"]).
 			want(400, "reserved", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
 		unchanged()
-	}, closed())
+	}, secure())
 }

@@ -38,18 +38,18 @@ type Route struct {
 
 	method string // "" means any
 	path   string // below /v1/; if it ends with a slash, the rest of the request's path is the argument of the call
-	handle func(*call) (Answer, error)
+	handle func(*call) (Response, error)
 	api    *API
 }
 
 // RouteReport is the name of the routes that update a TTL check. They count as heartbeats in the limits.
 const RouteReport = "consul_report"
 
-func get(name, path string, handle func(*call) (Answer, error)) Route {
+func get(name, path string, handle func(*call) (Response, error)) Route {
 	return Route{Name: "consul_" + name, method: http.MethodGet, path: path, handle: handle}
 }
 
-func put(name, path string, handle func(*call) (Answer, error)) Route {
+func put(name, path string, handle func(*call) (Response, error)) Route {
 	return Route{Name: "consul_" + name, method: http.MethodPut, path: path, handle: handle}
 }
 
@@ -121,8 +121,8 @@ func (a *API) Find(r *http.Request) (Route, bool) {
 			return rt, true
 		}
 	}
-	return Route{Name: "consul_unmatched", api: a, handle: func(*call) (Answer, error) {
-		return Answer{}, refuse(http.StatusNotFound, "Invalid URL path: Muster has no such endpoint of Consul's API; see docs/guides/consul.md")
+	return Route{Name: "consul_unmatched", api: a, handle: func(*call) (Response, error) {
+		return Response{}, refuse(http.StatusNotFound, "Invalid URL path: Muster has no such endpoint of Consul's API; see docs/guides/consul.md")
 	}}, true
 }
 
@@ -135,23 +135,23 @@ func (Route) Token(r *http.Request) auth.Secret {
 	return auth.Secret(strings.TrimSpace(token))
 }
 
-// Serve answers the request of an admitted caller, and sets the headers of the answer. Pass its error to [AnswerFor].
-func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Answer, error) {
+// Serve answers the request of an admitted caller, and sets the headers of the answer. Pass its error to [ResponseFor].
+func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Response, error) {
 	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
 	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)
 	if rt.method != "" && r.Method != rt.method {
 		header.Set("Allow", "OPTIONS,"+rt.method)
 		if r.Method == http.MethodOptions {
-			return Answer{Status: http.StatusOK}, nil
+			return Response{Status: http.StatusOK}, nil
 		}
-		return textAnswer(http.StatusMethodNotAllowed, "method "+r.Method+" not allowed"), nil
+		return textResponse(http.StatusMethodNotAllowed, "method "+r.Method+" not allowed"), nil
 	}
 	err := checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer"))
 	if !strings.HasPrefix(rt.path, "agent/") && rt.path != "catalog/datacenters" { // These are about no data center.
 		err = cmp.Or(err, c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter"))))
 	}
 	if err != nil {
-		return c.finish(Answer{}, err)
+		return c.finish(Response{}, err)
 	}
 	return c.finish(rt.handle(c))
 }

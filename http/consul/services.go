@@ -139,12 +139,12 @@ func (c *call) showInCatalog(i *registry.Instance, host node.Host) catalogEntry 
 	}
 }
 
-func healthOfService(c *call) (Answer, error) {
+func healthOfService(c *call) (Response, error) {
 	onlyPassing, err := c.flag("passing")
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
-	return answerService[healthEntry](c, func(l *list, i *registry.Instance, host node.Host) {
+	return serveService[healthEntry](c, func(l *list, i *registry.Instance, host node.Host) {
 		checks := slices.Concat(checksOfHost(host), checksOfInstance(i, host))
 		if !onlyPassing || aggregate(checks) == passing {
 			l.add(healthEntry{c.showNode(host), showService(i), checks}, strings.ToLower(host.Name), idOf(i))
@@ -152,28 +152,28 @@ func healthOfService(c *call) (Answer, error) {
 	})
 }
 
-func checksOfService(c *call) (Answer, error) {
+func checksOfService(c *call) (Response, error) {
 	c.params.Del("tag") // Consul ignores it here.
-	return answerService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
+	return serveService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
 		addChecks(l, checksOfInstance(i, host))
 	})
 }
 
-func catalogService(c *call) (Answer, error) {
-	return answerService[catalogEntry](c, func(l *list, i *registry.Instance, host node.Host) {
+func catalogService(c *call) (Response, error) {
+	return serveService[catalogEntry](c, func(l *list, i *registry.Instance, host node.Host) {
 		l.add(c.showInCatalog(i, host), strings.ToLower(host.Name), idOf(i))
 	})
 }
 
-// answerService answers a blocking query about the service in the path with a list of elements of type T. Calls with the same query
+// serveService answers a blocking query about the service in the path with a list of elements of type T. Calls with the same query
 // share the answer.
-func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Answer, error) {
+func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Response, error) {
 	name := c.argument
 	if name == "" {
-		return Answer{}, badRequest("Missing service name")
+		return Response{}, badRequest("Missing service name")
 	}
 	if err := takeFilter[T](c); err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	var services []*catalog.Service
 	view, err := c.read(node.Poll{InAnyCase: name}, func(v node.View) (index uint64, err error) {
@@ -181,7 +181,7 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 		return index, err
 	})
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	hosts := view.Hosts()
 	build := func(l *list) []byte {
@@ -193,7 +193,7 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 		return l.array()
 	}
 	if len(services) != 1 || strings.EqualFold(name, node.MembersService) {
-		return c.answerList(build)
+		return c.serveList(build)
 	}
 	var shared *catalog.Encoding
 	counted := false
@@ -207,12 +207,12 @@ func answerService[T any](c *call, add func(*list, *registry.Instance, node.Host
 		return err
 	})
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	if !counted {
-		err = c.caller.Hold(shared, len(shared.Data))
+		err = c.caller.Reserve(shared, len(shared.Data))
 	}
-	return jsonAnswer(shared.Data), err
+	return jsonResponse(shared.Data), err
 }
 
 // encodingKey identifies all that an answer about a service depends on, except the service.
@@ -228,8 +228,8 @@ func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 }
 
 // catalogServices answers with the tags of each service.
-func catalogServices(c *call) (Answer, error) {
-	return answerAll[catalogEntry](c, func(view node.View, l *list) []byte {
+func catalogServices(c *call) (Response, error) {
+	return serveAll[catalogEntry](c, func(view node.View, l *list) []byte {
 		hosts, tags := view.Hosts(), map[string][]string{}
 		instances := hosts.AllInstances()
 		if c.filter == nil && !c.params.Has("node-meta") { // Then the summaries are enough, which each service keeps.
@@ -248,7 +248,7 @@ func catalogServices(c *call) (Answer, error) {
 			tags[name] = slices.Compact(slices.Sorted(slices.Values(list)))
 		}
 		body := encode(tags)
-		l.err = cmp.Or(l.err, c.caller.Hold(nil, len(body)))
+		l.err = cmp.Or(l.err, c.caller.Reserve(nil, len(body)))
 		return body
 	})
 }

@@ -9,25 +9,25 @@ import (
 
 // Me answers GET /v1/me.
 type Me struct {
-	Name     string      `json:"name"`
-	Identity string      `json:"identity,omitempty"` // see [Origin]
-	Rights   auth.Rights `json:"rights"`
+	Name        string           `json:"name"`
+	Identity    string           `json:"identity,omitempty"` // see [Origin]
+	Permissions auth.Permissions `json:"rights"`
 }
 
 // Token describes a token, without its secret.
 type Token struct {
-	ID        string      `json:"id"`
-	Name      string      `json:"name"`
-	Rights    auth.Rights `json:"rights"`
-	CreatedAt time.Time   `json:"created_at"`
-	ExpiresAt time.Time   `json:"expires_at,omitzero"`
+	ID          string           `json:"id"`
+	Name        string           `json:"name"`
+	Permissions auth.Permissions `json:"rights"`
+	CreatedAt   time.Time        `json:"created_at"`
+	ExpiresAt   time.Time        `json:"expires_at,omitzero"`
 }
 
 // CreateTokenRequest is the body of POST /v1/tokens.
 type CreateTokenRequest struct {
-	Name      string            `json:"name"`
-	Rights    auth.Rights       `json:"rights"`
-	ExpiresIn registry.Duration `json:"expires_in,omitempty"` // 0 means never
+	Name        string            `json:"name"`
+	Permissions auth.Permissions  `json:"rights"`
+	ExpiresIn   registry.Duration `json:"expires_in,omitempty"` // 0 means never
 }
 
 // CreatedToken answers a [CreateTokenRequest]. No other response has the secret.

@@ -42,9 +42,9 @@ func (q Query) values() url.Values {
 }
 
 func (q Query) read(path string) request {
-	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, patience: localPatience, sessionRead: true}
+	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true}
 	if q.Linearizable {
-		r.timeout, r.patience = leaderTimeout, leaderPatience
+		r.timeout, r.hedgeDelay = leaderTimeout, leaderHedgeDelay
 	}
 	return r
 }
@@ -141,7 +141,7 @@ func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call
 	if drain != 0 {
 		call.query.Set(api.ParamDrain, drain.String())
 		call.timeout += drain
-		call.patience += drain
+		call.hedgeDelay += drain
 	}
 	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
 }
@@ -213,13 +213,13 @@ func registrationOf(i registry.Instance) registration {
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := command(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
 	r.idempotent = true
-	r.timeout, r.patience = timeout, timeout // All clients send heartbeats, so they overlap as late as possible.
+	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they overlap as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
 
 // GetCluster returns the members of the cluster and the state of Raft.
 func GetCluster() Call[api.Cluster] {
-	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster, timeout: leaderTimeout, patience: leaderPatience}}
+	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster, timeout: leaderTimeout, hedgeDelay: leaderHedgeDelay}}
 }
 
 // getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because the call

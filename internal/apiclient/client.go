@@ -35,7 +35,7 @@ type Client struct {
 	credentials *credentials
 	userAgent   string
 	timeout     time.Duration
-	overlap     bool
+	hedge       bool
 	http        *http.Client
 	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
 	closed      atomic.Bool
@@ -48,7 +48,7 @@ type Options struct {
 	Addresses []string          // see [New]
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Session   bool              // reads never show older data than the client has already seen, on any node
-	Overlap   bool              // calls that are safe to repeat also ask the next node while one is silent
+	Hedge     bool              // calls that are safe to repeat also ask the next node while one is silent
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -95,7 +95,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		endpoints:   endpoints{check: credentials.checkAddress},
 		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:     session{ordered: o.Session},
-		overlap:     o.Overlap,
+		hedge:       o.Hedge,
 		credentials: credentials,
 		userAgent:   userAgent(),
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
@@ -238,8 +238,8 @@ func (c *Client) roundTripWith(
 		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
 	if err == nil || !isNodeFailure(call, err) {
-		c.endpoints.answered(node, response.Header.Get(api.HeaderLeader))
-		c.session.answered(call, required, response)
+		c.endpoints.responded(node, response.Header.Get(api.HeaderLeader))
+		c.session.responded(call, required, response)
 	}
 	return response.Header, err
 }

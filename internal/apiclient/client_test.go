@@ -57,7 +57,7 @@ func TestTokenIsSent(t *testing.T) {
 	var token string
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		token = r.Header.Get("Authorization")
-		answering(w, r)
+		respondOK(w, r)
 	})
 	c := clientWith(t, Options{Addresses: []string{node.url}, Credentials: Credentials{Token: "secret"}})
 	do(t, c, ListServices(Query{}))
@@ -66,12 +66,12 @@ func TestTokenIsSent(t *testing.T) {
 	}
 }
 
-func TestUserAgentNamesProgramAndUser(t *testing.T) {
+func TestUserAgentNamesApplicationAndUser(t *testing.T) {
 	t.Setenv("SUDO_USER", "an\r\nna")
 	var agent string
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		agent = r.UserAgent()
-		answering(w, r)
+		respondOK(w, r)
 	})
 	c := client(t, node.url)
 	do(t, c, ListServices(Query{}))

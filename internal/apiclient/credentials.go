@@ -37,10 +37,10 @@ type Credentials struct {
 func (c Credentials) hasToken() bool    { return c.Token != "" || c.TokenFile != "" }
 func (c Credentials) isAnonymous() bool { return !c.hasToken() && c.TLSDir == "" }
 
-// authorityFile returns the file with the authorities, or "" if there is none.
-func (c Credentials) authorityFile() string {
+// caFile returns the file with the authorities, or "" if there is none.
+func (c Credentials) caFile() string {
 	if c.CAFile == "" && c.TLSDir != "" {
-		return filepath.Join(c.TLSDir, auth.AuthorityFile)
+		return filepath.Join(c.TLSDir, auth.CAFile)
 	}
 	return c.CAFile
 }
@@ -51,9 +51,9 @@ type credentials struct {
 	log    *slog.Logger
 
 	// Each is nil if it is not configured.
-	tokenFile   *auth.Files[auth.Secret]
-	authorities *auth.Files[x509.CertPool]
-	keyPair     *auth.Files[tls.Certificate]
+	tokenFile *auth.Files[auth.Secret]
+	caPool    *auth.Files[x509.CertPool]
+	keyPair   *auth.Files[tls.Certificate]
 
 	// clusterName is the name in the certificate of the last node that has answered at a configured address.
 	clusterName atomic.Pointer[string]
@@ -80,8 +80,8 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
 	}
-	if path := source.authorityFile(); path != "" {
-		if c.authorities, err = auth.OpenAuthorities(path); err != nil {
+	if path := source.caFile(); path != "" {
+		if c.caPool, err = auth.OpenCAPool(path); err != nil {
 			return nil, fmt.Errorf("read the authority: %w", err)
 		}
 	}
@@ -100,14 +100,14 @@ type credentialsVersion struct {
 }
 
 type tlsFiles struct {
-	authorities *x509.CertPool
-	keyPair     *tls.Certificate
+	caPool  *x509.CertPool
+	keyPair *tls.Certificate
 }
 
 // current returns the credentials for a request. It reads the files again if they have not been read for a second.
 func (c *credentials) current() credentialsVersion {
 	c.reloading.Do(c.reload)
-	v := credentialsVersion{c.source.Token, tlsFiles{c.authorities.Get(), c.keyPair.Get()}}
+	v := credentialsVersion{c.source.Token, tlsFiles{c.caPool.Get(), c.keyPair.Get()}}
 	if token := c.tokenFile.Get(); token != nil {
 		v.token = *token
 	}
@@ -116,7 +116,7 @@ func (c *credentials) current() credentialsVersion {
 
 func (c *credentials) reload() {
 	c.tokenFile.Reload(c.log)
-	c.authorities.Reload(c.log)
+	c.caPool.Reload(c.log)
 	c.keyPair.Reload(c.log)
 }
 
@@ -134,7 +134,7 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 
 // scheme returns the scheme of addresses that have none.
 func (c *credentials) scheme() string {
-	if c.authorities != nil {
+	if c.caPool != nil {
 		return "https"
 	}
 	return "http"

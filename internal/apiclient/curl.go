@@ -60,7 +60,7 @@ func (c *Client) curl() []string {
 	} else if source.Token != "" {
 		words[0] = fmt.Sprintf(withToken, "$"+EnvToken)
 	}
-	if path := source.authorityFile(); path != "" {
+	if path := source.caFile(); path != "" {
 		words = append(words, "--cacert", quote(path))
 	}
 	if dir := source.TLSDir; dir != "" && !source.hasToken() {

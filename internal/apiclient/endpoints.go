@@ -106,8 +106,8 @@ func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	return others
 }
 
-// answered records an answer of a node and the leader that the answer names.
-func (e *endpoints) answered(node *url.URL, leader string) {
+// responded records an answer of a node and the leader that the answer names.
+func (e *endpoints) responded(node *url.URL, leader string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, n := range e.all() {
@@ -195,15 +195,15 @@ type refresher struct {
 func RefreshEndpoints(ctx context.Context, c *Client) error {
 	// The leader comes first, because a client that sends heartbeats has a connection to it.
 	call := getAddresses().request
-	answer, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
+	result, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
 	if err != nil {
 		return err
 	}
-	if answer.Body.ID == "" {
+	if result.Body.ID == "" {
 		return errors.New("the node has not joined a cluster")
 	}
 	var addresses []string
-	for _, node := range answer.Body.Nodes {
+	for _, node := range result.Body.Nodes {
 		addresses = append(addresses, node.HTTP)
 	}
 	c.endpoints.setDiscovered(addresses)

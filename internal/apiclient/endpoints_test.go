@@ -19,7 +19,7 @@ import (
 func pointing(leader *string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(api.HeaderLeader, *leader)
-		answering(w, r)
+		respondOK(w, r)
 	}
 }
 
@@ -101,14 +101,14 @@ func TestRefreshReplacesDiscoveredEndpoints(t *testing.T) {
 }
 
 func TestRefreshFromNodeWithoutClusterChangesNothing(t *testing.T) {
-	answers := `{"id": "C1", "nodes": [{"http": "http://n2:1"}]}`
-	c := client(t, serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, answers) }).url)
+	responses := `{"id": "C1", "nodes": [{"http": "http://n2:1"}]}`
+	c := client(t, serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, responses) }).url)
 	if err := RefreshEndpoints(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	for _, answers = range []string{`{"id": "", "nodes": []}`, `{}`, ""} {
+	for _, responses = range []string{`{"id": "", "nodes": []}`, `{}`, ""} {
 		if err := RefreshEndpoints(t.Context(), c); err == nil || c.endpoints.count() != 2 {
-			t.Errorf("after %q %d nodes are known, %v, want an error and 2", answers, c.endpoints.count(), err)
+			t.Errorf("after %q %d nodes are known, %v, want an error and 2", responses, c.endpoints.count(), err)
 		}
 	}
 }
@@ -137,7 +137,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 		if behind := time.Until(n1.penaltyUntil); behind > 2*maxPenalty {
 			t.Errorf("the penalty is %s, want at most %v", behind, 2*maxPenalty)
 		}
-		c.endpoints.answered(n1.url, "")
+		c.endpoints.responded(n1.url, "")
 		if firstAsked() != "n1" {
 			t.Error("a node that answers is still asked last")
 		}
@@ -147,7 +147,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 // responder is a transport without a network.
 type responder func(r *http.Request) *http.Response
 
-func (answer responder) RoundTrip(r *http.Request) (*http.Response, error) { return answer(r), nil }
+func (result responder) RoundTrip(r *http.Request) (*http.Response, error) { return result(r), nil }
 
 // Overloaded nodes may still answer this call. Clients must not add to the load.
 func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
@@ -186,8 +186,8 @@ func TestFirstRefreshIsRepeatedSoonUntilItSucceeds(t *testing.T) {
 			if time.Now().Before(up) {
 				return &http.Response{StatusCode: http.StatusBadGateway, Body: http.NoBody}
 			}
-			answer := `{"id": "C1", "nodes": [{"http": "http://n2"}]}`
-			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(answer))}
+			result := `{"id": "C1", "nodes": [{"http": "http://n2"}]}`
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(result))}
 		})})
 		if err != nil {
 			t.Fatal(err)
@@ -222,12 +222,12 @@ func TestOnlyAFailureThatAnotherNodeCoversRefreshesEndpoints(t *testing.T) {
 }
 
 // The client reaches only a load balancer.
-func TestDiscoveredAddressThatHasNeverAnsweredIsNotAskedFirstAgain(t *testing.T) {
+func TestDiscoveredAddressThatHasNeverRespondedIsNotAskedFirstAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &client(t, "http://balancer").endpoints
 		firstAsked := func() *endpoint {
 			time.Sleep(2 * maxPenalty)
-			e.answered(e.first(), "http://leader")
+			e.responded(e.first(), "http://leader")
 			return e.order(true, time.Second)[0]
 		}
 		leader := firstAsked()
@@ -235,7 +235,7 @@ func TestDiscoveredAddressThatHasNeverAnsweredIsNotAskedFirstAgain(t *testing.T)
 		if got := firstAsked(); leader.url.Host != "leader" || got == leader {
 			t.Errorf("%s is asked, and %s after its failure, want the leader and the balancer", leader.url, got.url)
 		}
-		e.answered(leader.url, "")
+		e.responded(leader.url, "")
 		e.failed(leader, io.EOF)
 		if got := firstAsked(); got != leader {
 			t.Errorf("after the leader has answered once, %s is asked, want the leader", got.url)

@@ -21,14 +21,14 @@ const slowAfter = 500 * time.Millisecond
 
 // How long a node may be silent before a call that overlaps also asks the next one. A short deadline shortens these times.
 const (
-	localPatience  = 250 * time.Millisecond // reads that a node answers from its memory
-	leaderPatience = time.Second            // calls that need the leader; each try adds to its load
-	minPatience    = 10 * time.Millisecond
+	localHedgeDelay  = 250 * time.Millisecond // reads that a node answers from its memory
+	leaderHedgeDelay = time.Second            // calls that need the leader; each try adds to its load
+	minHedgeDelay    = 10 * time.Millisecond
 )
 
 // Do sends a call to one node after the other until one answers. Reads and writes with an idempotency key continue
 // after any failure of a node. Other calls continue only if the failed node has certainly not applied them. With
-// [Options.Overlap], a call does not wait for the failure of a silent node.
+// [Options.Hedge], a call does not wait for the failure of a silent node.
 //
 // The error is a [*Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
@@ -65,7 +65,7 @@ func tryNodes[T any](
 	undecided, decide := context.WithCancel(ctx)
 	defer decide()
 	ended, open := make(chan *nodeTry[T]), 0
-	patience, halfTime := c.overlapTimes(ctx, call, len(nodes))
+	hedgeDelay, halfTime := c.hedgeTimes(ctx, call, len(nodes))
 	var silent <-chan time.Time
 	tryNext := func() {
 		if len(nodes) == 0 {
@@ -73,8 +73,8 @@ func tryNodes[T any](
 		}
 		t := &nodeTry[T]{node: nodes[0], start: time.Now()}
 		nodes, open = nodes[1:], open+1
-		if patience > 0 {
-			silent = time.After(patience)
+		if hedgeDelay > 0 {
+			silent = time.After(hedgeDelay)
 		}
 		go func() {
 			t.result, t.err = try(undecided, t.node)
@@ -83,7 +83,7 @@ func tryNodes[T any](
 	}
 	// One node gets a second try. It may have a leader by then, or be a load balancer that chooses another node.
 	again := nodes[0]
-	var attempts []Attempt
+	var failedTries []FailedTry
 	var last *nodeTry[T]
 	// The loop ends when a try has decided the call. If ctx ends instead, it waits for one try, whose error tells why.
 	for tryNext(); open > 0 && (last == nil || undecided.Err() == nil); {
@@ -95,7 +95,7 @@ func tryNodes[T any](
 			tryNext()
 		case last = <-ended:
 			open--
-			attempts = append(attempts, Attempt{Node: last.node.url.String(), Err: last.err})
+			failedTries = append(failedTries, FailedTry{Node: last.node.url.String(), Err: last.err})
 			if last.err != nil && (wasSlow(ctx, last.start) || ctx.Err() == nil && isNodeFailure(call, last.err)) {
 				if switched := c.nodeFailed(last.node, last.err); switched != nil {
 					nodes = slices.Insert(nodes, 0, switched)
@@ -119,41 +119,41 @@ func tryNodes[T any](
 		} else if overtaken || wasSlow(ctx, t.start) {
 			c.nodeFailed(t.node, t.err)
 		}
-		attempts = slices.Insert(attempts, 0, Attempt{Node: t.node.url.String(), Err: t.err})
+		failedTries = slices.Insert(failedTries, 0, FailedTry{Node: t.node.url.String(), Err: t.err})
 	}
 	if last.err == nil {
 		c.latencyOf(call).Store(int64(time.Since(last.start)))
 		// A node has failed and another one has answered. If all nodes fail, the refreshes of all clients would overload them.
-		if len(attempts) > 1 {
+		if len(failedTries) > 1 {
 			concurrent.Notify(c.refresher.failed)
 		}
 		return last.result, nil
 	}
-	err := mostSpecific(attempts)
-	unknown := func(a Attempt) bool { return fault.IsUnknown(a.Err) }
-	if !fault.IsUnknown(err) && slices.ContainsFunc(attempts, unknown) && !isFinal(last.err) {
+	err := mostSpecific(failedTries)
+	unknown := func(a FailedTry) bool { return fault.IsUnknown(a.Err) }
+	if !fault.IsUnknown(err) && slices.ContainsFunc(failedTries, unknown) && !isFinal(last.err) {
 		err = fault.Unknown(err) // Another attempt may have been applied.
 	}
 	return last.result, err
 }
 
-// overlapTimes returns how long a node may be silent before the next one is tried, and a channel that receives after half of
+// hedgeTimes returns how long a node may be silent before the next one is tried, and a channel that receives after half of
 // the time of the call. By then all nodes are tried. Both results are zero if the tries of the call must not overlap.
-func (c *Client) overlapTimes(ctx context.Context, call request, nodes int) (patience time.Duration, halfTime <-chan time.Time) {
-	if !c.overlap || call.patience == 0 {
+func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (hedgeDelay time.Duration, halfTime <-chan time.Time) {
+	if !c.hedge || call.hedgeDelay == 0 {
 		return 0, nil
 	}
 	half := call.timeout / 2
 	if deadline, ok := ctx.Deadline(); ok {
 		half = min(half, time.Until(deadline)/2)
 	}
-	patience = max(call.patience, 2*time.Duration(c.latencyOf(call).Load())) // More tries would not help a cluster that is slow.
-	return max(min(patience, half/time.Duration(nodes)), minPatience), time.After(max(half, minPatience))
+	hedgeDelay = max(call.hedgeDelay, 2*time.Duration(c.latencyOf(call).Load())) // More tries would not help a cluster that is slow.
+	return max(min(hedgeDelay, half/time.Duration(nodes)), minHedgeDelay), time.After(max(half, minHedgeDelay))
 }
 
 // latencyOf returns how long the last successful try of such a call took.
 func (c *Client) latencyOf(call request) *atomic.Int64 {
-	if call.patience == localPatience {
+	if call.hedgeDelay == localHedgeDelay {
 		return &c.localLatency
 	}
 	return &c.leaderLatency
@@ -210,30 +210,30 @@ func isFinal(err error) bool {
 	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 }
 
-// Attempt is a failed attempt to reach a node.
-type Attempt struct {
+// FailedTry is a failed attempt to reach a node.
+type FailedTry struct {
 	Node string // base URL
 	Err  error
 }
 
 // UnreachableError is returned if a request could not be sent to any node. Nothing was applied.
 type UnreachableError struct {
-	Attempts []Attempt // in order
+	Tries []FailedTry // in order
 }
 
 func (e *UnreachableError) Error() string {
-	reasons := make([]string, len(e.Attempts))
-	for i, attempt := range e.Attempts {
-		reasons[i] = attempt.Node + ": " + attempt.Err.Error()
+	reasons := make([]string, len(e.Tries))
+	for i, failedTry := range e.Tries {
+		reasons[i] = failedTry.Node + ": " + failedTry.Err.Error()
 	}
 	return "no node reachable (" + strings.Join(reasons, "; ") + ")"
 }
 
 // Unwrap returns the errors of all attempts.
 func (e *UnreachableError) Unwrap() []error {
-	errs := make([]error, len(e.Attempts))
-	for i, attempt := range e.Attempts {
-		errs[i] = attempt.Err
+	errs := make([]error, len(e.Tries))
+	for i, failedTry := range e.Tries {
+		errs[i] = failedTry.Err
 	}
 	return errs
 }
@@ -247,18 +247,18 @@ func (e *notSentError) Unwrap() error { return e.err }
 
 // mostSpecific returns the most useful error of several attempts: the last problem that a node returned, or else the
 // last error after the request was sent.
-func mostSpecific(attempts []Attempt) error {
-	for _, attempt := range slices.Backward(attempts) {
-		if is[*api.Problem](attempt.Err) {
-			return attempt.Err
+func mostSpecific(failedTries []FailedTry) error {
+	for _, failedTry := range slices.Backward(failedTries) {
+		if is[*api.Problem](failedTry.Err) {
+			return failedTry.Err
 		}
 	}
-	for _, attempt := range slices.Backward(attempts) {
-		if !is[*notSentError](attempt.Err) {
-			return attempt.Err
+	for _, failedTry := range slices.Backward(failedTries) {
+		if !is[*notSentError](failedTry.Err) {
+			return failedTry.Err
 		}
 	}
-	return &UnreachableError{Attempts: attempts}
+	return &UnreachableError{Tries: failedTries}
 }
 
 // Delays between the rounds of [Retry].
@@ -314,6 +314,6 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 func (c Call[T]) linearizable() Call[T] {
 	c.query = maps.Clone(c.query)
 	c.query.Set(api.ParamConsistency, api.Linearizable)
-	c.timeout, c.patience = leaderTimeout, leaderPatience
+	c.timeout, c.hedgeDelay = leaderTimeout, leaderHedgeDelay
 	return c
 }

@@ -66,7 +66,7 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				first, second := serve(t, c.first), serve(t, answering)
+				first, second := serve(t, c.first), serve(t, respondOK)
 				asks := func(what string, call request, want bool) {
 					first.asked.Store(0)
 					second.asked.Store(0)
@@ -98,7 +98,7 @@ func TestRetriedWriteKeepsItsIdempotencyKey(t *testing.T) {
 			handle(w, r)
 		}
 	}
-	c := client(t, serve(t, recorded(hangingUp)).url, serve(t, recorded(answering)).url)
+	c := client(t, serve(t, recorded(hangingUp)).url, serve(t, recorded(respondOK)).url)
 	for range 2 {
 		if _, err := Do(t.Context(), c, Deregister("payments", "p1", 0)); err != nil {
 			t.Fatal(err)
@@ -168,11 +168,11 @@ func TestUnknownOutcomeOfWrites(t *testing.T) {
 }
 
 func TestUnreachableNodesAreSkipped(t *testing.T) {
-	alive := serve(t, answering)
+	alive := serve(t, respondOK)
 	c := client(t, unreachable(t), unreachable(t), alive.url)
-	answer, err := Do(t.Context(), c, Deregister("payments", "p1", 0))
-	if err != nil || answer.Body.Index != 7 || answer.Index != 7 {
-		t.Errorf("got %+v, %v, want index 7", answer, err)
+	result, err := Do(t.Context(), c, Deregister("payments", "p1", 0))
+	if err != nil || result.Body.Index != 7 || result.Index != 7 {
+		t.Errorf("got %+v, %v, want index 7", result, err)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestNoNodeReachable(t *testing.T) {
 	a, b := unreachable(t), unreachable(t)
 	_, err := Do(t.Context(), client(t, a, b), Deregister("payments", "p1", 0))
 	e, ok := errors.AsType[*UnreachableError](err)
-	if !ok || len(e.Attempts) != 2 || e.Attempts[0].Node != a || e.Attempts[1].Node != b {
+	if !ok || len(e.Tries) != 2 || e.Tries[0].Node != a || e.Tries[1].Node != b {
 		t.Fatalf("got %#v, want an UnreachableError with both nodes", err)
 	}
 	if want := "no node reachable (" + a + ": connection refused; " + b + ": connection refused)"; err.Error() != want {
@@ -207,7 +207,7 @@ func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
 
 func TestContextDeadlineIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, answering)
+		first, second := serve(t, silent), serve(t, respondOK)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
@@ -217,7 +217,7 @@ func TestContextDeadlineIsKept(t *testing.T) {
 	})
 }
 
-func TestRetryUntilANodeAnswers(t *testing.T) {
+func TestRetryUntilANodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked int
 		var keys []string
@@ -227,7 +227,7 @@ func TestRetryUntilANodeAnswers(t *testing.T) {
 				failing(api.CodeNoLeader, api.NotApplied)(w, r)
 				return
 			}
-			answering(w, r)
+			respondOK(w, r)
 		})
 		if _, err := Retry(t.Context(), client(t, node.url), Deregister("payments", "p1", 0)); err != nil || asked != 4 {
 			t.Errorf("%v after %d tries, want success after 4", err, asked)
@@ -300,23 +300,23 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 	})
 }
 
-func TestOverlappingWriteLeavesASilentNodeBehind(t *testing.T) {
+func TestHedgedWriteLeavesASilentNodeBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, answering)
-		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}, Overlap: true}), time.Now()
+		first, second := serve(t, silent), serve(t, respondOK)
+		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true}), time.Now()
 		for range 3 {
 			do(t, c, Deregister("payments", "p1", 0))
 		}
-		if took := time.Since(began); took != leaderPatience || first.asked.Load() != 1 {
+		if took := time.Since(began); took != leaderHedgeDelay || first.asked.Load() != 1 {
 			t.Errorf("three writes took %s and asked the silent node %d times, want 1s and once", took, first.asked.Load())
 		}
 	})
 }
 
-func TestCommandsDoNotOverlap(t *testing.T) {
+func TestCommandsAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, answering)
-		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Overlap: true})
+		first, second := serve(t, silent), serve(t, respondOK)
+		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
 		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) || first.asked.Load()+second.asked.Load() != 1 {
 			t.Errorf("got %v, want an unknown outcome after one request", err)
 		}
@@ -324,10 +324,10 @@ func TestCommandsDoNotOverlap(t *testing.T) {
 }
 
 // The silent node may still apply the write.
-func TestRefusalOfANodeDoesNotDecideAnOverlappingWrite(t *testing.T) {
+func TestRefusalOfANodeDoesNotDecideAHedgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addresses := []string{serve(t, silent).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
-		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0))
+		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0))
 		if api.ErrorCode(err) != api.CodeUnauthorized || !fault.IsUnknown(err) {
 			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
 		}
@@ -343,7 +343,7 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 					first(w, r)
 					return
 				}
-				answering(w, r)
+				respondOK(w, r)
 			})
 			return n.url
 		}
@@ -352,7 +352,7 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 			"an election":     {serve(t, silent).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t)},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Overlap: true}), Deregister("payments", "p1", 0)); err != nil {
+			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0)); err != nil {
 				t.Errorf("%s: %v, want success", name, err)
 			}
 			cancel()

@@ -31,7 +31,7 @@ func serve(t *testing.T, handle http.HandlerFunc) *testNode {
 	return n
 }
 
-func answering(w http.ResponseWriter, _ *http.Request) {
+func respondOK(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set(api.HeaderIndex, "7")
 	fmt.Fprint(w, `{"index": 7}`)
 }

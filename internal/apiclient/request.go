@@ -68,7 +68,7 @@ type request struct {
 	ifMatch uint64 // the modify index that the instance must have; 0 for any
 	timeout time.Duration
 
-	patience time.Duration // see [localPatience]; 0 if the call must not be at two nodes at the same time
+	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call must not be at two nodes at the same time
 
 	snapshot     io.Reader // uploaded in place of body; can be nil
 	snapshotSize int64     // bytes
@@ -147,7 +147,7 @@ func queryOf(parameters map[string]string) url.Values {
 // nodes receive it.
 func write(method, path string, body any) request {
 	w := command(method, path, body)
-	w.key, w.patience = rand.Text(), leaderPatience
+	w.key, w.hedgeDelay = rand.Text(), leaderHedgeDelay
 	return w
 }
 
@@ -199,8 +199,8 @@ func send[T any](ctx context.Context, c *Client, node *url.URL, call request) (R
 // exchange is like send, but only ctx limits its time.
 func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
 	var response Response[T]
-	header, err := c.roundTrip(ctx, node, call, func(answer *http.Response) error {
-		data, err := readBody(ctx, node, call, answer)
+	header, err := c.roundTrip(ctx, node, call, func(result *http.Response) error {
+		data, err := readBody(ctx, node, call, result)
 		if err != nil {
 			return err
 		}
@@ -214,7 +214,7 @@ func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request
 		if err != nil {
 			return withUnknownOutcome(call, fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
 		}
-		response.Body, response.Created = body, answer.StatusCode == http.StatusCreated
+		response.Body, response.Created = body, result.StatusCode == http.StatusCreated
 		return nil
 	})
 	response.setHeader(header)

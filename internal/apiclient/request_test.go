@@ -24,11 +24,11 @@ func TestRequestsOfCalls(t *testing.T) {
 	})
 	c := client(t, node.url)
 	i := registry.Instance{Service: "a/b", Address: "10.0.0.7", Port: 80}
-	answer, err := Do(t.Context(), c, Register(i))
+	result, err := Do(t.Context(), c, Register(i))
 	if want := `POST /v1/services/a%2Fb/instances application/json {"address":"10.0.0.7","port":80}`; err != nil ||
-		!answer.Created ||
+		!result.Created ||
 		got != want {
-		t.Errorf("%v, created %v\n%s\n%s", err, answer.Created, got, want)
+		t.Errorf("%v, created %v\n%s\n%s", err, result.Created, got, want)
 	}
 	if _, err = Do(t.Context(), c, Discover("a/b", Query{Filter: `id == "x&y"`, Tags: []string{"a", "b"}})); err != nil {
 		t.Error(err)
@@ -89,13 +89,13 @@ func fails[T any](t *testing.T, c *Client, call Call[T]) error {
 
 // Redirects come from proxies. The client must not send the token or the body to another server.
 func TestRedirectsAreNotFollowed(t *testing.T) {
-	elsewhere := serve(t, answering)
+	elsewhere := serve(t, respondOK)
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			proxy := serve(t, func(w http.ResponseWriter, r *http.Request) {
 				http.Redirect(w, r, elsewhere.url+r.URL.Path, status)
 			})
-			node := serve(t, answering)
+			node := serve(t, respondOK)
 			alone := clientWith(t, Options{Addresses: []string{proxy.url}, Credentials: Credentials{Token: "secret"}})
 			instance := registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}
 			errs := map[string]error{}

@@ -117,8 +117,8 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 	return nil
 }
 
-// answered records a response of a node that works.
-func (s *session) answered(call request, required requirement, response *http.Response) {
+// responded records a response of a node that works.
+func (s *session) responded(call request, required requirement, response *http.Response) {
 	cluster, index := response.Header.Get(api.HeaderCluster), indexOf(response.Header)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 )
 
 // The command line has no session, but several addresses, too.
-func TestWriteStaysInTheClusterThatAnsweredFirst(t *testing.T) {
+func TestWriteStaysInTheClusterThatRespondedFirst(t *testing.T) {
 	node := func(cluster string, handle http.HandlerFunc) *testNode {
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set(api.HeaderCluster, cluster)
@@ -22,7 +22,7 @@ func TestWriteStaysInTheClusterThatAnsweredFirst(t *testing.T) {
 			handle(w, r)
 		})
 	}
-	one, two := node("C1", failing(api.CodeNoLeader, api.NotApplied)), node("C2", answering)
+	one, two := node("C1", failing(api.CodeNoLeader, api.NotApplied)), node("C2", respondOK)
 	for _, call := range []request{Deregister("payments", "p1", 0).request, RemoveNode("n2", false).request} {
 		_, err := Do(t.Context(), client(t, one.url, two.url), Call[api.DeregisterResponse]{call})
 		if api.ErrorCode(err) != api.CodeNoLeader || fault.IsUnknown(err) || two.asked.Load() == 0 {
@@ -39,7 +39,7 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 			failing(api.CodeConflict, api.NotApplied)(w, r)
 			return
 		}
-		answering(w, r)
+		respondOK(w, r)
 	})
 	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
@@ -64,8 +64,8 @@ func TestSessionContinuesAfterRestoreFromOlderData(t *testing.T) {
 	c := clientWith(t, Options{Addresses: []string{node.url}, Session: true})
 	c.Observe("C1", 100)
 	for range 2 {
-		if answer, err := Retry(t.Context(), c, ListServices(Query{})); err != nil || answer.Index != 7 {
-			t.Fatalf("got %+v, %v, want index 7", answer, err)
+		if result, err := Retry(t.Context(), c, ListServices(Query{})); err != nil || result.Index != 7 {
+			t.Fatalf("got %+v, %v, want index 7", result, err)
 		}
 	}
 	if node.asked.Load() != 3 {

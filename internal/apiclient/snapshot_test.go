@@ -130,13 +130,13 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				first, next := serve(t, c.first), serve(t, restoring)
-				answer, err := restore(t, first.url, next.url)
+				result, err := restore(t, first.url, next.url)
 				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
 					t.Fatalf("the next one was asked %d times, error %v, want it asked: %t", next.asked.Load(), err, c.next)
 				}
 				if want := (api.RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
-					(answer.Body != want || answer.Index != 42) {
-					t.Errorf("answered %+v, want %+v", answer, want)
+					(result.Body != want || result.Index != 42) {
+					t.Errorf("answered %+v, want %+v", result, want)
 				}
 			})
 		})
@@ -172,8 +172,8 @@ func TestRestoreMayTakeLongerThanTheIdleTimeout(t *testing.T) {
 			time.Sleep(3 * stall)
 			fmt.Fprint(w, `{"index": 42}`)
 		})
-		if answer, err := restore(t, slow.url); err != nil || answer.Body.Index != 42 {
-			t.Errorf("answered %+v, error %v, want index 42", answer, err)
+		if result, err := restore(t, slow.url); err != nil || result.Body.Index != 42 {
+			t.Errorf("answered %+v, error %v, want index 42", result, err)
 		}
 	})
 }

@@ -78,7 +78,7 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	t.files, t.byName, t.byIdentity = files, t.base.Clone(), t.base.Clone()
 	config := cmp.Or(t.byName.TLSClientConfig, new(tls.Config)) // a copy
 	config.NextProtos = nil                                     // A configuration that another transport has used may offer HTTP/2.
-	config.RootCAs = cmp.Or(files.authorities, config.RootCAs)
+	config.RootCAs = cmp.Or(files.caPool, config.RootCAs)
 	if files.keyPair != nil {
 		// With Certificates, Go would send none if the node has another authority, and the node's refusal would not say why.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return files.keyPair, nil }

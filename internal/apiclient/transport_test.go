@@ -39,7 +39,7 @@ func serveTLS(t *testing.T, dir string) (url string, requests *atomic.Int64) {
 
 func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	pki := testutil.NewPKI(t)
-	elsewhere := testutil.Issue(t, pki, "", auth.Holder{Role: auth.RoleNode, Name: "n4", Hosts: []string{"muster.internal"}})
+	elsewhere := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"muster.internal"}})
 	newClient := func(address string) *Client {
 		c, err := NewWith(Options{Addresses: []string{address}, Credentials: Credentials{Token: "secret", CAFile: pki + "/ca.crt"}})
 		if err != nil {
@@ -63,7 +63,7 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 		t.Errorf("a node of the cluster whose certificate lacks its address: %v", err)
 	}
 	for name, dir := range map[string]string{
-		"another cluster":   testutil.Issue(t, pki, "staging", auth.Holder{Role: auth.RoleNode, Name: "s1"}),
+		"another cluster":   testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
 		"another authority": testutil.NewPKI(t) + "/n1",
 		"an operator":       pki + "/operator",
 	} {
@@ -96,7 +96,7 @@ func TestTokenStaysOnThisMachineWithoutTLS(t *testing.T) {
 // A node that is cut off does not know a new token.
 func TestRefusedTokenIsTriedOnceAtEachNode(t *testing.T) {
 	cutOff, other := serve(t, failing(api.CodeUnauthorized, "")), serve(t, failing(api.CodeUnauthorized, ""))
-	if _, err := Retry(t.Context(), client(t, cutOff.url, serve(t, answering).url), GetSelf("")); err != nil {
+	if _, err := Retry(t.Context(), client(t, cutOff.url, serve(t, respondOK).url), GetSelf("")); err != nil {
 		t.Errorf("got %v, want the answer of the second node", err)
 	}
 	if _, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf("")); !errors.Is(err, api.ErrUnauthorized) || other.asked.Load() != 1 {

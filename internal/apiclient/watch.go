@@ -199,14 +199,14 @@ func (w *Watcher) Delay() time.Duration {
 // readPastSilentNode is like read, but changes to another node if that answers before w.node does. It asks the others with a
 // read: a second stream would be one more watch for drains to wait for.
 func (w *Watcher) readPastSilentNode(ctx context.Context, handle func(api.Event) error) error {
-	if !w.client.overlap {
+	if !w.client.hedge {
 		return w.read(ctx, func() {}, handle)
 	}
 	first, leave := context.WithCancel(ctx)
 	defer leave()
 	var faster *endpoint
 	stopSearch := concurrent.Start(ctx, func(ctx context.Context) {
-		if concurrent.Sleep(ctx, localPatience) {
+		if concurrent.Sleep(ctx, localHedgeDelay) {
 			if faster = w.otherNode(ctx); faster != nil {
 				leave()
 			}
@@ -230,8 +230,8 @@ func (w *Watcher) otherNode(ctx context.Context) *endpoint {
 		return nil
 	}
 	node, _ := tryNodes(ctx, w.client, call, others, func(ctx context.Context, node *endpoint) (*endpoint, error) {
-		answer, err := send[struct{}](ctx, w.client, node.url, call)
-		if answer.Cluster == "" || err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
+		result, err := send[struct{}](ctx, w.client, node.url, call)
+		if result.Cluster == "" || err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 			return nil, cmp.Or(err, errors.New("the response is not from a node"))
 		}
 		return node, nil
@@ -332,7 +332,7 @@ func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted fun
 
 func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), handle func(api.Event) bool) error {
 	started := false
-	var attempts []Attempt // before the first event
+	var failedTries []FailedTry // before the first event
 	for {
 		if cluster, _ := w.client.LastSeen(); w.At.Known && w.At.Cluster != cluster { // Indexes of two clusters can't be compared.
 			w.At = Position{}
@@ -352,9 +352,9 @@ func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), h
 			return err
 		}
 		if !started {
-			attempts = append(attempts, Attempt{Node: w.Node(), Err: err})
-			if len(attempts) == len(w.client.endpoints.configured) {
-				return mostSpecific(attempts)
+			failedTries = append(failedTries, FailedTry{Node: w.Node(), Err: err})
+			if len(failedTries) == len(w.client.endpoints.configured) {
+				return mostSpecific(failedTries)
 			}
 			continue
 		}

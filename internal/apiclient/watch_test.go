@@ -159,7 +159,7 @@ func TestWatchContinuesOnTheNextNodeAfterTheLastID(t *testing.T) {
 	}
 }
 
-func TestWatchStartsOnTheFirstNodeThatAnswers(t *testing.T) {
+func TestWatchStartsOnTheFirstNodeThatResponds(t *testing.T) {
 	f := follow(t, 1, refuses(api.CodeNotReady), sends(nil, snapshot4))
 	if len(f.events) != 1 || f.err != nil || len(f.lost) != 0 {
 		t.Errorf("events %v, error %v, interruptions %v, want only one event", f.events, f.err, f.lost)

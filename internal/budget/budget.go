@@ -1,5 +1,5 @@
 // Package budget limits the memory for what a node keeps about the past, such as the history of instances that are gone. It also
-// divides the memory limit of a node; see [Memory].
+// divides the memory limit of a node; see [Node].
 //
 // A budget depends only on the number of registered instances, like the memory that docs/explanation/scaling.md names. It never depends
 // on the settings or the machine of a node, because all nodes must remove the same records from the replicated state. For the
@@ -7,16 +7,16 @@
 // estimate changes the hash of the state; see fsm.CommandVersion.
 package budget
 
-// Budget is the limit for one kind of record.
-type Budget int
+// Records is the limit for one kind of record.
+type Records int
 
 // The budgets. The first four are for the replicated state.
 const (
-	Transitions  Budget = iota // changes of the condition in the history
-	Updates                    // other changes in the history
-	Idempotency                // results of writes with an idempotency key
-	Maintenances               // of deregistered instances
-	ChangeLogs                 // earlier versions of instances, for watches
+	Transitions  Records = iota // changes of the condition in the history
+	Updates                     // other changes in the history
+	Idempotency                 // results of writes with an idempotency key
+	Maintenances                // of deregistered instances
+	ChangeLogs                  // earlier versions of instances, for watches
 	CallReports
 )
 
@@ -24,7 +24,7 @@ const (
 const MaxInstances = 100_000
 
 // Bytes returns the limit for a registry with a number of instances.
-func (b Budget) Bytes(instances int) int {
+func (b Records) Bytes(instances int) int {
 	limit := [...]struct{ base, perInstance int }{
 		Transitions:  {5 << 20, 512},
 		Updates:      {1 << 20, 128},

@@ -43,7 +43,7 @@ type cursor struct {
 	start, end int // of the field's value
 	limit      int // the end of the message
 
-	texts      string // see [Coder.ShareTexts]
+	texts      string // see [Coder.ShareStrings]
 	textsStart int
 }
 
@@ -73,9 +73,9 @@ func Decode(b []byte, fields func(*Coder)) (err error) {
 	return err
 }
 
-// ShareTexts makes the decoder copy the rest of the current message once for all its texts, instead of each text by itself.
+// ShareStrings makes the decoder copy the rest of the current message once for all its texts, instead of each text by itself.
 // That is faster, but each text keeps the whole copy in memory.
-func (c *Coder) ShareTexts() {
+func (c *Coder) ShareStrings() {
 	if c.at.number != 0 && c.at.texts == "" {
 		c.at.texts, c.at.textsStart = string(c.in[c.at.start:c.at.limit]), c.at.start
 	}

@@ -38,8 +38,8 @@ func Bool(c *Coder, number protowire.Number, name string, yes *bool) {
 	}
 }
 
-// Text describes a field with a text.
-func Text[T ~string](c *Coder, number protowire.Number, name string, text *T) {
+// String describes a field with a text.
+func String[T ~string](c *Coder, number protowire.Number, name string, text *T) {
 	switch {
 	case !c.decoding && *text != "":
 		writeBytes(c, number, *text)
@@ -49,8 +49,8 @@ func Text[T ~string](c *Coder, number protowire.Number, name string, text *T) {
 	}
 }
 
-// Texts describes a list with a field for each text.
-func Texts(c *Coder, number protowire.Number, name string, list *[]string) {
+// Strings describes a list with a field for each text.
+func Strings(c *Coder, number protowire.Number, name string, list *[]string) {
 	if !c.decoding {
 		for _, text := range *list {
 			writeBytes(c, number, text)
@@ -145,8 +145,8 @@ func List[T any](c *Coder, number protowire.Number, name string, list *[]T, fiel
 func pairs(c *Coder, number protowire.Number, name string, m *map[string]string) {
 	var key, value string
 	pair := func() {
-		Text(c, 1, "key", &key)
-		Text(c, 2, "value", &value)
+		String(c, 1, "key", &key)
+		String(c, 2, "value", &value)
 	}
 	if !c.decoding && len(*m) > 0 {
 		keys := make([]string, 0, 16) // on the stack

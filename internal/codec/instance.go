@@ -24,9 +24,9 @@ func DecodeInstance(b []byte) (*registry.Instance, error) {
 // instanceFields describes an instance. Durations are in nanoseconds, times in milliseconds since 1970. A new field changes
 // the hash of the state, so it may only be set when all nodes support it; see fsm.CommandVersion.
 func instanceFields(c *Coder, i *registry.Instance) {
-	c.ShareTexts()
+	c.ShareStrings()
 	documentFields(c, i, true)
-	Text(c, 11, "status", &i.Status)
+	String(c, 11, "status", &i.Status)
 	report(c, 12, "reported", &i.Reported)
 	maintenance(c, 13, "maintenance", &i.Maintenance)
 	Number(c, 14, "create_index", &i.CreateIndex)
@@ -35,29 +35,29 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	Bool(c, 17, "expired", &i.Expired)
 	Number(c, 18, "lease_index", &i.LeaseIndex)
 	Number(c, 19, "status_since", &i.StatusSince)
-	Text(c, 20, "registration_id", &i.RegistrationID)
-	Texts(c, 21, "superseded", &i.Superseded)
-	Text(c, 22, "host_failure", &i.HostFailure)
+	String(c, 20, "registration_id", &i.RegistrationID)
+	Strings(c, 21, "superseded", &i.Superseded)
+	String(c, 22, "host_failure", &i.HostFailure)
 	optional(c, 23, "consul", &i.Consul, func(consul *registry.Consul) {
-		Text(c, 1, "host", &consul.Host)
-		Text(c, 2, "id", &consul.ID)
+		String(c, 1, "host", &consul.Host)
+		String(c, 2, "id", &consul.ID)
 		Bool(c, 3, "agent", &consul.Agent)
-		Text(c, 4, "address", &consul.Address)
+		String(c, 4, "address", &consul.Address)
 		Number(c, 5, "warning_weight", &consul.WarningWeight)
-		Text(c, 6, "details", &consul.Details)
+		String(c, 6, "details", &consul.Details)
 	})
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time of the expiry are not a part
 // of it, but stand among the other fields of a check or a lease.
 func documentFields(c *Coder, i *registry.Instance, withResults bool) {
-	Text(c, 1, "service", &i.Service)
-	Text(c, 2, "id", &i.ID)
-	Text(c, 3, "address", &i.Address)
+	String(c, 1, "service", &i.Service)
+	String(c, 2, "id", &i.ID)
+	String(c, 3, "address", &i.Address)
 	Number(c, 4, "port", &i.Port)
-	Text(c, 5, "zone", &i.Zone)
+	String(c, 5, "zone", &i.Zone)
 	Number(c, 6, "weight", &i.Weight)
-	Texts(c, 7, "tags", &i.Tags)
+	Strings(c, 7, "tags", &i.Tags)
 	pairs(c, 8, "metadata", &i.Metadata)
 	optional(c, 9, "lease", &i.Lease, func(l *registry.Lease) {
 		Number(c, 1, "ttl", &l.TTL)
@@ -70,24 +70,24 @@ func documentFields(c *Coder, i *registry.Instance, withResults bool) {
 }
 
 func checkFields(c *Coder, check *registry.Check, withResults bool) {
-	Text(c, 1, "name", &check.Name)
-	Text(c, 2, "type", &check.Type)
+	String(c, 1, "name", &check.Name)
+	String(c, 2, "type", &check.Type)
 	Number(c, 3, "port", &check.Port)
 	Number(c, 4, "interval", &check.Interval)
 	Number(c, 5, "timeout", &check.Timeout)
 	Number(c, 6, "rise", &check.Rise)
 	Number(c, 7, "fall", &check.Fall)
-	Text(c, 8, "path", &check.Path)
-	Text(c, 9, "method", &check.Method)
+	String(c, 8, "path", &check.Path)
+	String(c, 9, "method", &check.Method)
 	pairs(c, 10, "headers", &check.Headers)
 	Number(c, 11, "expect_status", &check.ExpectStatus)
-	Text(c, 12, "expect_body", &check.ExpectBody)
-	Text(c, 13, "grpc_service", &check.GRPCService)
+	String(c, 12, "expect_body", &check.ExpectBody)
+	String(c, 13, "grpc_service", &check.GRPCService)
 	Bool(c, 14, "tls", &check.TLS)
 	Bool(c, 15, "tls_skip_verify", &check.TLSSkipVerify)
 	if withResults {
-		Text(c, 16, "status", &check.Status)
-		Text(c, 17, "output", &check.Output)
+		String(c, 16, "status", &check.Status)
+		String(c, 17, "output", &check.Output)
 		Bool(c, 18, "preserved", &check.Preserved)
 		Number(c, 19, "changed_at", &check.ChangedAt)
 		Number(c, 20, "lease_index", &check.LeaseIndex)
@@ -95,23 +95,23 @@ func checkFields(c *Coder, check *registry.Check, withResults bool) {
 	Number(c, 21, "ttl", &check.TTL)
 	Number(c, 22, "deregister_after", &check.DeregisterAfter)
 	optional(c, 23, "consul", &check.Consul, func(consul *registry.ConsulCheck) {
-		Text(c, 1, "name", &consul.Name)
-		Text(c, 2, "notes", &consul.Notes)
-		Text(c, 3, "address", &consul.Address)
-		Text(c, 4, "details", &consul.Details)
+		String(c, 1, "name", &consul.Name)
+		String(c, 2, "notes", &consul.Notes)
+		String(c, 3, "address", &consul.Address)
+		String(c, 4, "details", &consul.Details)
 	})
 }
 
 func report(c *Coder, number protowire.Number, name string, r *registry.Report) {
 	message(c, number, name, func() {
-		Text(c, 1, "status", &r.Status)
-		Text(c, 2, "output", &r.Output)
+		String(c, 1, "status", &r.Status)
+		String(c, 2, "output", &r.Output)
 	})
 }
 
 func maintenance(c *Coder, number protowire.Number, name string, m *registry.Maintenance) {
 	message(c, number, name, func() {
 		Bool(c, 1, "enabled", &m.Enabled)
-		Text(c, 2, "reason", &m.Reason)
+		String(c, 2, "reason", &m.Reason)
 	})
 }

@@ -17,7 +17,7 @@ import (
 // error: a node that skipped an operation would have another state than the others.
 func OperationFields(c *Coder, op *operation.Operation) {
 	start := len(c.out)
-	c.ShareTexts()
+	c.ShareStrings()
 	operationKinds(c, op)
 	switch {
 	case !c.decoding && len(c.out) == start:
@@ -41,24 +41,24 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		return o
 	})
 	kind(c, 2, op, func(o operation.Deregister) operation.Deregister {
-		Text(c, 1, "service", &o.Service)
-		Text(c, 2, "id", &o.ID)
+		String(c, 1, "service", &o.Service)
+		String(c, 2, "id", &o.ID)
 		Number(c, 4, "match", &o.If.Match)
 		Bool(c, 5, "absent", &o.If.Absent)
-		Text(c, 13, "registration_id", &o.RegistrationID)
+		String(c, 13, "registration_id", &o.RegistrationID)
 		return o
 	})
 	kind(c, 3, op, func(o operation.ReportHealth) operation.ReportHealth {
-		Text(c, 1, "service", &o.Service)
-		Text(c, 2, "id", &o.ID)
-		Text(c, 6, "check", &o.Check)
+		String(c, 1, "service", &o.Service)
+		String(c, 2, "id", &o.ID)
+		String(c, 6, "check", &o.Check)
 		report(c, 7, "report", &o.Report)
-		Text(c, 13, "registration_id", &o.RegistrationID)
+		String(c, 13, "registration_id", &o.RegistrationID)
 		return o
 	})
 	kind(c, 4, op, func(o operation.SetMaintenance) operation.SetMaintenance {
-		Text(c, 1, "service", &o.Service)
-		Text(c, 2, "id", &o.ID)
+		String(c, 1, "service", &o.Service)
+		String(c, 2, "id", &o.ID)
 		maintenance(c, 8, "maintenance", &o.Maintenance)
 		return o
 	})
@@ -75,9 +75,9 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		return o
 	})
 	kind(c, 8, op, func(o operation.UpdateCheck) operation.UpdateCheck {
-		Text(c, 1, "service", &o.Service)
-		Text(c, 2, "id", &o.ID)
-		Text(c, 6, "check", &o.Check)
+		String(c, 1, "service", &o.Service)
+		String(c, 2, "id", &o.ID)
+		String(c, 6, "check", &o.Check)
 		report(c, 7, "report", &o.Report)
 		Number(c, 9, "incarnation", &o.Incarnation)
 		Cause(c, 10, "cause", &o.Cause)
@@ -100,9 +100,9 @@ func kind[T operation.Operation](c *Coder, number protowire.Number, op *operatio
 }
 
 func leaseFields(c *Coder, l *operation.LeaseName, cause *operation.Cause) {
-	Text(c, 1, "service", &l.Service)
-	Text(c, 2, "id", &l.ID)
-	Text(c, 6, "check", &l.Check)
+	String(c, 1, "service", &l.Service)
+	String(c, 2, "id", &l.ID)
+	String(c, 6, "check", &l.Check)
 	Number(c, 9, "index", &l.Index)
 	Cause(c, 10, "cause", cause)
 }
@@ -117,8 +117,8 @@ func ResultFields(c *Coder, r *operation.Result) {
 // Cause describes a field with the cause of an operation.
 func Cause(c *Coder, number protowire.Number, name string, cause *operation.Cause) {
 	message(c, number, name, func() {
-		Text(c, 1, "evidence", &cause.Evidence)
-		Texts(c, 2, "seen_by", &cause.SeenBy)
+		String(c, 1, "evidence", &cause.Evidence)
+		Strings(c, 2, "seen_by", &cause.SeenBy)
 	})
 }
 
@@ -151,9 +151,9 @@ func (c Client) Validate() error {
 // Sender describes a field with the client that requested an operation.
 func Sender(c *Coder, number protowire.Number, name string, client *Client) {
 	message(c, number, name, func() {
-		c.ShareTexts()
-		Text(c, 1, "address", &client.Address)
-		Text(c, 2, "user_agent", &client.UserAgent)
-		Text(c, 3, "identity", &client.Identity)
+		c.ShareStrings()
+		String(c, 1, "address", &client.Address)
+		String(c, 2, "user_agent", &client.UserAgent)
+		String(c, 3, "identity", &client.Identity)
 	})
 }

@@ -23,20 +23,20 @@ func Start(ctx context.Context, tasks ...func(context.Context)) (stop func()) {
 
 // AskAll asks all nodes at the same time, waits for all, and returns the answers that came without an error.
 func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T {
-	answers := make(map[ID]T, len(nodes))
+	responses := make(map[ID]T, len(nodes))
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, id := range nodes {
 		calls.Go(func() {
-			if answer, err := ask(id); err == nil {
+			if response, err := ask(id); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				answers[id] = answer
+				responses[id] = response
 			}
 		})
 	}
 	calls.Wait()
-	return answers
+	return responses
 }
 
 // Notify wakes the receiver of a channel with a buffer of one. It never blocks: if a signal is waiting already, it adds none.

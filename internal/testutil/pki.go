@@ -11,22 +11,22 @@ import (
 // NewPKI returns a folder as 'muster tls init' writes it, with the folders "operator" and "n1" to "n3" for the loopback interface.
 func NewPKI(t testing.TB) string {
 	t.Helper()
-	dir, holders := t.TempDir(), []auth.Holder{{Role: auth.RoleOperator, Name: "operator"}}
+	dir, subjects := t.TempDir(), []auth.Subject{{Role: auth.RoleOperator, Name: "operator"}}
 	for _, name := range []string{"n1", "n2", "n3"} {
-		holders = append(holders, auth.Holder{Role: auth.RoleNode, Name: name})
+		subjects = append(subjects, auth.Subject{Role: auth.RoleNode, Name: name})
 	}
-	if err := auth.Init(dir, "", holders...); err != nil {
+	if err := auth.Init(dir, "", subjects...); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
 // Issue issues a certificate for a cluster with the authority in a folder, and returns the folder of the holder.
-func Issue(t testing.TB, pki, cluster string, h auth.Holder) string {
+func Issue(t testing.TB, pki, cluster string, h auth.Subject) string {
 	t.Helper()
-	authority, err := auth.OpenAuthority(pki, cluster)
+	ca, err := auth.OpenCA(pki, cluster)
 	if err == nil {
-		_, err = authority.Issue(h)
+		_, err = ca.Issue(h)
 	}
 	if err != nil {
 		t.Fatal(err)

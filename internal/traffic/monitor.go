@@ -23,8 +23,8 @@ const (
 	CallWatchers = "traffic-watchers" // see [Monitor.HandleWatchers]
 )
 
-// answerTimeout is how long a query waits for other nodes.
-const answerTimeout = 500 * time.Millisecond
+// responseTimeout is how long a query waits for other nodes.
+const responseTimeout = 500 * time.Millisecond
 
 // Cluster is what this package needs of [node.Peers]. Its methods are called from many goroutines.
 type Cluster interface {
@@ -39,9 +39,9 @@ type Cluster interface {
 
 // Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
 type Monitor struct {
-	cluster    Cluster
-	calls      callStore
-	seriesTurn *semaphore.Weighted
+	cluster     Cluster
+	calls       callStore
+	seriesQueue *semaphore.Weighted
 
 	mu      sync.Mutex
 	watches map[*watch]struct{}
@@ -55,7 +55,7 @@ type watch struct {
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
-		cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, seriesTurn: semaphore.NewWeighted(1),
+		cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, seriesQueue: semaphore.NewWeighted(1),
 		watches: map[*watch]struct{}{},
 	}
 }
@@ -81,8 +81,8 @@ func (m *Monitor) NextReport(instances int) time.Duration {
 
 // Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
 func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
-	answers, missing := askAll(ctx, m, CallCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
-	all := slices.Concat(slices.Collect(maps.Values(answers))...)
+	responses, missing := askAll(ctx, m, CallCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
+	all := slices.Concat(slices.Collect(maps.Values(responses))...)
 	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
 }
 
@@ -119,9 +119,9 @@ func (m *Monitor) watchesOf(service string) map[string]int {
 
 // Watchers returns the open watches of a service on all nodes.
 func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
-	answers, missing := askAll(ctx, m, CallWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
+	responses, missing := askAll(ctx, m, CallWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
 	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
-	for node, counts := range answers {
+	for node, counts := range responses {
 		for name, count := range counts {
 			list.Watchers = append(list.Watchers, api.WatcherCount{Name: name, Count: count, Node: node})
 		}
@@ -140,33 +140,33 @@ func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer
 // askAll returns the answers of the nodes by name, and the sorted names of the nodes that did not answer in time.
 func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func() (T, error)) (map[string]T, []string) {
 	missing := []string{}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	ask := func(raftID string) (answer T, err error) {
+	ask := func(raftID string) (response T, err error) {
 		if raftID == m.cluster.RaftID() {
 			return local()
 		}
 		body, err := m.cluster.Stream(ctx, raftID, call, []byte(service))
 		if err != nil {
-			return answer, err
+			return response, err
 		}
 		defer func() { _ = body.Close() }()
 		data, err := io.ReadAll(body) // to the end, so that the connection is reused
 		if err == nil {
-			err = json.Unmarshal(data, &answer)
+			err = json.Unmarshal(data, &response)
 		}
-		return answer, err
+		return response, err
 	}
 
-	names, answers := m.cluster.NodeNames(), map[string]T{}
+	names, responses := m.cluster.NodeNames(), map[string]T{}
 	byID := concurrent.AskAll(slices.Collect(maps.Keys(names)), ask)
 	for raftID, name := range names {
-		if answer, ok := byID[raftID]; ok {
-			answers[name] = answer
+		if response, ok := byID[raftID]; ok {
+			responses[name] = response
 		} else {
 			missing = append(missing, name)
 		}
 	}
 	slices.Sort(missing)
-	return answers, missing
+	return responses, missing
 }

@@ -63,11 +63,11 @@ func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
 
 // HandleSeries answers [CallSeries].
 func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer) error {
-	answer, err := m.calls.seriesOf(string(services))
+	response, err := m.calls.seriesOf(string(services))
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(to).Encode(answer)
+	return json.NewEncoder(to).Encode(response)
 }
 
 // Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
@@ -75,15 +75,15 @@ func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer)
 //
 // Queries take turns, because one can need far more memory than its client has reserved. The error is that of ctx.
 func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) (api.CallSeries, error) {
-	if err := m.seriesTurn.Acquire(ctx, 1); err != nil {
+	if err := m.seriesQueue.Acquire(ctx, 1); err != nil {
 		return api.CallSeries{}, err
 	}
-	defer m.seriesTurn.Release(1)
+	defer m.seriesQueue.Release(1)
 	names := strings.Join(services, " ")
-	answers, missing := askAll(ctx, m, CallSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
+	responses, missing := askAll(ctx, m, CallSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
 	byService := map[string][]pairSeries{}
-	for _, answer := range answers {
-		for _, p := range answer {
+	for _, response := range responses {
+		for _, p := range response {
 			if include(p.From) && include(p.To) {
 				byService[p.To] = append(byService[p.To], p)
 			}

@@ -71,8 +71,8 @@ func (c twoNodes) Stream(ctx context.Context, _, _ string, request []byte) (io.R
 	if c.other == nil {
 		return nil, errors.New("unknown call")
 	}
-	var answer bytes.Buffer
-	return io.NopCloser(&answer), c.other.HandleSeries(ctx, request, &answer)
+	var response bytes.Buffer
+	return io.NopCloser(&response), c.other.HandleSeries(ctx, request, &response)
 }
 
 func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
@@ -132,15 +132,15 @@ func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
 	}
 }
 
-func TestSeriesQueriesTakeTurns(t *testing.T) {
+func TestSeriesQueriesRunOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := NewMonitor(silentCluster{}), time.Now()
 		var queries sync.WaitGroup
 		for range 3 {
 			queries.Go(func() { _, _ = m.Series(t.Context(), []string{"payments"}, everyName) })
 		}
-		if queries.Wait(); time.Since(start) != 3*answerTimeout {
-			t.Errorf("three queries of a silent node took %s, want %s", time.Since(start), 3*answerTimeout)
+		if queries.Wait(); time.Since(start) != 3*responseTimeout {
+			t.Errorf("three queries of a silent node took %s, want %s", time.Since(start), 3*responseTimeout)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func reportOf(service string, count uint64) []api.CallReport {
 	return []api.CallReport{{From: "web", To: service, Period: registry.Duration(time.Minute), Count: count}}
 }
 
-func TestRateOfClientsThatReportInTurn(t *testing.T) {
+func TestRateOfClientsThatReportAlternately(t *testing.T) {
 	for _, clients := range []int{1, 2, 3, 20} {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewMonitor(singleNode{})
@@ -64,7 +64,7 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 }
 
 // docs/reference/api-concepts.md promises this number.
-func TestBudgetHolds750PairsThatReportOften(t *testing.T) {
+func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		for range 2 * Window / MinReportInterval {
@@ -114,8 +114,8 @@ func TestQueryNamesSilentNode(t *testing.T) {
 		m, start := NewMonitor(silentCluster{}), time.Now()
 		m.Report(reportOf("payments", 1), 0)
 		got := m.Calls(t.Context(), "")
-		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != answerTimeout {
-			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), answerTimeout)
+		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {
+			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), responseTimeout)
 		}
 	})
 }

@@ -34,8 +34,8 @@ const (
 	minPause = 5 * time.Millisecond
 	maxPause = 100 * time.Millisecond
 
-	// answerTimeout is how long the answer of another node may take in addition to its wait.
-	answerTimeout = 250 * time.Millisecond
+	// responseTimeout is how long the answer of another node may take in addition to its wait.
+	responseTimeout = 250 * time.Millisecond
 )
 
 // Cluster is what this package needs of [node.Peers], which describes the methods.
@@ -69,18 +69,18 @@ type progressRequest struct {
 
 // nodeStatus is what a drain knows about one node.
 type nodeStatus struct {
-	name     string
-	answered bool // the last request
-	progress Progress
+	name      string
+	responded bool // the last request
+	progress  Progress
 }
 
-func (s *nodeStatus) complete() bool { return s.answered && s.progress.complete() }
+func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
 
 // Drain waits until all acknowledging watches of a service, on all nodes, have acknowledged an index. It returns the result
 // after the timeout or when ctx ends, too.
 func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeout time.Duration) api.DrainResult {
 	deadline := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(ctx, deadline.Add(answerTimeout))
+	ctx, cancel := context.WithDeadline(ctx, deadline.Add(responseTimeout))
 	defer cancel()
 	nodes := map[string]*nodeStatus{}
 	for id, name := range d.cluster.NodeNames() {
@@ -120,9 +120,9 @@ func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r pr
 			progress, err := d.ask(ctx, id, r)
 			switch {
 			case err == nil:
-				s.answered, s.progress = true, progress
+				s.responded, s.progress = true, progress
 			case !errors.Is(ctx.Err(), context.Canceled): // Otherwise the caller gave up, which is not the node's fault.
-				s.answered = false
+				s.responded = false
 			}
 		})
 	}
@@ -133,17 +133,17 @@ func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (p Prog
 	if id == d.cluster.RaftID() {
 		return d.progress(ctx, r)
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.Wait+answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.Wait+responseTimeout)
 	defer cancel()
 	request, err := json.Marshal(r)
 	if err != nil {
 		return p, err
 	}
-	answer, err := d.cluster.Call(ctx, id, CallProgress, request)
+	response, err := d.cluster.Call(ctx, id, CallProgress, request)
 	if err != nil {
 		return p, err
 	}
-	return p, json.Unmarshal(answer, &p)
+	return p, json.Unmarshal(response, &p)
 }
 
 // HandleProgress answers [CallProgress].
@@ -178,7 +178,7 @@ func result(nodes map[string]*nodeStatus) api.DrainResult {
 	clients, unsure := map[string]bool{}, map[string]bool{}
 	for _, s := range nodes {
 		acknowledged += s.progress.Acknowledged
-		if !s.answered || s.progress.JustStarted {
+		if !s.responded || s.progress.JustStarted {
 			unsure[NodePrefix+s.name] = true
 		}
 		for _, name := range slices.Concat(s.progress.Pending, s.progress.Lost) {

@@ -47,11 +47,11 @@ func (m member) Call(ctx context.Context, id, _ string, request []byte) ([]byte,
 	if err := m.travel(ctx, id); err != nil {
 		return nil, err
 	}
-	answer, err := m.drainers[id].HandleProgress(ctx, request)
+	response, err := m.drainers[id].HandleProgress(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	return answer, m.travel(ctx, id)
+	return response, m.travel(ctx, id)
 }
 
 func (m member) travel(ctx context.Context, id string) error {
@@ -196,23 +196,23 @@ func TestDrainWithUnreachableNode(t *testing.T) {
 		pending := c.add("R3", "pending")
 		c.set(func() { c.unreachable["R2"] = true })
 		time.AfterFunc(4900*time.Millisecond, func() { acknowledge(t, pending, 7) })
-		c.wantDrained(5*time.Second, 5*time.Second+answerTimeout, 1, "node:n2")
+		c.wantDrained(5*time.Second, 5*time.Second+responseTimeout, 1, "node:n2")
 
 		time.AfterFunc(2*time.Second, func() { c.set(func() { c.unreachable["R2"] = false }) })
 		start := time.Now()
 		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
 		took := time.Since(start)
-		if drained.Confirmed != 2 || len(drained.Unconfirmed) > 0 || took > 2*time.Second+maxWait+answerTimeout {
-			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained, 2*time.Second+maxWait+answerTimeout)
+		if drained.Confirmed != 2 || len(drained.Unconfirmed) > 0 || took > 2*time.Second+maxWait+responseTimeout {
+			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained, 2*time.Second+maxWait+responseTimeout)
 		}
 	})
 }
 
-func TestDrainKeepsTheLastAnswerOfAnUnreachableNode(t *testing.T) {
+func TestDrainKeepsTheLastResponseOfAnUnreachableNode(t *testing.T) {
 	testWithCluster(t, func(c *testCluster) {
 		c.add("R2", "pending")
 		time.AfterFunc(1500*time.Millisecond, func() { c.set(func() { c.unreachable["R2"] = true }) })
-		c.wantDrained(5*time.Second, 5*time.Second+answerTimeout, 0, "pending", "node:n2")
+		c.wantDrained(5*time.Second, 5*time.Second+responseTimeout, 0, "pending", "node:n2")
 	})
 }
 

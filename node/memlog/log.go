@@ -99,13 +99,13 @@ func (l *Log) leadership() (leader *Member, term uint64) {
 var errNoLeader = fmt.Errorf("%w is elected", fault.ErrNoLeader)
 
 // commit appends an entry and lets the members apply it. The caller holds the lock.
-func (l *Log) commit(op fsm.Operation) (fsm.Result, error) {
+func (l *Log) commit(op fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
 	l.entries = append(l.entries, &raft.Log{
 		Index: uint64(len(l.entries)) + 1, Term: l.term, Type: raft.LogCommand,
-		Data: l.leader.Machine.EncodeEntry(op.MinVersion(), l.leader.name, [][]byte{op.Command()}),
+		Data: l.leader.Machine.EncodeEntry(op.MinVersion(), l.leader.name, [][]byte{op.Encode()}),
 	})
 	results, applied := l.leader.catchUp()[0].([]any)
 	for _, m := range l.members {
@@ -158,11 +158,11 @@ func (m *Member) Resume() {
 }
 
 // Propose implements [node.Log].
-func (m *Member) Propose(_ context.Context, op fsm.Operation) (fsm.Result, error) {
+func (m *Member) Propose(_ context.Context, op fsm.Command) (fsm.Result, error) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
 	if leader := m.log.leader; leader != nil && leader != m {
-		if _, _, err := leader.Machine.CheckCommand(op.Command()); err != nil {
+		if _, _, err := leader.Machine.CheckCommand(op.Encode()); err != nil {
 			return fsm.Result{}, err
 		}
 	}
@@ -170,7 +170,7 @@ func (m *Member) Propose(_ context.Context, op fsm.Operation) (fsm.Result, error
 }
 
 // ProposeAsLeader implements [node.Log].
-func (m *Member) ProposeAsLeader(_ context.Context, op fsm.Operation) (fsm.Result, error) {
+func (m *Member) ProposeAsLeader(_ context.Context, op fsm.Command) (fsm.Result, error) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
 	if m.log.leader != m {
@@ -267,11 +267,11 @@ type handler = func(ctx context.Context, request []byte) ([]byte, error)
 func (m *Member) Handle(name string, h handler) { m.handlers.Store(name, h) }
 
 // HandleStream implements [node.Peers].
-func (m *Member) HandleStream(name string, h func(ctx context.Context, request []byte, answer io.Writer) error) {
+func (m *Member) HandleStream(name string, h func(ctx context.Context, request []byte, response io.Writer) error) {
 	m.Handle(name, func(ctx context.Context, request []byte) ([]byte, error) {
-		var answer bytes.Buffer
-		err := h(ctx, request, &answer)
-		return answer.Bytes(), err
+		var response bytes.Buffer
+		err := h(ctx, request, &response)
+		return response.Bytes(), err
 	})
 }
 
@@ -287,8 +287,8 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 
 // Stream implements [node.Peers].
 func (m *Member) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
-	answer, err := m.Call(ctx, raftID, name, request)
-	return io.NopCloser(bytes.NewReader(answer)), err
+	response, err := m.Call(ctx, raftID, name, request)
+	return io.NopCloser(bytes.NewReader(response)), err
 }
 
 // CallLeaderIdempotent implements [node.Peers]. It repeats the call until a new leader has noticed its election.
@@ -298,8 +298,8 @@ func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request 
 		if leader == nil {
 			return nil, errNoLeader
 		}
-		if answer, err := m.Call(ctx, leader.name, name, request); !errors.Is(err, fault.ErrNotLeader) {
-			return answer, err
+		if response, err := m.Call(ctx, leader.name, name, request); !errors.Is(err, fault.ErrNotLeader) {
+			return response, err
 		}
 		if !concurrent.Sleep(ctx, time.Millisecond) {
 			return nil, errNoLeader

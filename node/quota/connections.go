@@ -29,7 +29,7 @@ const (
 	// the usual headers.
 	freeHeader = 3 << 10
 
-	// The connections of an address take turns if it has more than this many; see [Conn.beginTurn]. A turn costs processor time, so
+	// The connections of an address take turns if it has more than this many; see [Conn.acquireSlot]. A turn costs processor time, so
 	// cheaper work has a higher threshold.
 	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
 	someConnections = 256   // for later requests
@@ -43,7 +43,7 @@ const (
 // time, and then those of the address that has most. The connections of a busy address take turns. It is safe for concurrent use.
 type Connections struct {
 	limit   int
-	memory  *Pool
+	memory  *Memory
 	log     *slog.Logger
 	warning rate.Sometimes
 	closed  atomic.Uint64
@@ -57,11 +57,11 @@ type Connections struct {
 type address struct {
 	ip          string
 	connections atomic.Int64
-	turns       chan struct{} // see [Conn.beginTurn]
+	slots       chan struct{} // see [Conn.acquireSlot]
 }
 
 // NewConnections returns a limit for a number of connections. Long headers count in the pool until [Conn.Admitted].
-func NewConnections(limit int, memory *Pool, log *slog.Logger) *Connections {
+func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
 		open: map[*Conn]struct{}{}, addresses: map[string]*address{},
@@ -85,7 +85,7 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	ip, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-	c := &Conn{Conn: conn, all: l.all, idle: true, since: time.Now(), header: l.all.memory.Claim(Client{Address: ip})}
+	c := &Conn{Conn: conn, all: l.all, idle: true, since: time.Now(), header: l.all.memory.NewReservation(Client{Address: ip})}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	excess := l.all.add(c, ip)
 	for _, other := range excess {
@@ -106,7 +106,7 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.addresses[ip] == nil {
-		cs.addresses[ip] = &address{ip: ip, turns: make(chan struct{}, runtime.GOMAXPROCS(0))}
+		cs.addresses[ip] = &address{ip: ip, slots: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	}
 	c.address = cs.addresses[ip]
 	c.address.connections.Add(1)
@@ -168,28 +168,28 @@ type Conn struct {
 	cancel  context.CancelFunc
 
 	used      atomic.Bool // SetIdle was called
-	keepsTurn atomic.Bool
+	keepsSlot atomic.Bool
 
 	mu       sync.Mutex
 	idle     bool
 	since    time.Time // of the last change of idle
 	received int       // bytes, while it is idle
-	header   Claim
+	header   Reservation
 }
 
 // Context returns a context that ends when the connection is closed. The front end must use it for the requests of the connection.
 // A closed connection no longer counts, so a request that continued would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// beginTurn takes one of the turns of the address, and lets all other goroutines that are ready run first. The caller must end the
+// acquireSlot takes one of the turns of the address, and lets all other goroutines that are ready run first. The caller must end the
 // turn. The result is false if the connection is closed first.
 //
 // Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
 // its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each processor enters it at
-// a time. On an idle node, beginTurn returns at once.
-func (c *Conn) beginTurn() bool {
+// a time. On an idle node, acquireSlot returns at once.
+func (c *Conn) acquireSlot() bool {
 	select {
-	case c.address.turns <- struct{}{}:
+	case c.address.slots <- struct{}{}:
 		runtime.Gosched()
 		return true
 	case <-c.ctx.Done():
@@ -199,22 +199,22 @@ func (c *Conn) beginTurn() bool {
 
 // yield waits for a turn and ends it at once.
 func (c *Conn) yield() {
-	if c.beginTurn() {
-		<-c.address.turns
+	if c.acquireSlot() {
+		<-c.address.slots
 	}
 }
 
-// endTurn ends the turn that [Conn.Read] has kept, if any.
-func (c *Conn) endTurn() {
-	if c.keepsTurn.CompareAndSwap(true, false) {
-		<-c.address.turns
+// releaseSlot ends the turn that [Conn.Read] has kept, if any.
+func (c *Conn) releaseSlot() {
+	if c.keepsSlot.CompareAndSwap(true, false) {
+		<-c.address.slots
 	}
 }
 
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
-	c.endTurn()
+	c.releaseSlot()
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
@@ -240,12 +240,12 @@ func (c *Conn) Admitted() {
 // Before its first request, a connection keeps its turn until the next call of Read, Write, SetIdle or Close. So the turn includes the
 // computation of a TLS handshake. The caller must not wait for anything else meanwhile.
 func (c *Conn) Read(b []byte) (int, error) {
-	c.endTurn()
+	c.releaseSlot()
 	n, err := c.Conn.Read(b)
 	switch open := c.address.connections.Load(); {
 	case n == 0:
 	case open > fewConnections && !c.used.Load():
-		c.keepsTurn.Store(c.beginTurn())
+		c.keepsSlot.Store(c.acquireSlot())
 	case open > someConnections:
 		c.yield()
 	}
@@ -266,7 +266,7 @@ func (c *Conn) BeforeWrite(bytes int) {
 
 // Write implements [net.Conn].
 func (c *Conn) Write(b []byte) (int, error) {
-	c.endTurn()
+	c.releaseSlot()
 	return c.Conn.Write(b)
 }
 
@@ -287,7 +287,7 @@ func (c *Conn) count(bytes int) error {
 func (c *Conn) Close() error {
 	c.all.remove(c)
 	c.cancel()
-	c.endTurn()
+	c.releaseSlot()
 	c.mu.Lock()
 	c.header.Release()
 	c.mu.Unlock()

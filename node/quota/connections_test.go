@@ -76,7 +76,7 @@ func TestWhichConnectionIsClosed(t *testing.T) {
 }
 
 func TestUnfinishedHeadersCount(t *testing.T) {
-	p := NewPool("test", func() int { return 8 << 20 }, 0)
+	p := NewMemory("test", func() int { return 8 << 20 }, 0)
 	cs := NewConnections(100, p, slog.New(slog.DiscardHandler))
 	receive := func(c *Conn, kibibytes int) (err error) {
 		for n := 0; n < kibibytes && err == nil; n++ {
@@ -106,20 +106,20 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 	}
 }
 
-func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
+func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cs := NewConnections(1000, newPool(), slog.New(slog.DiscardHandler))
 		c, _ := connect(cs, "127.0.0.1")
 		waits := func(f func()) bool {
-			for range cap(c.address.turns) { // Other connections have all turns.
-				c.address.turns <- struct{}{}
+			for range cap(c.address.slots) { // Other connections have all turns.
+				c.address.slots <- struct{}{}
 			}
 			var done atomic.Bool
 			go func() { f(); done.Store(true) }()
 			synctest.Wait()
 			waiting := !done.Load()
-			for range cap(c.address.turns) {
-				<-c.address.turns
+			for range cap(c.address.slots) {
+				<-c.address.slots
 			}
 			synctest.Wait()
 			return waiting
@@ -153,7 +153,7 @@ func TestConnectionsOfABusyAddressTakeTurns(t *testing.T) {
 	})
 }
 
-func TestHandshakeIsComputedInItsTurn(t *testing.T) {
+func TestHandshakeIsComputedInItsSlot(t *testing.T) {
 	cs := NewConnections(100, newPool(), slog.New(slog.DiscardHandler))
 	for range fewConnections {
 		connect(cs, "127.0.0.1")
@@ -165,10 +165,10 @@ func TestHandshakeIsComputedInItsTurn(t *testing.T) {
 		"Close":   func(c *Conn) { _ = c.Close() },
 	} {
 		c, _ := connect(cs, "127.0.0.1")
-		if _, _ = c.Read(make([]byte, 100)); len(c.address.turns) != 1 {
+		if _, _ = c.Read(make([]byte, 100)); len(c.address.slots) != 1 {
 			t.Fatal("a new connection has not kept its turn after Read")
 		}
-		if next(c); len(c.address.turns) != 0 {
+		if next(c); len(c.address.slots) != 0 {
 			t.Fatalf("the connection still has a turn after %s", name)
 		}
 	}

@@ -1,7 +1,7 @@
 // Package quota divides the resources of a node among its clients, so that one client can't take what the others need.
 //
-//   - A [Pool] is for memory that a client can hold for a long time. It refuses.
-//   - A [Gate] is for work that ends by itself. It lets a client wait.
+//   - A [Memory] is for memory that a client can hold for a long time. It refuses.
+//   - A [ConcurrencyLimit] is for work that ends by itself. It lets a client wait.
 //   - [Connections] closes connections when there are too many.
 //
 // Package node sets the sizes and decides what a request costs.

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// Gate limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in the
+// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in the
 // queue of all clients. So a client with a long queue delays the others only by its own limit. A Gate is safe for concurrent use.
-type Gate struct {
+type ConcurrencyLimit struct {
 	Name string // of the limit, for errors and metrics
 
 	perClient int
@@ -31,32 +31,32 @@ type clientQueue struct {
 	users int // in progress or waiting
 }
 
-// NewGate returns a gate with a name. The limits are sums of weights.
-func NewGate(name string, perClient, all int) *Gate {
-	return &Gate{Name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
+// NewConcurrencyLimit returns a gate with a name. The limits are sums of weights.
+func NewConcurrencyLimit(name string, perClient, all int) *ConcurrencyLimit {
+	return &ConcurrencyLimit{Name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
 }
 
 // Refusals returns how often work has waited too long.
-func (g *Gate) Refusals() uint64 { return g.refusals.Load() }
+func (l *ConcurrencyLimit) Refusals() uint64 { return l.refusals.Load() }
 
 // Do waits for its turn and calls work. A weight above the limit of a client counts as that limit. After maxWait, the error is
 // [api.ErrRateLimited] if the work has waited for its own client, and otherwise [fault.ErrOverloaded]. A maxWait of 0 waits until
 // ctx ends.
-func (g *Gate) Do(ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error) error {
-	n, own := int64(min(weight, g.perClient)), g.join(c)
-	defer g.leave(c, own)
+func (l *ConcurrencyLimit) Do(ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error) error {
+	n, own := int64(min(weight, l.perClient)), l.join(c)
+	defer l.leave(c, own)
 	var deadline time.Time
 	if maxWait > 0 {
 		deadline = time.Now().Add(maxWait)
 	}
 	if !acquire(ctx, own.Weighted, n, deadline) {
-		return g.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at once")
+		return l.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at once")
 	}
 	defer own.Release(n)
-	if !acquire(ctx, g.all, n, deadline) {
-		return g.refusal(ctx, fault.ErrOverloaded, maxWait, "requests of other clients; retry later or ask another node")
+	if !acquire(ctx, l.all, n, deadline) {
+		return l.refusal(ctx, fault.ErrOverloaded, maxWait, "requests of other clients; retry later or ask another node")
 	}
-	defer g.all.Release(n)
+	defer l.all.Release(n)
 	return work()
 }
 
@@ -72,30 +72,30 @@ func acquire(ctx context.Context, s *semaphore.Weighted, n int64, deadline time.
 	return s.Acquire(ctx, n) == nil
 }
 
-func (g *Gate) refusal(ctx context.Context, kind error, waited time.Duration, behind string) error {
+func (l *ConcurrencyLimit) refusal(ctx context.Context, kind error, waited time.Duration, behind string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	g.refusals.Add(1)
-	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, g.Name, waited, behind)
+	l.refusals.Add(1)
+	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, l.Name, waited, behind)
 }
 
-func (g *Gate) join(c Client) *clientQueue {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	own := g.clients[c]
+func (l *ConcurrencyLimit) join(c Client) *clientQueue {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	own := l.clients[c]
 	if own == nil {
-		own = &clientQueue{Weighted: semaphore.NewWeighted(int64(g.perClient))}
-		g.clients[c] = own
+		own = &clientQueue{Weighted: semaphore.NewWeighted(int64(l.perClient))}
+		l.clients[c] = own
 	}
 	own.users++
 	return own
 }
 
-func (g *Gate) leave(c Client, own *clientQueue) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (l *ConcurrencyLimit) leave(c Client, own *clientQueue) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if own.users--; own.users == 0 {
-		delete(g.clients, c)
+		delete(l.clients, c)
 	}
 }

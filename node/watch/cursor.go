@@ -26,9 +26,9 @@ type Selection struct {
 	// Visible reports whether All includes a service. Nil means that it includes each.
 	Visible func(service string) bool
 
-	// Hold is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends [Cursor.Advance].
+	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends [Cursor.Advance].
 	// It may be nil.
-	Hold func(*catalog.Encoding) error
+	Reserve func(*catalog.Encoding) error
 }
 
 // Event is one event of a watch stream.
@@ -80,8 +80,8 @@ func New(s Selection) *Cursor {
 	if s.Visible == nil {
 		s.Visible = func(string) bool { return true }
 	}
-	if s.Hold == nil {
-		s.Hold = func(*catalog.Encoding) error { return nil }
+	if s.Reserve == nil {
+		s.Reserve = func(*catalog.Encoding) error { return nil }
 	}
 	s.Services = slices.Compact(slices.Sorted(slices.Values(s.Services)))
 	return &Cursor{Selection: s, key: hashOf(s.Query), reset: s.All}
@@ -133,7 +133,7 @@ const (
 	// fewServices is how many services a cursor looks up without regard to the cost.
 	fewServices = 8
 
-	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to [Selection.Hold].
+	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to [Selection.Reserve].
 	smallEvent = 512
 )
 
@@ -273,7 +273,7 @@ func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, enc
 		return Event{}, err
 	}
 	if !c.onlyEncoded || len(e.Data) > smallEvent {
-		err = c.Hold(e)
+		err = c.Reserve(e)
 	}
 	return Event{Kind: kind, Data: e.Data}, err
 }

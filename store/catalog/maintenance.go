@@ -122,9 +122,9 @@ func (t *Txn) removeRetained(m *RetainedMaintenance) {
 }
 
 func (m *RetainedMaintenance) fields(c *codec.Coder) {
-	codec.Text(c, 1, "service", &m.Service)
-	codec.Text(c, 2, "id", &m.ID)
-	codec.Text(c, 3, "reason", &m.Reason)
+	codec.String(c, 1, "service", &m.Service)
+	codec.String(c, 2, "id", &m.ID)
+	codec.String(c, 3, "reason", &m.Reason)
 	codec.Number(c, 4, "until", &m.Until)
 }
 

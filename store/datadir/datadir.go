@@ -76,10 +76,10 @@ func BecomeOwner(path string) error {
 }
 
 // hasLinks reports whether there is a symbolic link in a folder or below it.
-func hasLinks(folder string) bool {
-	entries, _ := os.ReadDir(folder) // What root can't read, it can't follow.
+func hasLinks(dir string) bool {
+	entries, _ := os.ReadDir(dir) // What root can't read, it can't follow.
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		return e.Type()&fs.ModeSymlink != 0 || e.IsDir() && hasLinks(filepath.Join(folder, e.Name()))
+		return e.Type()&fs.ModeSymlink != 0 || e.IsDir() && hasLinks(filepath.Join(dir, e.Name()))
 	})
 }
 

@@ -66,8 +66,8 @@ func TestOpenNamesUnusableDirectory(t *testing.T) {
 
 func TestQuarantine(t *testing.T) {
 	dir := t.TempDir()
-	folder, file := filepath.Join(dir, "raft", "snapshots", "2-17"), filepath.Join(dir, "state.db")
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	directory, file := filepath.Join(dir, "raft", "snapshots", "2-17"), filepath.Join(dir, "state.db")
+	if err := os.MkdirAll(directory, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // The second file must not replace the first.
@@ -86,13 +86,13 @@ func TestQuarantine(t *testing.T) {
 			t.Errorf("the file is still there: %v", err)
 		}
 	}
-	if _, err := Quarantine(dir, folder); err != nil {
+	if _, err := Quarantine(dir, directory); err != nil {
 		t.Error(err)
 	}
 	if entries, err := os.ReadDir(filepath.Join(dir, quarantineName)); err != nil || len(entries) != 3 {
 		t.Errorf("the quarantine has %v, %v; want 3 entries", entries, err)
 	}
-	if _, err := Quarantine(dir, folder); err == nil {
+	if _, err := Quarantine(dir, directory); err == nil {
 		t.Error("a missing folder was moved")
 	}
 }

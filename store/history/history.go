@@ -142,22 +142,22 @@ func (c *Cause) Equal(other *Cause) bool {
 }
 
 func (t *Transition) fields(c *codec.Coder) {
-	c.ShareTexts()
-	codec.Text(c, 1, "service", &t.Service)
-	codec.Text(c, 2, "id", &t.ID)
+	c.ShareStrings()
+	codec.String(c, 1, "service", &t.Service)
+	codec.String(c, 2, "id", &t.ID)
 	codec.Number(c, 3, "index", &t.Index)
 	codec.Number(c, 4, "time", &t.Time)
 	codec.Enum(c, 5, "from", &t.From, NumConditions)
 	codec.Enum(c, 6, "to", &t.To, NumConditions)
 	codec.Enum(c, 7, "rule", &t.Cause.Rule, NumRules)
 	codec.Number(c, 8, "term", &t.Cause.Term)
-	codec.Text(c, 9, "check", &t.Cause.Check)
+	codec.String(c, 9, "check", &t.Cause.Check)
 	codec.Cause(c, 10, "cause", &t.Cause.Cause)
 	codec.Sender(c, 11, "by", &t.Cause.By)
 	codec.List(c, 12, "changes", &t.Cause.Changes, func(change *FieldChange) {
-		codec.Text(c, 1, "field", &change.Field)
-		codec.Text(c, 2, "old", &change.Old)
-		codec.Text(c, 3, "new", &change.New)
+		codec.String(c, 1, "field", &change.Field)
+		codec.String(c, 2, "old", &change.Old)
+		codec.String(c, 3, "new", &change.New)
 	})
 	codec.Bool(c, 13, "truncated", &t.Truncated)
 }

@@ -36,7 +36,7 @@ func kindOf(t *Transition) kind {
 
 var historyLimits = [numKinds]struct {
 	perInstance int
-	total       budget.Budget
+	total       budget.Records
 }{
 	kindCondition: {MaxTransitionsPerInstance, budget.Transitions},
 	kindUpdate:    {MaxUpdatesPerInstance, budget.Updates},

@@ -155,8 +155,8 @@ func (s *snapshotStore) verifyMeta(id string) error {
 
 // writeChecksum finishes a snapshot.
 func (s *snapshotStore) writeChecksum(id string) error {
-	folder := filepath.Join(s.path, id)
-	meta, err := os.ReadFile(filepath.Join(folder, metaName))
+	dir := filepath.Join(s.path, id)
+	meta, err := os.ReadFile(filepath.Join(dir, metaName))
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (s *snapshotStore) writeChecksum(id string) error {
 	if err != nil {
 		return err
 	}
-	return s.watch(func() error { return datadir.WriteFile(filepath.Join(folder, checksumName), b) })
+	return s.watch(func() error { return datadir.WriteFile(filepath.Join(dir, checksumName), b) })
 }
 
 // watch calls f, which writes at most [diskstall.PieceBytes].
@@ -323,8 +323,8 @@ func (s *snapshotSink) Cancel() error {
 // and its own error.
 func (s *snapshotSink) remove(cause error) error {
 	defer s.store.config.Stalls.Begin(s.store.path, 0)()
-	folder := filepath.Join(s.store.path, s.ID())
-	err := errors.Join(os.RemoveAll(folder+tmpSuffix), os.RemoveAll(folder))
+	dir := filepath.Join(s.store.path, s.ID())
+	err := errors.Join(os.RemoveAll(dir+tmpSuffix), os.RemoveAll(dir))
 	return errors.Join(s.store.writeError(cause), s.store.writeError(err))
 }
 

@@ -28,9 +28,9 @@ func (n *testNode) requireSnapshots(s *Store, want ...uint64) {
 	for _, meta := range snapshots {
 		got = append(got, meta.Index)
 	}
-	folders, err := filepath.Glob(n.path("snapshots", "*"))
-	if !slices.Equal(got, want) || err != nil || len(folders) != len(want) {
-		n.t.Fatalf("got snapshots %d in %q, want %d", got, folders, want)
+	dirs, err := filepath.Glob(n.path("snapshots", "*"))
+	if !slices.Equal(got, want) || err != nil || len(dirs) != len(want) {
+		n.t.Fatalf("got snapshots %d in %q, want %d", got, dirs, want)
 	}
 }
 

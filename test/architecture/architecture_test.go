@@ -44,13 +44,13 @@ func TestImports(t *testing.T) {
 
 // checkImports returns an error if a package is in no layer, or imports another folder that is not in a lower layer.
 func checkImports(pkg string, imports []string) error {
-	folder, layer := layerOf(pkg)
+	dir, layer := layerOf(pkg)
 	if layer < 0 {
 		return fmt.Errorf("%s is in no layer: add it to layers, and to docs/architecture.md", pkg)
 	}
 	for _, imported := range imports {
 		imported, ours := strings.CutPrefix(imported, module+"/")
-		if otherFolder, otherLayer := layerOf(imported); ours && otherFolder != folder && otherLayer <= layer {
+		if otherDir, otherLayer := layerOf(imported); ours && otherDir != dir && otherLayer <= layer {
 			return fmt.Errorf("%s must not import %s: define a small interface in %s, or move the code", pkg, imported, pkg)
 		}
 	}
@@ -58,12 +58,12 @@ func checkImports(pkg string, imports []string) error {
 }
 
 // layerOf returns the top-level folder of a package and its row in layers, or -1.
-func layerOf(pkg string) (folder string, layer int) {
-	folder, _, _ = strings.Cut(pkg, "/")
-	return folder, slices.IndexFunc(layers, func(row []string) bool { return slices.Contains(row, folder) })
+func layerOf(pkg string) (dir string, layer int) {
+	dir, _, _ = strings.Cut(pkg, "/")
+	return dir, slices.IndexFunc(layers, func(row []string) bool { return slices.Contains(row, dir) })
 }
 
-func within(pkg, folder string) bool { return pkg == folder || strings.HasPrefix(pkg, folder+"/") }
+func within(pkg, dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") }
 
 func TestCheckImports(t *testing.T) {
 	for _, test := range []struct {
@@ -109,7 +109,7 @@ func wantNoDependency(t *testing.T, packages []string, forbidden ...string) {
 		t.Fatalf("go list returned %q, want package registry among them", dependencies)
 	}
 	for _, dependency := range dependencies {
-		if slices.ContainsFunc(forbidden, func(folder string) bool { return within(dependency, folder) }) {
+		if slices.ContainsFunc(forbidden, func(dir string) bool { return within(dependency, dir) }) {
 			t.Errorf("%q must not depend on %s", packages, dependency)
 		}
 	}
@@ -146,7 +146,7 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 
 // checkGuarantees returns the tests in a document that do not exist, and the rows of its tables of guarantees that name no
 // test. Such a table has a first column with the title "guarantee".
-func checkGuarantees(text string, exists func(folder, name string) bool) (problems []string) {
+func checkGuarantees(text string, exists func(dir, name string) bool) (problems []string) {
 	inTable := false
 	for line := range strings.Lines(text) {
 		names := testName.FindAllStringSubmatch(line, -1)
@@ -169,7 +169,7 @@ func checkGuarantees(text string, exists func(folder, name string) bool) (proble
 
 func TestCheckGuarantees(t *testing.T) {
 	text := "| guarantee | tests |\n| --- | --- |\n| a | `store.TestA` |\n| b | `fsm.TestB` |\n| c | `make` |\n\n| other |\n| `make` |\n"
-	exists := func(folder, name string) bool { return folder+"."+name == "store.TestA" }
+	exists := func(dir, name string) bool { return dir+"."+name == "store.TestA" }
 	want := []string{"test fsm.TestB does not exist", "no test for: | c | `make` |"}
 	if got := checkGuarantees(text, exists); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -177,12 +177,12 @@ func TestCheckGuarantees(t *testing.T) {
 }
 
 // testsIn returns a function that reports whether a folder of the repository has a test of a name.
-func testsIn(t *testing.T) func(folder, name string) bool {
+func testsIn(t *testing.T) func(dir, name string) bool {
 	functions := map[string][]string{}
-	return func(folder, name string) bool {
-		if _, known := functions[folder]; !known {
-			functions[folder] = []string{}
-			files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
+	return func(dir, name string) bool {
+		if _, known := functions[dir]; !known {
+			functions[dir] = []string{}
+			files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -192,10 +192,10 @@ func testsIn(t *testing.T) func(folder, name string) bool {
 					t.Fatal(err)
 				}
 				for _, match := range testFunction.FindAllStringSubmatch(string(source), -1) {
-					functions[folder] = append(functions[folder], match[1])
+					functions[dir] = append(functions[dir], match[1])
 				}
 			}
 		}
-		return slices.Contains(functions[folder], name)
+		return slices.Contains(functions[dir], name)
 	}
 }

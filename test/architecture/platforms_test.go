@@ -12,9 +12,9 @@ import (
 // compiling all dependencies for two more platforms takes minutes. `make packages` builds the program for macOS.
 func TestCodeCompilesForOtherPlatforms(t *testing.T) {
 	for _, c := range []struct {
-		os, arch, folder string
-		tests            bool
-		patterns         []string
+		os, arch, dir string
+		tests         bool
+		patterns      []string
 	}{
 		{"darwin", "arm64", ".", true, []string{"./..."}},
 		{"darwin", "arm64", "test", true, []string{"./failover"}},
@@ -23,7 +23,7 @@ func TestCodeCompilesForOtherPlatforms(t *testing.T) {
 		loaded, err := packages.Load(&packages.Config{
 			// With these flags, Load reads the source of the dependencies, and does not compile them.
 			Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes,
-			Dir:  filepath.Join(root, c.folder), Tests: c.tests,
+			Dir:  filepath.Join(root, c.dir), Tests: c.tests,
 			Env: append(os.Environ(), "GOOS="+c.os, "GOARCH="+c.arch, "CGO_ENABLED=0"),
 		}, c.patterns...)
 		if err != nil || len(loaded) == 0 {

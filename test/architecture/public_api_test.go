@@ -14,10 +14,10 @@ import (
 // A user can't name a type of an internal package, and must not depend on one of the server.
 func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
 	var public []string
-	for _, folder := range []string{
+	for _, dir := range []string{
 		"breaker", "client", "client/grpcresolver", "client/mesh", "clienttest", "health", "lb", "registry",
 	} {
-		public = append(public, module+"/"+folder)
+		public = append(public, module+"/"+dir)
 	}
 	files := map[string]string{}
 	for _, line := range goList(t, append([]string{"-export", "-f", "{{.ImportPath}} {{.Export}}"}, public...)...) {

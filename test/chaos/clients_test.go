@@ -80,7 +80,7 @@ func (r *run) newClient() *apiclient.Client {
 func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *apiclient.Client {
 	options := apiclient.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
 	if r.token != "" { // The authority makes the client use HTTPS.
-		options.Credentials = apiclient.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.AuthorityFile)}
+		options.Credentials = apiclient.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.CAFile)}
 	}
 	client, err := apiclient.NewWith(options)
 	if err != nil {
@@ -171,13 +171,13 @@ func (c *clients) readNodes() func(context.Context, *apiclient.Client, *rand.Ran
 		if err != nil || response.Status != http.StatusOK && response.Status != http.StatusNotFound {
 			return
 		}
-		answered, err := strconv.ParseUint(response.Index(), 10, 64)
-		if err != nil || answered < index {
+		responded, err := strconv.ParseUint(response.Index(), 10, 64)
+		if err != nil || responded < index {
 			c.run.t.Errorf("client %d has seen index %d, and %s answers with index %q, want no lower one",
 				number, index, url, response.Index())
 			return
 		}
-		index = answered
+		index = responded
 		if response.Status == http.StatusNotFound {
 			return
 		}
@@ -249,11 +249,11 @@ func (w *watcher) dial(ctx context.Context, network, address string) (net.Conn, 
 type throttledConn struct {
 	net.Conn
 	speed  *atomic.Int32
-	closed atomic.Bool
+	secure atomic.Bool
 }
 
 func (c *throttledConn) Read(b []byte) (int, error) {
-	for c.speed.Load() == stopped && !c.closed.Load() {
+	for c.speed.Load() == stopped && !c.secure.Load() {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if c.speed.Load() == byteByByte && len(b) > 0 {
@@ -264,6 +264,6 @@ func (c *throttledConn) Read(b []byte) (int, error) {
 }
 
 func (c *throttledConn) Close() error {
-	c.closed.Store(true)
+	c.secure.Store(true)
 	return c.Conn.Close()
 }

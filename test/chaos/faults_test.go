@@ -54,9 +54,9 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 		t.Logf("NOT TESTED: %s, which needs a run of %s", rollingReplacement.name, minReplacementRun)
 	}
 	flags := []string{"--snapshot-threshold", "200", "--trailing-logs", "50"}
-	closed := testutil.EnvNumber(t, "MUSTER_CHAOS_CLOSED", 0) != 0
-	if closed {
-		flags = append(flags, testcluster.Closed)
+	secure := testutil.EnvNumber(t, "MUSTER_CHAOS_CLOSED", 0) != 0
+	if secure {
+		flags = append(flags, testcluster.Secure)
 	}
 	if os.Geteuid() == 0 {
 		c.faults = append(c.faults, diskFaults...)
@@ -76,9 +76,9 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 		t.Log("NOT TESTED: disk faults, which need root")
 		c.NamespaceCluster = testcluster.StartInNamespaces(t, 3, flags...)
 	}
-	if closed {
+	if secure {
 		t.Log("the cluster is closed")
-		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos", auth.Rights{Write: auth.Patterns{"r*"}}).Secret
+		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos", auth.Permissions{Write: auth.Patterns{"r*"}}).Secret
 		var err error
 		if c.tls, err = testcluster.ClientTLS(c.Nodes[0].PKI); err != nil {
 			t.Fatal(err)

@@ -112,11 +112,11 @@ func TestOnlyFewServicesHavePlots(t *testing.T) {
 
 func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	b := newBrowser(t)
-	node := startClosedNode(t)
+	node := startSecureNode(t)
 	reportSteadyCalls(t, node.operator, "fares-web", "fares", 5*time.Minute, 3, 0)
 	reportSteadyCalls(t, node.operator, "payments", "fares", 5*time.Minute, 50, 0)
 	b.open(node.url)
-	b.signIn(node.createToken("team", auth.Rights{Read: auth.Patterns{"fare*"}}).Secret)
+	b.signIn(node.createToken("team", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
 	b.await("td.measure", "^3/s 0% 100 ms$")
 	b.show("services/fares")
 	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)

@@ -242,13 +242,13 @@ func TestNoPermission(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := func(status int, body string) http.HandlerFunc {
+	response := func(status int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, status) }
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
-	mux.Handle("GET /muster/v1/me", answer(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
-	mux.Handle("PUT /", answer(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
+	mux.Handle("GET /muster/v1/me", response(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("PUT /", response(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)
 	defer proxy.Close()
 	defer proxy.Config.Close() // ends the watch

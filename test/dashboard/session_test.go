@@ -27,18 +27,18 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// closedNode is a closed cluster of one node with the services fares and payments.
-type closedNode struct {
+// secureNode is a closed cluster of one node with the services fares and payments.
+type secureNode struct {
 	t        *testing.T
 	url      string
 	tlsDir   string
 	operator string // the URL of a proxy that sends an operator's certificate
 }
 
-func startClosedNode(t *testing.T) *closedNode {
+func startSecureNode(t *testing.T) *secureNode {
 	t.Helper()
 	dir := t.TempDir()
-	err := auth.Init(dir, "", auth.Holder{Role: auth.RoleNode, Name: "n1"}, auth.Holder{Role: auth.RoleOperator, Name: "ana"})
+	err := auth.Init(dir, "", auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{Role: auth.RoleOperator, Name: "ana"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func startClosedNode(t *testing.T) *closedNode {
 		}
 	})
 	testutil.Eventually(t, timeout, s.Ready)
-	n := &closedNode{t: t, url: "https://" + s.HTTPAddr(), tlsDir: dir}
+	n := &secureNode{t: t, url: "https://" + s.HTTPAddr(), tlsDir: dir}
 	certificate, err := auth.OpenKeyPair(filepath.Join(dir, "ana"))
 	if err != nil {
 		t.Fatal(err)
@@ -66,15 +66,15 @@ func startClosedNode(t *testing.T) *closedNode {
 }
 
 // proxy serves the node over plain HTTP. It counts the requests that the node refuses.
-func (n *closedNode) proxy(certificates ...tls.Certificate) (address string, refusals *atomic.Int32) {
+func (n *secureNode) proxy(certificates ...tls.Certificate) (address string, refusals *atomic.Int32) {
 	n.t.Helper()
-	authorities, err := auth.OpenAuthorities(filepath.Join(n.tlsDir, auth.AuthorityFile))
+	caPool, err := auth.OpenCAPool(filepath.Join(n.tlsDir, auth.CAFile))
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	refusals = new(atomic.Int32)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(n.url, "https://")})
-	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities.Get(), Certificates: certificates}}
+	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: caPool.Get(), Certificates: certificates}}
 	proxy.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	proxy.ModifyResponse = func(r *http.Response) error {
 		if r.StatusCode == http.StatusUnauthorized || r.StatusCode == http.StatusForbidden {
@@ -90,7 +90,7 @@ func (n *closedNode) proxy(certificates ...tls.Certificate) (address string, ref
 	return s.URL, refusals
 }
 
-func (n *closedNode) createToken(name string, rights auth.Rights) api.CreatedToken {
+func (n *secureNode) createToken(name string, permissions auth.Permissions) api.CreatedToken {
 	n.t.Helper()
 	client, err := apiclient.NewWith(apiclient.Options{
 		Addresses: []string{n.url}, Credentials: apiclient.Credentials{TLSDir: filepath.Join(n.tlsDir, "ana")},
@@ -99,7 +99,7 @@ func (n *closedNode) createToken(name string, rights auth.Rights) api.CreatedTok
 		n.t.Fatal(err)
 	}
 	defer client.Close()
-	created, err := apiclient.Retry(n.t.Context(), client, apiclient.CreateToken(api.CreateTokenRequest{Name: name, Rights: rights}))
+	created, err := apiclient.Retry(n.t.Context(), client, apiclient.CreateToken(api.CreateTokenRequest{Name: name, Permissions: permissions}))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -130,8 +130,8 @@ func (b *browser) expectNoStoredToken() {
 
 func TestSignInAndOut(t *testing.T) {
 	b := newBrowser(t)
-	node := startClosedNode(t)
-	token := node.createToken("shop", auth.Rights{Write: auth.Patterns{"*"}, Metrics: true})
+	node := startSecureNode(t)
+	token := node.createToken("shop", auth.Permissions{Write: auth.Patterns{"*"}, Metrics: true})
 	b.open(node.url + "/ui/#/services/payments")
 	b.await("h1", "^Sign in")
 	b.inspect("sign-in")
@@ -162,8 +162,8 @@ func TestSignInAndOut(t *testing.T) {
 
 func TestRevokedTokenReturnsToTheForm(t *testing.T) {
 	b := newBrowser(t)
-	node := startClosedNode(t)
-	token := node.createToken("shop", auth.Rights{Read: auth.Patterns{"*"}})
+	node := startSecureNode(t)
+	token := node.createToken("shop", auth.Permissions{Read: auth.Patterns{"*"}})
 	b.open(node.url)
 	b.signIn(token.Secret)
 	b.await(".services", "fares.*payments")
@@ -172,16 +172,16 @@ func TestRevokedTokenReturnsToTheForm(t *testing.T) {
 	b.expectNoStoredToken()
 	b.expectNowhere("payments")
 
-	b.signIn(node.createToken("monitor", auth.Rights{Metrics: true}).Secret)
+	b.signIn(node.createToken("monitor", auth.Permissions{Metrics: true}).Secret)
 	b.await("main", `^There is no service that you may see\. Your token may read no service\.$`)
 }
 
-func TestTokenWithFewRightsCausesNoRefusals(t *testing.T) {
+func TestTokenWithFewPermissionsCausesNoRefusals(t *testing.T) {
 	b := newBrowser(t)
-	node := startClosedNode(t)
+	node := startSecureNode(t)
 	proxy, refusals := node.proxy()
 	b.open(proxy)
-	b.signIn(node.createToken("team-with-a-long-name-for-fares", auth.Rights{Read: auth.Patterns{"fare*"}}).Secret)
+	b.signIn(node.createToken("team-with-a-long-name-for-fares", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
 	b.await("main", `^fares is healthy\. .* Your token shows only fare\*\.`)
 	b.inspect("limited-services")
 	b.show("services/payments")
@@ -201,7 +201,7 @@ func TestTokenWithFewRightsCausesNoRefusals(t *testing.T) {
 
 func TestNoFormWithCertificateOrPlainHTTP(t *testing.T) {
 	b := newBrowser(t)
-	node := startClosedNode(t)
+	node := startSecureNode(t)
 	b.open(node.operator)
 	b.await("header", `Live from n1 Signed in as ana \?$`)
 

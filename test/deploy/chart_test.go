@@ -22,7 +22,7 @@ import (
 
 func TestChartValues(t *testing.T) {
 	t.Parallel()
-	requirePrograms(t, "helm")
+	requireTools(t, "helm")
 	s := newShell(t)
 	s.run(t, "helm lint --strict deploy/helm/muster/ --set tls.secretName=tls,readReplicas=1")
 	for values, want := range map[string]string{
@@ -46,7 +46,7 @@ func TestChart(t *testing.T) {
 	others.Go(func() {
 		t.Run("Pod Security refuses a variant", k.testPodSecurity)
 		t.Run("spread", k.testSpread)
-		t.Run("open cluster and rollback", k.testOpenCluster)
+		t.Run("open cluster and rollback", k.testInsecureCluster)
 	})
 
 	r := install(t, k)
@@ -54,7 +54,7 @@ func TestChart(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{"closed", r.testClosed},
+		{"closed", r.testSecure},
 		{"rolling update", r.testRollingUpdate},
 		{"renewed certificate", r.testRenewal},
 		{"no leader", r.testNoLeader},
@@ -114,7 +114,7 @@ func (k *kubelet) machines(t *testing.T, namespace string) (machines []string) {
 }
 
 // An update with a wrong flag stops at the first pod, and the rollback of the guide replaces only that pod.
-func (k *kubelet) testOpenCluster(t *testing.T) {
+func (k *kubelet) testInsecureCluster(t *testing.T) {
 	k.installVariant(t, "open", "--wait")
 	w := startWriter(t, caller{}, "http://"+k.serveAPI(t, "open").Addr().String())
 	w.wantNoLoss(t)
@@ -214,7 +214,7 @@ func (r *release) awaitRoles(t *testing.T, replicas ...string) {
 	}
 }
 
-func (r *release) testClosed(t *testing.T) {
+func (r *release) testSecure(t *testing.T) {
 	r.awaitRoles(t)
 	if err := (caller{tls: r.caller.tls}).get(t.Context(), r.url+api.PathCluster, nil); !strings.Contains(fmt.Sprint(err), ": 401 ") {
 		t.Errorf("a call without a token: got %v, want 401", err)

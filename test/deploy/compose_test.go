@@ -49,7 +49,7 @@ type composeService struct {
 
 func composeServices(t *testing.T, profiles string) map[string]composeService {
 	t.Helper()
-	requirePrograms(t, "docker-compose")
+	requireTools(t, "docker-compose")
 	output := newShell(t).run(t, "COMPOSE_PROFILES="+profiles+" docker-compose -f deploy/compose.yaml config --format json")
 	var project struct{ Services map[string]composeService }
 	must(t, json.Unmarshal([]byte(output), &project))
@@ -115,7 +115,7 @@ func TestComposeCluster(t *testing.T) {
 		return nil
 	})
 	t.Run("Prometheus", func(t *testing.T) {
-		requirePrograms(t, "prometheus")
+		requireTools(t, "prometheus")
 		e.up(t, "prometheus")
 		for path, want := range map[string]string{`query?query=sum(muster_ready{job="muster"})`: `,"3"]`, "rules": "MusterWritesFail"} {
 			await(t, func() error {
@@ -205,11 +205,11 @@ func (e *engine) up(t *testing.T, names ...string) {
 // create returns the container of a service. Its first mount is the entry point.
 func (e *engine) create(t *testing.T, s composeService) *container {
 	t.Helper()
-	program, user := mount{testcluster.Binary(t), imageEntryPoint, true}, imageUser
+	binary, user := mount{testcluster.Binary(t), imageEntryPoint, true}, imageUser
 	if strings.HasPrefix(s.Image, "prom/prometheus:") {
 		path, err := exec.LookPath("prometheus")
 		must(t, err)
-		program, user = mount{path, "/bin/prometheus", true}, 65534
+		binary, user = mount{path, "/bin/prometheus", true}, 65534
 	} else if s.Image != image {
 		t.Fatalf("got the image %s, want %s", s.Image, image)
 	}
@@ -217,7 +217,7 @@ func (e *engine) create(t *testing.T, s composeService) *container {
 	must(t, err)
 	c := &container{
 		link: link, hostname: s.Hostname, dir: t.TempDir(), resolvConf: "nameserver " + e.bridge.Address + "\noptions ndots:0\n",
-		mounts: []mount{program}, readOnly: s.ReadOnly, user: syscall.Credential{Uid: uint32(user), Gid: uint32(user)},
+		mounts: []mount{binary}, readOnly: s.ReadOnly, user: syscall.Credential{Uid: uint32(user), Gid: uint32(user)},
 	}
 	for name, value := range s.Environment {
 		c.env = append(c.env, name+"="+value)

@@ -49,10 +49,10 @@ func require(t *testing.T, err error) {
 	}
 }
 
-func requirePrograms(t *testing.T, programs ...string) {
+func requireTools(t *testing.T, tools ...string) {
 	t.Helper()
-	for _, program := range programs {
-		if _, err := exec.LookPath(program); err != nil {
+	for _, binary := range tools {
+		if _, err := exec.LookPath(binary); err != nil {
 			require(t, fmt.Errorf("%w; scripts/install-interop.sh installs it", err))
 		}
 	}

@@ -31,21 +31,21 @@ func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name st
 	}
 	var mu sync.Mutex
 	cache := map[string]result{}
-	answer := func(w dns.ResponseWriter, request *dns.Msg) {
+	response := func(w dns.ResponseWriter, request *dns.Msg) {
 		mu.Lock()
 		defer mu.Unlock()
-		question, response := request.Question[0], new(dns.Msg).SetReply(request)
+		query, response := request.Question[0], new(dns.Msg).SetReply(request)
 		response.Authoritative = true
-		if time.Since(cache[question.Name].at) >= keep {
-			cache[question.Name] = result{lookup(strings.TrimSuffix(question.Name, ".")), time.Now()}
+		if time.Since(cache[query.Name].at) >= keep {
+			cache[query.Name] = result{lookup(strings.TrimSuffix(query.Name, ".")), time.Now()}
 		}
-		addresses := cache[question.Name].addresses
+		addresses := cache[query.Name].addresses
 		if len(addresses) == 0 {
 			response.Rcode = dns.RcodeNameError
 		}
 		for _, address := range addresses {
-			if question.Qtype == dns.TypeA {
-				header := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
+			if query.Qtype == dns.TypeA {
+				header := dns.RR_Header{Name: query.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
 				response.Answer = append(response.Answer, &dns.A{Hdr: header, A: net.ParseIP(address)})
 			}
 		}
@@ -54,7 +54,7 @@ func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name st
 	conn, err := net.ListenPacket("udp", ip+":53")
 	must(t, err)
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = dns.ActivateAndServe(nil, conn, dns.HandlerFunc(answer)) })
+	serving.Go(func() { _ = dns.ActivateAndServe(nil, conn, dns.HandlerFunc(response)) })
 	t.Cleanup(func() {
 		_ = conn.Close()
 		serving.Wait()

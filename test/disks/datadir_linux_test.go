@@ -38,8 +38,8 @@ func TestBecomeOwner(t *testing.T) {
 	}
 	const uid, gid = 4711, 4712
 	parent := t.TempDir()
-	for folder := parent; folder != os.TempDir(); folder = filepath.Dir(folder) {
-		if err := os.Chmod(folder, 0o755); err != nil {
+	for dir := parent; dir != os.TempDir(); dir = filepath.Dir(dir) {
+		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -73,9 +73,9 @@ func (s *smallStore) requireSnapshots(want ...uint64) {
 	for _, meta := range snapshots {
 		got = append(got, meta.Index)
 	}
-	folders, err := os.ReadDir(s.disk)
-	if !slices.Equal(got, want) || err != nil || len(folders) != len(want) {
-		s.t.Fatalf("got snapshots %d in %v, want %d", got, folders, want)
+	dirs, err := os.ReadDir(s.disk)
+	if !slices.Equal(got, want) || err != nil || len(dirs) != len(want) {
+		s.t.Fatalf("got snapshots %d in %v, want %d", got, dirs, want)
 	}
 }
 

@@ -31,15 +31,15 @@ func TestReadme(t *testing.T) {
 	sh.runPage(page)
 
 	// The lines of Go call a service of the demo, which still runs.
-	program := filepath.Join(t.TempDir(), "main.go")
-	source := strings.Replace(readmeProgram, "LINES", onlyBlock(t, page, "go"), 1)
-	if err := os.WriteFile(program, []byte(source), 0o600); err != nil {
+	example := filepath.Join(t.TempDir(), "main.go")
+	source := strings.Replace(readmeExample, "LINES", onlyBlock(t, page, "go"), 1)
+	if err := os.WriteFile(example, []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	sh.expect("go run "+program, "200 OK")
+	sh.expect("go run "+example, "200 OK")
 }
 
-const readmeProgram = `package main
+const readmeExample = `package main
 
 import (
 	"context"
@@ -70,12 +70,12 @@ func TestTutorial(t *testing.T) {
 	sh.runPage(readPage(t, "docs/tutorial.md"))
 }
 
-func TestStartingAClosedCluster(t *testing.T) {
+func TestStartingASecureCluster(t *testing.T) {
 	firstSection, _, _ := strings.Cut(readPage(t, "docs/guides/security.md"), "\n## Tokens")
 	startShellWithMuster(t, t.TempDir()).runPage(firstSection)
 }
 
-func TestClosingAnOpenCluster(t *testing.T) {
+func TestEnablingTLSAndTokens(t *testing.T) {
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/close-an-open-cluster.md"))
 }
 

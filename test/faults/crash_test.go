@@ -184,7 +184,7 @@ func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 	p := testcluster.StartProcess(t, "--bootstrap-expect", "3", "--data-dir", filepath.Join(disk.Path, "data"), "--peer-addr", address)
 	other, err := peer.Open(t.Context(), peer.Config{
 		Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: "other", Log: slog.New(slog.DiscardHandler),
-		ClusterID: func() string { return "" }, Hear: func(_, _, _ string) {},
+		ClusterID: func() string { return "" }, RecordCluster: func(_, _, _ string) {},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -174,9 +174,9 @@ func (l *leases) recordFault() {
 // monitor reads the expired instances from the memory of a node again and again.
 func (l *leases) monitor(ctx context.Context, node string) {
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
+		try, cancel := context.WithTimeout(ctx, 2*time.Second)
 		start := time.Now()
-		response, err := testcluster.Get(attempt, node+"/v1/services/leases?status=unhealthy")
+		response, err := testcluster.Get(try, node+"/v1/services/leases?status=unhealthy")
 		cancel()
 		if err != nil || response.Status != http.StatusOK {
 			continue

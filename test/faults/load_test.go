@@ -81,8 +81,8 @@ func (l *load) write(ctx context.Context, w *writer, node int) error {
 			l.recordAck()
 			return nil
 		}
-		retryable, attemptUnknown := outcomeOf(err)
-		unknown = unknown || attemptUnknown
+		retryable, tryUnknown := outcomeOf(err)
+		unknown = unknown || tryUnknown
 		if !retryable {
 			return err
 		}
@@ -94,7 +94,7 @@ func (l *load) write(ctx context.Context, w *writer, node int) error {
 			}
 			return nil
 		}
-		if attemptUnknown {
+		if tryUnknown {
 			l.retries.Add(1)
 		}
 		select {

@@ -41,13 +41,13 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	for client := range 8 {
 		clients.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
-				attempts, err := create(t.Context(), nodes, fmt.Sprintf("i%d-%d", client, n), client+n)
+				tries, err := create(t.Context(), nodes, fmt.Sprintf("i%d-%d", client, n), client+n)
 				if err != nil {
 					t.Error(err)
 					return
 				}
 				created.Add(1)
-				if attempts > 1 {
+				if tries > 1 {
 					repeated.Add(1)
 				}
 			}
@@ -88,15 +88,15 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 }
 
 // create creates an instance, and repeats the write on the next node until there is a response.
-func create(ctx context.Context, nodes []string, id string, first int) (attempts int, err error) {
+func create(ctx context.Context, nodes []string, id string, first int) (tries int, err error) {
 	key := rand.Text()
 	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
-		node := nodes[(first+attempts)%len(nodes)]
-		attempts++
+		node := nodes[(first+tries)%len(nodes)]
+		tries++
 		body := strings.NewReader(`{"address": "10.0.0.7", "port": 8080}`)
 		request, err := http.NewRequestWithContext(ctx, http.MethodPut, node+api.PathInstance("retried", id), body)
 		if err != nil {
-			return attempts, err
+			return tries, err
 		}
 		request.Header.Set("Content-Type", api.TypeJSON)
 		request.Header.Set("If-None-Match", "*")
@@ -106,19 +106,19 @@ func create(ctx context.Context, nodes []string, id string, first int) (attempts
 			continue
 		}
 		if response.Status != http.StatusCreated {
-			return attempts, fmt.Errorf("attempt %d to create %s: %d %s", attempts, id, response.Status, response.Body)
+			return tries, fmt.Errorf("attempt %d to create %s: %d %s", tries, id, response.Status, response.Body)
 		}
 		var i registry.Instance
 		if err := response.Decode(&i); err != nil {
-			return attempts, err
+			return tries, err
 		}
 		if index := response.Index(); index != strconv.FormatUint(i.CreateIndex, 10) || i.ModifyIndex != i.CreateIndex {
-			return attempts, fmt.Errorf("%s was created at index %d and changed at %d; the response has index %s",
+			return tries, fmt.Errorf("%s was created at index %d and changed at %d; the response has index %s",
 				id, i.CreateIndex, i.ModifyIndex, index)
 		}
-		return attempts, nil
+		return tries, nil
 	}
-	return attempts, ctx.Err()
+	return tries, ctx.Err()
 }
 
 // discardResponses starts a proxy for a node that closes the connection instead of sending two of three responses.

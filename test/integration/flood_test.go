@@ -111,7 +111,7 @@ var floods = map[string]func(f *flood){
 func BenchmarkFlood(b *testing.B) {
 	run := func(name string, kinds ...string) {
 		b.Run(name, func(b *testing.B) { benchmarkFlood(b, kinds) })
-		b.Run(name+" with TLS", func(b *testing.B) { benchmarkFlood(b, kinds, testcluster.Closed) })
+		b.Run(name+" with TLS", func(b *testing.B) { benchmarkFlood(b, kinds, testcluster.Secure) })
 	}
 	run("none")
 	all := slices.Sorted(maps.Keys(floods))
@@ -162,22 +162,22 @@ func benchmarkFlood(b *testing.B, kinds []string, flags ...string) {
 }
 
 // access is how a client reaches a node. An open node needs only the URL.
-type access struct{ URL, AuthorityDir, Token string }
+type access struct{ URL, CADir, Token string }
 
 func newAccess(b *testing.B, p *testcluster.Process, name string) access {
 	if p.PKI == "" {
 		return access{URL: p.HTTP}
 	}
-	token := testcluster.CreateToken(b, p.HTTP, name, auth.Rights{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}})
+	token := testcluster.CreateToken(b, p.HTTP, name, auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}})
 	return access{p.HTTP, p.OperatorDir(), token.Secret}
 }
 
 // tlsConfig returns nil for an open node.
 func (a access) tlsConfig() *tls.Config {
-	if a.AuthorityDir == "" {
+	if a.CADir == "" {
 		return nil
 	}
-	config, err := testcluster.ClientTLS(a.AuthorityDir)
+	config, err := testcluster.ClientTLS(a.CADir)
 	if err != nil {
 		panic(err) // The node has started with the same files.
 	}
@@ -249,14 +249,14 @@ func (f *flood) each(connections int, use func(connection int, conn net.Conn)) {
 // repeat sends the next requests as soon as the last ones are answered.
 func (f *flood) repeat(connections int, requests func(connection, n int) string) {
 	f.each(connections, func(connection int, conn net.Conn) {
-		answers := bufio.NewReader(conn)
+		responses := bufio.NewReader(conn)
 		for n := 0; ; n++ {
 			text := requests(connection, n)
 			if _, err := io.WriteString(conn, text); err != nil {
 				return
 			}
 			for range strings.Count(text, " HTTP/1.1\r\n") {
-				response, err := http.ReadResponse(answers, nil)
+				response, err := http.ReadResponse(responses, nil)
 				if err != nil {
 					return
 				}

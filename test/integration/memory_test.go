@@ -36,7 +36,7 @@ func BenchmarkMemory(b *testing.B) {
 	for _, size := range memorySizes {
 		name, flags := fmt.Sprintf("%d instances, %d watches", size.instances, size.watches), []string(nil)
 		if size.tls {
-			name, flags = name+" with TLS", []string{testcluster.Closed}
+			name, flags = name+" with TLS", []string{testcluster.Secure}
 		}
 		b.Run(name, func(b *testing.B) {
 			b.Setenv("GOMEMLIMIT", fmt.Sprintf("%dKiB", size.mebibytes*1024*85/100))

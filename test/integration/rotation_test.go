@@ -31,13 +31,13 @@ func TestRotationFailsNoCall(t *testing.T) {
 	r := startRotation(t)
 	stopLoad := r.startLoad()
 	r.rotateCertificates()
-	r.rotateAuthority()
+	r.rotateCA()
 	r.rotateGossipKeys()
 	r.rotateToken()
 
 	// The folder of the authority still has the old gossip key, so a new node gets that one. It warns after 5 s. That also keeps the
 	// load running until the nodes have closed the connections with old certificates, which takes up to 4 s.
-	late := r.Add(testcluster.Closed)
+	late := r.Add(testcluster.Secure)
 	r.waitForLog(late.Log, "no node answers at the addresses to join", 1)
 	r.waitForLog(r.Nodes[0].Log, wrongKeyMessage, 1)
 	stopLoad()
@@ -74,7 +74,7 @@ const (
 )
 
 func startRotation(t *testing.T) *rotation {
-	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3", "--log-level", "debug", testcluster.Closed, testcluster.StableLeader)
+	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3", "--log-level", "debug", testcluster.Secure, testcluster.StableLeader)
 	first := c.Nodes[0]
 	r := &rotation{
 		Processes: c, t: t, pki: first.PKI, operator: first.OperatorDir(), next: t.TempDir(), mount: t.TempDir(), clientDir: t.TempDir(),
@@ -104,20 +104,20 @@ func (r *rotation) rotateCertificates() {
 	r.write(good, auth.CertificateFile, dir)
 }
 
-func (r *rotation) rotateAuthority() {
+func (r *rotation) rotateCA() {
 	r.tls("init", r.next)
 	mustMuster(r.t, "tls", "issue", "--dir", r.pki, "--operator", "old")
 	listAsOldOperator := []string{
 		"token", "list", "--addr", r.Nodes[0].HTTP, "--tls-dir", filepath.Join(r.pki, "old"),
-		"--ca-file", filepath.Join(r.pki, auth.AuthorityFile),
+		"--ca-file", filepath.Join(r.pki, auth.CAFile),
 	}
-	trust := func(authorities string) {
+	trust := func(caPool string) {
 		r.change(func() {
-			r.write(authorities, auth.AuthorityFile, append(r.nodeDirs, r.operator, r.pki)...)
+			r.write(caPool, auth.CAFile, append(r.nodeDirs, r.operator, r.pki)...)
 		}, r.operatorLog, r.sdkLog(0), r.sdkLog(1), r.sdkLog(2))
 	}
 
-	trust(r.read(r.pki, auth.AuthorityFile) + r.read(r.next, auth.AuthorityFile))
+	trust(r.read(r.pki, auth.CAFile) + r.read(r.next, auth.CAFile))
 	r.change(func() {
 		for _, dir := range append(r.nodeDirs, r.operator) {
 			for _, name := range []string{auth.KeyFile, auth.CertificateFile} {
@@ -128,11 +128,11 @@ func (r *rotation) rotateAuthority() {
 	r.requireServedCertificates()
 	mustMuster(r.t, listAsOldOperator...)
 
-	trust(r.read(r.next, auth.AuthorityFile))
+	trust(r.read(r.next, auth.CAFile))
 	if output, err := muster(r.t, listAsOldOperator...); err == nil {
 		r.t.Errorf("an operator of the old authority got %q, want a refusal", output)
 	}
-	r.write(r.read(r.next, auth.AuthorityKeyFile), auth.AuthorityKeyFile, r.pki) // for further nodes
+	r.write(r.read(r.next, auth.CAKeyFile), auth.CAKeyFile, r.pki) // for further nodes
 }
 
 func (r *rotation) rotateGossipKeys() {
@@ -206,7 +206,7 @@ func (r *rotation) startLoad() (stop func()) {
 	for n, p := range r.Nodes {
 		name := fmt.Sprint("sdk", n)
 		sdk := newClient(t, client.Config{
-			TokenFile: filepath.Join(r.clientDir, tokenFile), CAFile: filepath.Join(r.pki, auth.AuthorityFile), Logger: r.newLogger(name),
+			TokenFile: filepath.Join(r.clientDir, tokenFile), CAFile: filepath.Join(r.pki, auth.CAFile), Logger: r.newLogger(name),
 		}, p)
 		leased, err := sdk.Register(calls, instance(name, "leased"), client.WithTTL(3*time.Second))
 		r.must(err)
@@ -285,7 +285,7 @@ func (r *rotation) change(edit func(), clientLogs ...func() string) {
 func (r *rotation) updateMount() {
 	version, data := ".."+rand.Text(), filepath.Join(r.mount, "..data")
 	r.must(os.Mkdir(filepath.Join(r.mount, version), 0o700))
-	for _, name := range []string{auth.AuthorityFile, auth.CertificateFile, auth.KeyFile, auth.GossipKeysFile} {
+	for _, name := range []string{auth.CAFile, auth.CertificateFile, auth.KeyFile, auth.GossipKeysFile} {
 		r.write(r.read(r.pki, r.Nodes[0].Name, name), name, filepath.Join(r.mount, version))
 		if err := os.Symlink(filepath.Join("..data", name), filepath.Join(r.mount, name)); !errors.Is(err, os.ErrExist) {
 			r.must(err)
@@ -301,7 +301,7 @@ func (r *rotation) tls(command, dir string, flags ...string) {
 }
 
 func (r *rotation) createToken(name string) api.CreatedToken {
-	token := testcluster.CreateToken(r.t, r.Nodes[0].HTTP, name, auth.Rights{Write: auth.Patterns{"plain", "sdk*", "watched"}})
+	token := testcluster.CreateToken(r.t, r.Nodes[0].HTTP, name, auth.Permissions{Write: auth.Patterns{"plain", "sdk*", "watched"}})
 	r.secrets = append(r.secrets, token.Secret)
 	return token
 }

@@ -162,7 +162,7 @@ func deregister(t *testing.T, id string) {
 
 // reached returns the instances that answer requests to a proxy. It sends many, because nginx chooses at random.
 func reached(t *testing.T, proxy string) string {
-	var answers []string
+	var responses []string
 	for range 30 {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+proxy, nil)
 		must(t, err)
@@ -172,12 +172,12 @@ func reached(t *testing.T, proxy string) string {
 		case err != nil:
 			return err.Error()
 		case response.Status == http.StatusOK:
-			answers = append(answers, string(response.Body))
+			responses = append(responses, string(response.Body))
 		default:
-			answers = append(answers, none)
+			responses = append(responses, none)
 		}
 	}
-	return set(answers)
+	return set(responses)
 }
 
 // agreed returns the result of observe if it is the same for a and b, and both results otherwise.

@@ -41,7 +41,7 @@ func TestPromtoolAcceptsTheAlerts(t *testing.T) {
 }
 
 func TestPromtoolAcceptsTheMetrics(t *testing.T) {
-	for name, flags := range map[string][]string{"open": nil, "closed": {testcluster.Closed}} {
+	for name, flags := range map[string][]string{"open": nil, "closed": {testcluster.Secure}} {
 		t.Run(name, func(t *testing.T) {
 			cluster := startWithTraffic(t, flags...)
 			for _, base := range append(cluster.URLs(), "http://"+proxyAddr) {
@@ -70,7 +70,7 @@ func promtool(t *testing.T, input []byte, args ...string) string {
 
 // A misspelled metric or label is no error in Prometheus. So each query must also have a result, with the labels of its legend.
 func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
-	startPrometheus(t, startWithTraffic(t, testcluster.Closed))
+	startPrometheus(t, startWithTraffic(t, testcluster.Secure))
 	dashboard := readDashboard(t)
 	// The queries have the variables as they are after the import: the only cluster, and "All" for the others.
 	values := []string{"$__rate_interval", "5s", "$job", "muster"}
@@ -184,7 +184,7 @@ func submatches(pattern, text string) (found []string) {
 // startPrometheus starts a Prometheus that has the alerts, and scrapes a closed cluster and the proxy.
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
-	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Rights{Metrics: true})
+	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Permissions{Metrics: true})
 	alerts, err := filepath.Abs(alertsFile)
 	must(t, err)
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
@@ -199,7 +199,7 @@ scrape_configs:
     static_configs: [{targets: [%s]}]
   - job_name: proxy
     static_configs: [{targets: [%s]}]
-`, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.AuthorityFile), token.Secret,
+`, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.CAFile), token.Secret,
 		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr))
 	start(t, "prometheus", "--config.file", config, "--web.listen-address", prometheusAddr)
 }
@@ -210,18 +210,18 @@ type sample struct {
 }
 
 func query(t *testing.T, expression string) ([]sample, error) {
-	var answer struct {
+	var result struct {
 		Status, Error string
 		Data          struct{ Result []sample }
 	}
 	response, err := testcluster.Get(t.Context(), "http://"+prometheusAddr+"/api/v1/query?query="+url.QueryEscape(expression))
 	if err == nil {
-		err = response.Decode(&answer)
+		err = response.Decode(&result)
 	}
-	if err == nil && answer.Status != "success" {
-		err = fmt.Errorf("%s: %s", expression, answer.Error)
+	if err == nil && result.Status != "success" {
+		err = fmt.Errorf("%s: %s", expression, result.Error)
 	}
-	return answer.Data.Result, err
+	return result.Data.Result, err
 }
 
 // awaitResult waits until the result of an expression has a number with all labels.

@@ -119,13 +119,13 @@ type instance struct {
 // start starts an instance at a port that no instance has had before.
 func (p *polyglot) start(service string) *instance {
 	p.t.Helper()
-	program := map[string][]string{"orders": {"python3", "orders.py"}, "payments": {"node", "payments.js"}}[service]
-	requireProgram(p.t, program[0])
-	script, err := filepath.Abs(filepath.Join("../../examples/polyglot", program[1]))
+	tool := map[string][]string{"orders": {"python3", "orders.py"}, "payments": {"node", "payments.js"}}[service]
+	requireTool(p.t, tool[0])
+	script, err := filepath.Abs(filepath.Join("../../examples/polyglot", tool[1]))
 	must(p.t, err)
 	port := testcluster.FreePorts(p.t, 0)
 	process := startProcess(p.t, p.env, testcluster.Binary(p.t), "run", service, "--addr", strings.Join(p.nodes, ","),
-		"--port", strconv.Itoa(port), "--proxy", "--", program[0], script, strconv.Itoa(port))
+		"--port", strconv.Itoa(port), "--proxy", "--", tool[0], script, strconv.Itoa(port))
 	return &instance{process: process, service: service, port: port, name: fmt.Sprintf("%s:%d", service, port)}
 }
 
@@ -153,15 +153,15 @@ func order(ctx context.Context, c caller, count int) ([]string, error) {
 	if err := c.call(ctx, http.MethodPost, "orders", "/orders", fmt.Appendf(nil, `{"item": "tea", "count": %d}`, count), &body); err != nil {
 		return nil, err
 	}
-	var answer struct {
+	var response struct {
 		Total    int      `json:"total"`
 		ServedBy []string `json:"served_by"`
 	}
-	err := json.Unmarshal(body.Bytes(), &answer)
-	if err != nil || answer.Total != count*priceOfTea || len(answer.ServedBy) != 3 {
+	err := json.Unmarshal(body.Bytes(), &response)
+	if err != nil || response.Total != count*priceOfTea || len(response.ServedBy) != 3 {
 		return nil, fmt.Errorf("got %q, want a total of %d and three instances", &body, count*priceOfTea)
 	}
-	return answer.ServedBy, nil
+	return response.ServedBy, nil
 }
 
 // callers place orders without a pause. An order is a POST, which Go's client does not send again.

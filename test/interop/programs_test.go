@@ -25,29 +25,29 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-func requireProgram(t testing.TB, program string) {
+func requireTool(t testing.TB, tool string) {
 	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
+	if _, err := exec.LookPath(tool); err != nil {
 		t.Fatalf("%v; make interop installs it", err)
 	}
 }
 
 // command returns a command that is killed with all its children when the test ends. The program does not see itself as root,
 // so it does not try to change its user.
-func command(t *testing.T, program string, args ...string) *exec.Cmd {
+func command(t *testing.T, tool string, args ...string) *exec.Cmd {
 	t.Helper()
-	requireProgram(t, program)
-	unshare := []string{"--map-user=65534", "--map-group=65534", "--pid", "--mount-proc", "--kill-child", program}
+	requireTool(t, tool)
+	unshare := []string{"--map-user=65534", "--map-group=65534", "--pid", "--mount-proc", "--kill-child", tool}
 	c := exec.CommandContext(t.Context(), "unshare", append(unshare, args...)...)
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return c
 }
 
 // start runs a program in a temporary folder until the test ends. If the test fails, it logs the program's output.
-func start(t *testing.T, program string, args ...string) {
+func start(t *testing.T, tool string, args ...string) {
 	t.Helper()
 	var output testutil.LogBuffer
-	c := command(t, program, args...)
+	c := command(t, tool, args...)
 	c.Dir, c.Stdout, c.Stderr = t.TempDir(), &output, &output
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func start(t *testing.T, program string, args ...string) {
 	t.Cleanup(func() {
 		_ = c.Wait()
 		if t.Failed() {
-			t.Logf("output of %s:\n%s", program, &output)
+			t.Logf("output of %s:\n%s", tool, &output)
 		}
 	})
 }
@@ -69,11 +69,11 @@ type process struct {
 
 // startProcess is like [start], with more environment variables. The program is the first process of a PID namespace, so its
 // children end with it.
-func startProcess(t testing.TB, env []string, program string, args ...string) *process {
+func startProcess(t testing.TB, env []string, tool string, args ...string) *process {
 	t.Helper()
-	requireProgram(t, program)
+	requireTool(t, tool)
 	var output testutil.LogBuffer
-	c := exec.CommandContext(t.Context(), program, args...)
+	c := exec.CommandContext(t.Context(), tool, args...)
 	c.Dir, c.Env, c.Stdout, c.Stderr = t.TempDir(), append(os.Environ(), env...), &output, &output
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID}
 	must(t, c.Start())

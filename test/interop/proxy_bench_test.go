@@ -25,14 +25,14 @@ import (
 const (
 	benchConnections = 32
 	benchRounds      = 60
-	benchTurn        = 100 * time.Millisecond // of one proxy with one workload; the speed of a shared machine changes within seconds
+	benchSample      = 100 * time.Millisecond // of one proxy with one workload; the speed of a shared machine changes within seconds
 	maxProxyMemory   = 40                     // MiB
 )
 
 // workload is a call of the service backend, and the answer that it must get.
 type workload struct {
 	name, method, path string
-	body, answer       []byte
+	body, response     []byte
 }
 
 // contender is a proxy in front of the backends.
@@ -79,8 +79,8 @@ func BenchmarkProxy(b *testing.B) {
 
 	for round := range 1 + benchRounds {
 		for _, w := range workloads {
-			for turn := range all {
-				c := all[(round+turn)%len(all)]
+			for sample := range all {
+				c := all[(round+sample)%len(all)]
 				if cpu := c.measure(b, w); round > 0 { // The first round opens the connections and grows the heaps.
 					c.cpu[w.name] += cpu / benchRounds
 				}
@@ -124,12 +124,12 @@ func printComparison(b *testing.B, workloads []workload, all []*contender, traef
 func (c *contender) measure(b *testing.B, w workload) float64 {
 	var calls atomic.Int64
 	var running sync.WaitGroup
-	before, end := c.cpuTime(b), time.Now().Add(benchTurn)
+	before, end := c.cpuTime(b), time.Now().Add(benchSample)
 	for range benchConnections {
 		running.Go(func() {
-			var answer bytes.Buffer
+			var response bytes.Buffer
 			for time.Now().Before(end) {
-				if err := c.check(b, w, &answer); err != nil {
+				if err := c.check(b, w, &response); err != nil {
 					b.Errorf("%s, %s: %v", c.name, w.name, err)
 					return
 				}
@@ -145,10 +145,10 @@ func (c *contender) measure(b *testing.B, w workload) float64 {
 }
 
 // check makes one call, and returns an error if the answer is wrong.
-func (c *contender) check(b *testing.B, w workload, answer *bytes.Buffer) error {
-	err := c.call(b.Context(), w.method, "backend", w.path, w.body, answer)
-	if err == nil && !bytes.Equal(answer.Bytes(), w.answer) {
-		err = fmt.Errorf("got %d bytes %.40q, want %d bytes %.40q", answer.Len(), answer, len(w.answer), w.answer)
+func (c *contender) check(b *testing.B, w workload, response *bytes.Buffer) error {
+	err := c.call(b.Context(), w.method, "backend", w.path, w.body, response)
+	if err == nil && !bytes.Equal(response.Bytes(), w.response) {
+		err = fmt.Errorf("got %d bytes %.40q, want %d bytes %.40q", response.Len(), response, len(w.response), w.response)
 	}
 	return err
 }
@@ -185,8 +185,8 @@ func startBackend(b *testing.B, workloads []workload) string {
 				return
 			}
 			response.Header().Set("Content-Type", "application/octet-stream")
-			response.Header().Set("Content-Length", strconv.Itoa(len(w.answer)))
-			_, _ = response.Write(w.answer)
+			response.Header().Set("Content-Length", strconv.Itoa(len(w.response)))
+			_, _ = response.Write(w.response)
 		})
 	}
 	server := httptest.NewServer(mux)

@@ -37,7 +37,7 @@ func newCaller(t testing.TB, proxy string, connections int) caller {
 }
 
 // call replaces the content of answer with the body of the response. It returns an error unless the status is 200.
-func (c caller) call(ctx context.Context, method, service, path string, body []byte, answer *bytes.Buffer) error {
+func (c caller) call(ctx context.Context, method, service, path string, body []byte, received *bytes.Buffer) error {
 	request, err := http.NewRequestWithContext(ctx, method, "http://"+c.proxy+path, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -48,12 +48,12 @@ func (c caller) call(ctx context.Context, method, service, path string, body []b
 		return err
 	}
 	defer func() { _ = response.Body.Close() }()
-	answer.Reset()
-	if _, err := answer.ReadFrom(response.Body); err != nil {
+	received.Reset()
+	if _, err := received.ReadFrom(response.Body); err != nil {
 		return err
 	}
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s http://%s%s: %s: %s", method, service, path, response.Status, answer)
+		return fmt.Errorf("%s http://%s%s: %s: %s", method, service, path, response.Status, received)
 	}
 	return nil
 }

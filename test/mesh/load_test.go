@@ -104,7 +104,7 @@ func (l *load) send(method, path, payment string) error {
 	return errors.Join(err, response.Body.Close())
 }
 
-func (l *load) answered() int {
+func (l *load) responded() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.reads + len(l.charges)
@@ -113,9 +113,9 @@ func (l *load) answered() int {
 // await waits until n more calls are answered.
 func (l *load) await(n int) {
 	l.t.Helper()
-	target := l.answered() + n
+	target := l.responded() + n
 	testutil.Eventually(l.t, time.Minute, func() error {
-		if n := l.answered(); n < target {
+		if n := l.responded(); n < target {
 			return fmt.Errorf("%d calls are answered, want %d", n, target)
 		}
 		return nil

@@ -96,8 +96,8 @@ func TestKilledInstanceFailsOnlySentPOSTs(t *testing.T) {
 	e.stop(l)
 	handled := 0
 	for _, call := range l.failed {
-		attempt, ok := errors.AsType[*mesh.TryError](call.err)
-		if call.method != "POST" || !ok || !killed[attempt.Instance] {
+		try, ok := errors.AsType[*mesh.TryError](call.err)
+		if call.method != "POST" || !ok || !killed[try.Instance] {
 			t.Errorf("a %s failed: %v", call.method, call.err)
 		}
 		handled += e.instances.handled[call.payment]

@@ -38,7 +38,7 @@ func TestMutantsMatchSource(t *testing.T) {
 		}
 		for _, test := range m.tests {
 			if !test.exists(t) {
-				t.Errorf("%s, %s: there is no %s in %s", m.name, m.bug, test.name, test.folder)
+				t.Errorf("%s, %s: there is no %s in %s", m.name, m.bug, test.name, test.dir)
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func TestMutantsMatchSource(t *testing.T) {
 
 func (p productTest) exists(t *testing.T) bool {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(root, p.folder, "*_test.go"))
+	files, err := filepath.Glob(filepath.Join(root, p.dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,18 +69,18 @@ func TestMutantsAreFound(t *testing.T) {
 				if all && test.search == 0 { // A search that finds nothing takes long; scripts/long.sh simulate does that.
 					r := test.run(t.Context(), "", testTimeout)
 					if r.outcome == skipped {
-						t.Skipf("NOT RUN: this machine can't run %s in %s:\n%s", test.name, test.folder, r.output)
+						t.Skipf("NOT RUN: this machine can't run %s in %s:\n%s", test.name, test.dir, r.output)
 					}
 					if r.outcome != passed {
-						t.Fatalf("%s in %s %s without the mutant:\n%s", test.name, test.folder, r.outcome, r.output)
+						t.Fatalf("%s in %s %s without the mutant:\n%s", test.name, test.dir, r.outcome, r.output)
 					}
 				}
 				r := test.run(t.Context(), overlay, testTimeout+test.search)
 				if r.outcome != failed || !strings.Contains(r.output, test.want) {
 					t.Fatalf("%s in %s %s with the mutant: %s, want that it fails with %q\n%s",
-						test.name, test.folder, r.outcome, m.bug, test.want, r.output)
+						test.name, test.dir, r.outcome, m.bug, test.want, r.output)
 				}
-				t.Logf("found by %s in %s after %s", test.name, test.folder, r.duration)
+				t.Logf("found by %s in %s after %s", test.name, test.dir, r.duration)
 			}
 		})
 	}
@@ -135,7 +135,7 @@ func (p productTest) run(ctx context.Context, overlay string, timeout time.Durat
 		args = append(args, "-rapid.nofailfile")
 	}
 	command := exec.CommandContext(ctx, "go", args...)
-	command.Dir = filepath.Join(root, p.folder) // It may be in either module.
+	command.Dir = filepath.Join(root, p.dir) // It may be in either module.
 	command.Env = slices.Concat(os.Environ(), p.env)
 	if overlay != "" {
 		command.Env = append(command.Env, overlayVariable(overlay))
@@ -182,7 +182,7 @@ func TestOutcomes(t *testing.T) {
 			overlay := patch.WriteOverlay(t, root, []patch.SourceChange{
 				{File: "internal/codec/stream.go", Old: "crc32.Castagnoli)", New: test.replacement},
 			})
-			p := productTest{folder: "internal/codec", name: test.test}
+			p := productTest{dir: "internal/codec", name: test.test}
 			if r := p.run(t.Context(), overlay, 2*time.Second); r.outcome != test.want {
 				t.Errorf("the test %s, want that it %s:\n%s", r.outcome, test.want, r.output)
 			}

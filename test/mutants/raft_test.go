@@ -13,13 +13,13 @@ const searchTime = 20 * time.Minute
 // simulationFinds is the simulation, with a part of the failure that it must report.
 func simulationFinds(failure string) productTest {
 	return productTest{
-		folder: "test/simulation", name: "TestConsistencyUnderFaultsInVirtualTime", want: failure, search: searchTime,
+		dir: "test/simulation", name: "TestConsistencyUnderFaultsInVirtualTime", want: failure, search: searchTime,
 		env: []string{fmt.Sprintf("MUSTER_SIMULATE_SECONDS=%.0f", searchTime.Seconds())},
 	}
 }
 
 func consensusTest(name string) productTest {
-	return productTest{folder: "cluster/consensus", name: name}
+	return productTest{dir: "cluster/consensus", name: name}
 }
 
 func inConsensus(file, old, replacement string) patch.SourceChange {
@@ -73,7 +73,7 @@ var raftMutants = []mutant{
 			Old:  "t.raft.transport.TransferLeadership(ctx, t.directory.rpcHeader(), s)",
 			New:  "t.raft.await(ctx, t.raft.LeadershipTransferToServer(s.ID, s.Address))",
 		}},
-		tests: []productTest{{folder: "cluster", name: "TestFailedTransfersDoNotBlockALaterLeadership"}},
+		tests: []productTest{{dir: "cluster", name: "TestFailedTransfersDoNotBlockALaterLeadership"}},
 	},
 	{
 		name: "m23", bug: "Raft's main loop reads a snapshot from the network",
@@ -99,14 +99,14 @@ var raftMutants = []mutant{
 	{
 		name: "m27", bug: "the leader steps down before a follower has given up on it",
 		changes: []patch.SourceChange{inConsensus("timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
-		tests:   []productTest{{folder: "cluster", name: "TestShortPauseCausesNoElection"}},
+		tests:   []productTest{{dir: "cluster", name: "TestShortPauseCausesNoElection"}},
 	},
 	{
 		name: "m28", bug: "a voter with an old configuration refuses its vote to new voters",
 		changes: []patch.SourceChange{inConsensus("votes.go", "if voter >= 0 &&", "if false &&")},
 		tests: []productTest{
 			consensusTest("TestVoterWithAnOldConfigurationVotesForANewVoter"),
-			{folder: "cluster", name: "TestMajorityElectsALeaderThatOneOfThemDoesNotKnow"},
+			{dir: "cluster", name: "TestMajorityElectsALeaderThatOneOfThemDoesNotKnow"},
 		},
 	},
 	{

@@ -31,21 +31,21 @@ type client struct {
 	http     *http.Client
 }
 
-// answer is a response whose body has been read.
-type answer struct {
+// recordedResponse is a response whose body has been read.
+type recordedResponse struct {
 	header http.Header
 	body   string
 }
 
 // field returns a text or a number of a JSON object.
-func (a answer) field(name string) string {
+func (a recordedResponse) field(name string) string {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal([]byte(a.body), &fields) // The document has validated the body.
 	return strings.Trim(string(fields[name]), `"`)
 }
 
 // call sends a request such as "GET /v1/me", and expects a status. Headers are pairs of name and value.
-func (c client) call(status int, line, body string, headers ...string) answer {
+func (c client) call(status int, line, body string, headers ...string) recordedResponse {
 	c.t.Helper()
 	response, description := c.send(status, line, body, headers...)
 	defer response.Body.Close()
@@ -53,7 +53,7 @@ func (c client) call(status int, line, body string, headers ...string) answer {
 	if err := errors.Join(err, c.document.checkBody(description, response.Header, string(text))); err != nil {
 		c.t.Errorf("the answer to %s: %v\n%s", line, err, text)
 	}
-	return answer{response.Header, string(text)}
+	return recordedResponse{response.Header, string(text)}
 }
 
 // send validates all but the body of the answer. A request that expects the status 400 must break the document, too.
@@ -110,10 +110,10 @@ func (c client) watch(format, query string, headers ...string) watch {
 }
 
 // await validates all events up to one of a type, and returns its data.
-func (w watch) await(kind string) answer {
+func (w watch) await(kind string) recordedResponse {
 	w.t.Helper()
 	for w.lines.Scan() {
-		event := answer{body: w.lines.Text()}
+		event := recordedResponse{body: w.lines.Text()}
 		if w.format == typeEvents {
 			event.body = w.readServerSent()
 		}
@@ -121,11 +121,11 @@ func (w watch) await(kind string) answer {
 			w.t.Errorf("an event: %v\n%s", err, event.body)
 		}
 		if w.document.seen[event.field("event")+" in "+w.format] = true; event.field("event") == kind {
-			return answer{body: event.field("data")}
+			return recordedResponse{body: event.field("data")}
 		}
 	}
 	w.t.Fatalf("the watch has ended before an event %s: %v", kind, w.lines.Err())
-	return answer{}
+	return recordedResponse{}
 }
 
 // readServerSent returns the fields from the current line to the next empty one as a JSON object.

@@ -21,7 +21,7 @@ import (
 type document struct {
 	root     element
 	compiler *jsonschema.Compiler
-	seen     map[string]bool // see [document.answers]
+	seen     map[string]bool // see [document.responses]
 }
 
 const documentURL = "https://muster.invalid/openapi.yaml"
@@ -124,8 +124,8 @@ func (d *document) operations() (all []operation) {
 	return all
 }
 
-// answers names each status of each operation, and each event of a watch in both formats.
-func (d *document) answers() (all []string) {
+// responses names each status of each operation, and each event of a watch in both formats.
+func (d *document) responses() (all []string) {
 	for _, op := range d.operations() {
 		for _, status := range op.get("responses").keys() {
 			all = append(all, fmt.Sprint(op, " ", status))

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func TestRealAnswersMatchTheDocument(t *testing.T) {
+func TestRealResponsesMatchTheDocument(t *testing.T) {
 	cluster := testcluster.StartNodes(t, 3, func(i int, c *server.Config) {
 		testcluster.WithStableLeader(i, c)
 		c.Zone, c.Datacenter, c.Meta = "eu-1a", "eu", map[string]string{"rack": "r1"}
@@ -33,10 +33,10 @@ func TestRealAnswersMatchTheDocument(t *testing.T) {
 	c.tryWatches()
 	c.tryErrorsOfAllOperations()
 	c.tryCluster(fmt.Sprint("n", (leader+1)%3+1), fmt.Sprint("n", (leader+2)%3+1))
-	c.tryClosedNode()
-	for _, answer := range c.document.answers() {
-		if !c.document.seen[answer] {
-			t.Errorf("no request of this test has caused the documented answer %s", answer)
+	c.trySecureNode()
+	for _, response := range c.document.responses() {
+		if !c.document.seen[response] {
+			t.Errorf("no request of this test has caused the documented answer %s", response)
 		}
 	}
 }
@@ -212,8 +212,8 @@ func (c client) tryCluster(next, removed string) {
 	c.call(200, "GET /v1/cluster/events?since=1h&until=0s&limit=100", "")
 }
 
-// tryClosedNode starts a node with TLS that waits for two others.
-func (c client) tryClosedNode() {
+// trySecureNode starts a node with TLS that waits for two others.
+func (c client) trySecureNode() {
 	pki := testutil.NewPKI(c.t)
 	node, err := server.Start(c.t.Context(), server.Config{
 		ID: "n1", DataDir: c.t.TempDir(), TLSDir: filepath.Join(pki, "n1"), BootstrapExpect: 3, Join: []string{testcluster.FreeAddress(c.t)},

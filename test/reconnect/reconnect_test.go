@@ -81,7 +81,7 @@ func (c *clients) maxCallRate() int {
 	start := time.Now()
 	s := c.await(condition{HeartbeatAfter: start, Timeout: 3 * c.ttl})
 	most, _ := s.Calls.between(start, time.Now())
-	return most.Answered
+	return most.Responded
 }
 
 // All nodes are killed, and restarted before and after the leases of the clients end. All clients return without a new
@@ -157,7 +157,7 @@ func (c *clients) verifyReconnected(fault string, start time.Time, callsBefore, 
 	c.t.Logf("%s: ready after %s, all %d clients reconnected %s later; maximum memory of the nodes: %v", fault,
 		ready.Sub(start).Round(time.Millisecond), c.n, s.LastHeartbeat.Sub(ready).Round(time.Millisecond), memory)
 	c.t.Logf("%d calls and %d of them registrations; in 100 ms at most %d calls (before: %d), %d registrations and %d failed calls",
-		sum.Answered, sum.Registrations, most.Answered, callsBefore, most.Registrations, most.Failed)
+		sum.Responded, sum.Registrations, most.Responded, callsBefore, most.Registrations, most.Failed)
 }
 
 // maxMemory returns the most memory that a node has used since its start.

@@ -139,17 +139,17 @@ type callStats map[int64]callCount
 const callInterval = 100 * time.Millisecond
 
 // callCount has the number of calls with a response, of the registrations among them, and of calls without a response.
-type callCount struct{ Answered, Registrations, Failed int }
+type callCount struct{ Responded, Registrations, Failed int }
 
 func (c callCount) add(o callCount) callCount {
-	return callCount{c.Answered + o.Answered, c.Registrations + o.Registrations, c.Failed + o.Failed}
+	return callCount{c.Responded + o.Responded, c.Registrations + o.Registrations, c.Failed + o.Failed}
 }
 
 // between returns the maximum of each number within one interval, and the sums, for the calls of a period.
 func (s callStats) between(from, to time.Time) (most, sum callCount) {
 	for at, n := range s {
 		if start := time.Unix(0, at*int64(callInterval)); !start.Before(from) && start.Before(to) {
-			most = callCount{max(most.Answered, n.Answered), max(most.Registrations, n.Registrations), max(most.Failed, n.Failed)}
+			most = callCount{max(most.Responded, n.Responded), max(most.Registrations, n.Registrations), max(most.Failed, n.Failed)}
 			sum = sum.add(n)
 		}
 	}
@@ -169,7 +169,7 @@ type countingTransport struct {
 func (t countingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	at := time.Now().UnixNano() / int64(callInterval)
 	response, err := t.Transport.RoundTrip(r)
-	n := callCount{Answered: 1}
+	n := callCount{Responded: 1}
 	if err != nil {
 		n = callCount{Failed: 1}
 	} else if r.Method == http.MethodPut || strings.HasSuffix(r.URL.Path, "/batch") {

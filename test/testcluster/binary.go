@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// programs has the muster programs that this test process has built, because a build takes longer than most tests.
-var programs struct {
+// executables has the muster programs that this test process has built, because a build takes longer than most tests.
+var executables struct {
 	sync.Mutex
 	dir   string
-	built map[string]program // by overlay
+	built map[string]executable // by overlay
 }
 
-type program struct {
+type executable struct {
 	path string
 	err  error
 }
@@ -34,15 +34,15 @@ func Binary(t testing.TB) string {
 // buildBinary builds the program with an overlay from [patch.WriteOverlay]. Without one, the overlay is empty.
 func buildBinary(t testing.TB, overlay string) string {
 	t.Helper()
-	programs.Lock()
-	defer programs.Unlock()
-	if programs.built == nil {
-		programs.built = map[string]program{}
+	executables.Lock()
+	defer executables.Unlock()
+	if executables.built == nil {
+		executables.built = map[string]executable{}
 	}
-	p, ok := programs.built[overlay]
+	p, ok := executables.built[overlay]
 	if !ok {
 		p = build(overlay)
-		programs.built[overlay] = p
+		executables.built[overlay] = p
 	}
 	if p.err != nil {
 		t.Fatal(p.err)
@@ -50,16 +50,16 @@ func buildBinary(t testing.TB, overlay string) string {
 	return p.path
 }
 
-func build(overlay string) program {
-	if programs.dir == "" {
+func build(overlay string) executable {
+	if executables.dir == "" {
 		dir, err := os.MkdirTemp("", "muster-binary")
 		if err != nil {
-			return program{err: err}
+			return executable{err: err}
 		}
-		programs.dir = dir
+		executables.dir = dir
 	}
-	path := filepath.Join(programs.dir, fmt.Sprint(len(programs.built)), "muster")
-	return program{path, Build(context.Background(), "./cmd/muster", path, overlay)}
+	path := filepath.Join(executables.dir, fmt.Sprint(len(executables.built)), "muster")
+	return executable{path, Build(context.Background(), "./cmd/muster", path, overlay)}
 }
 
 // Build builds a package of the root module into a file. The overlay may be empty. Build uses the compiler flags of the test, so
@@ -83,12 +83,12 @@ func Build(ctx context.Context, pkg, file, overlay string) error {
 // exit status is then that of the tests.
 func RunTests(m *testing.M) {
 	m.Run()
-	programs.Lock()
-	defer programs.Unlock()
-	if programs.dir == "" {
+	executables.Lock()
+	defer executables.Unlock()
+	if executables.dir == "" {
 		return
 	}
-	if err := os.RemoveAll(programs.dir); err != nil {
+	if err := os.RemoveAll(executables.dir); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
 }

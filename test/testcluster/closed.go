@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/api"
 )
 
-// Closed is a flag for the processes of a closed cluster. Each gets a folder in [Process.PKI] as its --tls-dir. The requests of
+// Secure is a flag for the processes of a closed cluster. Each gets a folder in [Process.PKI] as its --tls-dir. The requests of
 // this package then have the operator's certificate, unless they have a token.
-const Closed = "--tls-dir=PKI/NODE"
+const Secure = "--tls-dir=PKI/NODE"
 
 // operators has the operator's folder for the HTTP address of each closed node, so that a URL is enough for [Send].
 var operators sync.Map
@@ -26,13 +26,13 @@ var operators sync.Map
 // issueCertificate creates the folder of the node and returns it. The first node of a cluster also creates the authority.
 func (p *Process) issueCertificate() string {
 	p.t.Helper()
-	err := auth.Init(p.PKI, "", auth.Holder{Role: auth.RoleOperator, Name: "operator"})
+	err := auth.Init(p.PKI, "", auth.Subject{Role: auth.RoleOperator, Name: "operator"})
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		p.t.Fatal(err)
 	}
-	authority, err := auth.OpenAuthority(p.PKI, "")
+	ca, err := auth.OpenCA(p.PKI, "")
 	if err == nil {
-		_, err = authority.Issue(auth.Holder{Role: auth.RoleNode, Name: p.Name})
+		_, err = ca.Issue(auth.Subject{Role: auth.RoleNode, Name: p.Name})
 	}
 	if err != nil {
 		p.t.Fatal(err)
@@ -55,8 +55,8 @@ func (p *Process) setHTTP(address string) {
 // ClientTLS returns a configuration that trusts the present authorities in a folder, and has no certificate. It expects the name
 // localhost at every address, because the certificates do not have the addresses in network namespaces.
 func ClientTLS(dir string) (*tls.Config, error) {
-	authorities, err := auth.OpenAuthorities(filepath.Join(dir, auth.AuthorityFile))
-	return &tls.Config{RootCAs: authorities.Get(), ServerName: "localhost"}, err
+	caPool, err := auth.OpenCAPool(filepath.Join(dir, auth.CAFile))
+	return &tls.Config{RootCAs: caPool.Get(), ServerName: "localhost"}, err
 }
 
 // tlsFor returns the configuration for a request with the present files, or nil if the node is open.
@@ -75,9 +75,9 @@ func tlsFor(request *http.Request) (*tls.Config, error) {
 }
 
 // CreateToken creates a token at the closed node with a base URL.
-func CreateToken(t testing.TB, node, name string, rights auth.Rights) (token api.CreatedToken) {
+func CreateToken(t testing.TB, node, name string, permissions auth.Permissions) (token api.CreatedToken) {
 	t.Helper()
-	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Rights: rights}) // The type can always be encoded.
+	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissions}) // The type can always be encoded.
 	pollOrFail(t, func(ctx context.Context) error {
 		response, err := Do(ctx, http.MethodPost, node+api.PathTokens, string(body))
 		if err == nil && (response.Decode(&token) != nil || token.Secret == "") {

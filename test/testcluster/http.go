@@ -68,7 +68,7 @@ func newRequest(ctx context.Context, method, url, body string) (*http.Request, e
 	return request, err
 }
 
-// Transport opens a connection for each request, so that none finds a connection to an earlier process. See also [Closed].
+// Transport opens a connection for each request, so that none finds a connection to an earlier process. See also [Secure].
 type Transport struct{}
 
 // RoundTrip implements [http.RoundTripper].
@@ -99,8 +99,8 @@ func IsDialError(err error) bool {
 // Poll calls try until it returns nil. If ctx ends first, Poll returns the last error.
 func Poll(ctx context.Context, try func(context.Context) error) error {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := try(attempt)
+		tryCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		err := try(tryCtx)
 		cancel()
 		if err == nil {
 			return nil

@@ -27,11 +27,11 @@ func EnterNamespace() error {
 	if os.Geteuid() != 0 {
 		unshare = append(unshare, "--user", "--map-root-user")
 	}
-	program, err := exec.LookPath(unshare[0])
+	executable, err := exec.LookPath(unshare[0])
 	if err != nil {
 		return err
 	}
-	if err := run(program, append(unshare[1:], "true")...); err != nil {
+	if err := run(executable, append(unshare[1:], "true")...); err != nil {
 		return fmt.Errorf("network namespaces are not allowed: %w", err)
 	}
 	self, err := os.Executable()
@@ -39,7 +39,7 @@ func EnterNamespace() error {
 		return err
 	}
 	args := slices.Concat(unshare, []string{self}, os.Args[1:])
-	return syscall.Exec(program, args, append(os.Environ(), inNamespace+"=1")) //nolint:gosec // the test program itself
+	return syscall.Exec(executable, args, append(os.Environ(), inNamespace+"=1")) //nolint:gosec // the test program itself
 }
 
 // InNamespace reports whether the test process has a network namespace of its own.
@@ -157,7 +157,7 @@ func (c *NamespaceCluster) Prepare(flags ...string) *Process {
 func (c *NamespaceCluster) newNode(logs, data string, number int, flags []string) *Process {
 	c.t.Helper()
 	c.addNamespace(number)
-	if !slices.Contains(flags, Closed) {
+	if !slices.Contains(flags, Secure) {
 		flags = append([]string{"--insecure"}, flags...)
 	}
 	p := newProcess(c.t, logs, data, fmt.Sprintf("n%d", number), addressesAt(number), flags)
@@ -320,8 +320,8 @@ func (c *NamespaceCluster) AddHost() *Host {
 func (h *Host) Address(n int) string { return fmt.Sprintf("10.%d.%d.%d", h.number, n/250, n%250+1) }
 
 // Command returns a command that runs on the host. It is killed if the test process dies.
-func (h *Host) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
-	command := exec.CommandContext(ctx, "nsenter", append([]string{"--net=/run/netns/" + h.name, program}, args...)...)
+func (h *Host) Command(ctx context.Context, executable string, args ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, "nsenter", append([]string{"--net=/run/netns/" + h.name, executable}, args...)...)
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return command
 }

@@ -20,7 +20,7 @@ type Process struct {
 	HTTP    string // base URL of the API
 	Gossip  string // gossip address
 	DataDir string
-	PKI     string // folder of the authority, as 'muster tls init' makes it; "" unless the node is [Closed]
+	PKI     string // folder of the authority, as 'muster tls init' makes it; "" unless the node is [Secure]
 
 	t       testing.TB
 	args    []string
@@ -129,7 +129,7 @@ func newProcess(t testing.TB, logs, data, name string, at addresses, flags []str
 		"server", "--node-id", name, "--data-dir", p.DataDir,
 		"--http-addr", at.http, "--peer-addr", at.peer, "--gossip-addr", at.gossip,
 	}, flags...)
-	if n := slices.Index(p.args, Closed); n >= 0 {
+	if n := slices.Index(p.args, Secure); n >= 0 {
 		p.PKI = filepath.Join(logs, "pki")
 		p.args[n] = "--tls-dir=" + p.issueCertificate()
 	}

@@ -40,13 +40,13 @@ func newCommitLog() *commitLog {
 func (l *commitLog) state() *catalog.State { return l.machine.Catalog().State() }
 
 // propose commits a command in an entry of its own.
-func (l *commitLog) propose(_ context.Context, op fsm.Operation) (fsm.Result, error) {
+func (l *commitLog) propose(_ context.Context, op fsm.Command) (fsm.Result, error) {
 	index := 1 + l.gap
 	if len(l.entries) > 0 {
 		index += l.entries[len(l.entries)-1].Index
 	}
 	entry := &raft.Log{
-		Index: index, Term: 1, Type: raft.LogCommand, Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{op.Command()}),
+		Index: index, Term: 1, Type: raft.LogCommand, Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{op.Encode()}),
 	}
 	l.entries = append(l.entries, entry)
 	result := l.machine.Apply(entry).([]any)[0]

@@ -127,7 +127,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 
 // StartNode starts a node that is not running, and does not wait until it is ready.
 func (c *Cluster) StartNode(n *Node) error {
-	program, err := os.Executable()
+	binary, err := os.Executable()
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (c *Cluster) StartNode(n *Node) error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
-	command := exec.Command(program, "server", //nolint:noctx // Close ends it
+	command := exec.Command(binary, "server", //nolint:noctx // Close ends it
 		"--node-id", n.Name, "--data-dir", filepath.Join(c.Dir, n.Name), "--zone", zone(slices.Index(c.Nodes, n)),
 		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip, "--dns-addr", n.DNS,
 		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))

@@ -76,8 +76,8 @@ type Registry struct {
 	URLs []string // of the nodes
 
 	// Only for a closed cluster.
-	TokenFile   string
-	Authorities *x509.CertPool
+	TokenFile string
+	CAPool    *x509.CertPool
 }
 
 // StartSamples registers the instances. It returns when all are healthy and the calls have
@@ -261,7 +261,7 @@ func startInstance(ctx context.Context, nodes Registry, service sample, n int, t
 		return nil, err
 	}
 	i := &instance{service: service, id: service.id(n), tracer: traces.Tracer(span.Scope)}
-	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.Authorities}
+	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.CAPool}
 	config := client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i, TracerProvider: traces}
 	if config.TokenFile == "" {
 		config.Token = "none" // An open cluster ignores it. Without one, the SDK takes the user's own token from the environment.

@@ -215,12 +215,12 @@ func (s *survey) checkReplication() (f findings) {
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
 		}
 	}
-	return f.orOK("index %d is applied on %s", s.cluster.CommitIndex, names(s.answering()))
+	return f.orOK("index %d is applied on %s", s.cluster.CommitIndex, names(s.responding()))
 }
 
 func (s *survey) checkVersions() (f findings) {
 	byVersion := map[string][]*node{}
-	for _, n := range s.answering() {
+	for _, n := range s.responding() {
 		byVersion[n.self.Version] = append(byVersion[n.self.Version], n)
 	}
 	var versions []string
@@ -302,7 +302,7 @@ func (s *survey) checkCertificates() (f findings) {
 	for _, n := range s.diagnosed() {
 		if expiry := n.diagnosis.Certificates; expiry != nil {
 			check(expiry.Node, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
-			check(expiry.Authority, n.ID, "the authority of "+n.ID, "Rotate the authority, as docs/guides/security.md describes.")
+			check(expiry.CA, n.ID, "the authority of "+n.ID, "Rotate the authority, as docs/guides/security.md describes.")
 		}
 	}
 	if len(expiries) == 0 {
@@ -316,7 +316,7 @@ func (s *survey) checkCertificates() (f findings) {
 
 // checkClocks compares each clock with the median. The clock of this machine only decides between two medians.
 func (s *survey) checkClocks() (f findings) {
-	nodes := s.answering()
+	nodes := s.responding()
 	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })
 	median := nodes[len(nodes)/2]
 	if lower := nodes[(len(nodes)-1)/2]; lower.clockOffset.Abs() < median.clockOffset.Abs() {

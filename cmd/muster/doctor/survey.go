@@ -26,7 +26,7 @@ const (
 	confirmDelay = 1500 * time.Millisecond
 
 	clockSamples = 3
-	maxAttempts  = 10 // of a request that is refused at once
+	maxTries     = 10 // of a request that is refused at once
 )
 
 // Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster
@@ -112,17 +112,17 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 
 // askNode asks a node at its own address. If that fails, it asks the seeds, which forward the requests to the node.
 func (s *survey) askNode(ctx context.Context, n *node) error {
-	forward := ""
+	relayTo := ""
 	if s.sharesAddress() {
-		forward = n.RaftID
+		relayTo = n.RaftID
 	}
-	if n.directErr = n.ask(ctx, s.client, n.HTTP, forward, s.cluster.CommitIndex); n.directErr == nil {
+	if n.directErr = n.ask(ctx, s.client, n.HTTP, relayTo, s.cluster.CommitIndex); n.directErr == nil {
 		return nil
 	}
 	for _, seed := range s.seeds {
 		// Do not wait for a node again that the others can't reach either.
-		mayAnswer := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
-		if seed.err == nil && mayAnswer && n.ask(ctx, s.client, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
+		mayRespond := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
+		if seed.err == nil && mayRespond && n.ask(ctx, s.client, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
 			return nil
 		}
 	}
@@ -143,12 +143,12 @@ func (s *survey) chooseView() error {
 		newer := seed.view.Writes.Available || seed.view.CommitIndex > s.cluster.CommitIndex
 		switch {
 		case seed.err != nil:
-			unreachable.Attempts = append(unreachable.Attempts, apiclient.Attempt{Node: seed.address, Err: seed.err})
+			unreachable.Tries = append(unreachable.Tries, apiclient.FailedTry{Node: seed.address, Err: seed.err})
 		case s.cluster.ID == "", seed.view.ID == s.cluster.ID && newer:
 			s.cluster = seed.view
 		}
 	}
-	if len(unreachable.Attempts) < len(s.seeds) {
+	if len(unreachable.Tries) < len(s.seeds) {
 		return nil
 	}
 	for _, seed := range s.seeds {
@@ -174,7 +174,7 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 
 // ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
 // forward is empty, the node itself must answer at the address. Otherwise it is the Raft id of the node.
-func (n *node) ask(ctx context.Context, user *apiclient.Client, address, forward string, commitIndex uint64) error {
+func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string, commitIndex uint64) error {
 	if address == "" {
 		return errors.New("gossip has not found its address")
 	}
@@ -184,14 +184,14 @@ func (n *node) ask(ctx context.Context, user *apiclient.Client, address, forward
 	}
 	defer client.Close()
 	start := time.Now()
-	if err := n.readClock(ctx, client, forward); err != nil {
+	if err := n.readClock(ctx, client, relayTo); err != nil {
 		return err
 	}
-	n.diagnosis, n.diagnosisErr = get(ctx, client, apiclient.GetDiagnosis(forward))
+	n.diagnosis, n.diagnosisErr = get(ctx, client, apiclient.GetDiagnosis(relayTo))
 	for late := false; n.self.AppliedIndex < commitIndex && !late; {
 		concurrent.Sleep(ctx, lagPollInterval)
 		late = time.Since(start) >= maxLag
-		if err := n.readSelf(ctx, client, forward); err != nil {
+		if err := n.readSelf(ctx, client, relayTo); err != nil {
 			return err
 		}
 	}
@@ -199,8 +199,8 @@ func (n *node) ask(ctx context.Context, user *apiclient.Client, address, forward
 }
 
 // readSelf sets n.self, unless another node answers.
-func (n *node) readSelf(ctx context.Context, client *apiclient.Client, forward string) error {
-	self, err := get(ctx, client, apiclient.GetSelf(forward))
+func (n *node) readSelf(ctx context.Context, client *apiclient.Client, relayTo string) error {
+	self, err := get(ctx, client, apiclient.GetSelf(relayTo))
 	if err != nil {
 		return err
 	}
@@ -212,10 +212,10 @@ func (n *node) readSelf(ctx context.Context, client *apiclient.Client, forward s
 }
 
 // readClock uses the fastest of several requests. The node has read its clock at some time during the request.
-func (n *node) readClock(ctx context.Context, client *apiclient.Client, forward string) error {
+func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo string) error {
 	for i := range clockSamples {
 		start := time.Now()
-		if err := n.readSelf(ctx, client, forward); err != nil {
+		if err := n.readSelf(ctx, client, relayTo); err != nil {
 			return err
 		}
 		if half := time.Since(start) / 2; i == 0 || half < n.clockError {
@@ -228,11 +228,11 @@ func (n *node) readClock(ctx context.Context, client *apiclient.Client, forward 
 // get sends a request to the only address of a client. The error does not repeat the address.
 func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Call[T]) (T, error) {
 	response, err := apiclient.Do(ctx, client, call)
-	for attempt := 1; attempt < maxAttempts && isRefused(err); attempt++ {
+	for try := 1; try < maxTries && isRefused(err); try++ {
 		response, err = apiclient.Do(ctx, client, call)
 	}
 	if unreachable, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
-		err = unreachable.Attempts[0].Err
+		err = unreachable.Tries[0].Err
 	}
 	return response.Body, err
 }
@@ -243,12 +243,12 @@ func isRefused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || ok && problem.Status == http.StatusBadGateway
 }
 
-// answering returns the nodes that have answered this machine, directly or through a seed.
-func (s *survey) answering() []*node {
+// responding returns the nodes that have answered this machine, directly or through a seed.
+func (s *survey) responding() []*node {
 	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n.err != nil })
 }
 
 // diagnosed returns the nodes that have measured their disk and their links.
 func (s *survey) diagnosed() []*node {
-	return slices.DeleteFunc(s.answering(), func(n *node) bool { return n.diagnosisErr != nil })
+	return slices.DeleteFunc(s.responding(), func(n *node) bool { return n.diagnosisErr != nil })
 }

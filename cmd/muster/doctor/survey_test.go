@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-func TestLeaderDoesNotAnswerForFailedNode(t *testing.T) {
+func TestLeaderDoesNotRespondForFailedNode(t *testing.T) {
 	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("the leader was asked for %s, want no request", r.URL)
 	}))

@@ -20,7 +20,7 @@ export class Problem extends Error {
   constructor(status, {detail, code, needs}) {
     super(detail ?? `HTTP status ${status}`);
     Object.assign(this, {status, code, needs, denied: status === 401 || status === 403});
-    this.noAnswer = !code && status >= 500; // from a proxy
+    this.noResponse = !code && status >= 500; // from a proxy
   }
 }
 
@@ -60,7 +60,7 @@ export async function write(method, path, body) {
     await send(path, {method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT)});
     return '';
   } catch (error) {
-    if (error instanceof Problem && !error.noAnswer) return `That failed: ${error.message}.`;
+    if (error instanceof Problem && !error.noResponse) return `That failed: ${error.message}.`;
     return 'The node did not answer, so the change may or may not have happened. Check it on another node.';
   }
 }

@@ -25,7 +25,7 @@ export async function signIn() {
 
 function describe(error) {
   if (error.name === 'SecurityError') return 'The browser does not let this page keep the token. Allow it to store site data.';
-  if (!(error instanceof Problem) || error.noAnswer) return 'The node did not answer. Try again.';
+  if (!(error instanceof Problem) || error.noResponse) return 'The node did not answer. Try again.';
   return sentence(error.message.replace(/^unauthorized: /, ''));
 }
 
