@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
 )
@@ -57,7 +57,7 @@ type Config struct {
 	// defaults.
 	SnapshotThreshold, TrailingLogs uint64
 
-	MemoryLimit budget.Node // of this node
+	MemoryLimit memlimit.Node // of this node
 
 	// Events keeps the events of the cluster. Nil keeps none.
 	Events EventLog

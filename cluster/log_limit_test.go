@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/diskspace"
 )
@@ -132,7 +132,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 
 func TestNodeWithLittleMemoryHasSmallerBatchesOfEntries(t *testing.T) {
 	t.Parallel()
-	for limit, want := range map[budget.Node]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
+	for limit, want := range map[memlimit.Node]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
 		c := Config{MemoryLimit: limit, Log: new(logRecorder).log()}
 		if got := c.raftConfig("id", false, nil).MaxAppendEntries; got != want {
 			t.Errorf("with %d MiB a batch has %d entries, want %d", limit>>20, got, want)

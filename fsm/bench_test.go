@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
@@ -35,7 +35,7 @@ func BenchmarkExpireManyLeases(b *testing.B) {
 
 // BenchmarkApplyTransition compares a health report that changes the status with one that changes only the output.
 func BenchmarkApplyTransition(b *testing.B) {
-	m, _ := leased(b, budget.MaxInstances, 1000, 512)
+	m, _ := leased(b, memlimit.MaxInstances, 1000, 512)
 	mustApply(b, m, entryOf(1_000, writeOf(registerOp("orders", "i1", "1"))))
 	index := uint64(1_000)
 	run := func(name string, report func() Write) {
@@ -55,7 +55,7 @@ func BenchmarkApplyTransition(b *testing.B) {
 func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of as many instances", func(b *testing.B) {
 		for b.Loop() {
-			m, entries := leased(b, budget.MaxInstances, 1000, 512)
+			m, entries := leased(b, memlimit.MaxInstances, 1000, 512)
 			for _, entry := range entries {
 				m.Apply(entry)
 			}
@@ -65,7 +65,7 @@ func BenchmarkHistoryMemory(b *testing.B) {
 	b.Run("of a thousand instances", func(b *testing.B) {
 		for b.Loop() {
 			m := newMachine()
-			for index := range uint64(budget.MaxInstances) {
+			for index := range uint64(memlimit.MaxInstances) {
 				id := fmt.Sprint("10.0.0.1:", index%1000)
 				if index < 1000 {
 					m.Apply(entryOf(index+1, writeOf(registerOp("orders", id, "1"))))

@@ -19,14 +19,14 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 )
 
-func withMemory(bytes budget.Node) func(*node.Config) {
+func withMemory(bytes memlimit.Node) func(*node.Config) {
 	return func(c *node.Config) { c.Memory = bytes }
 }
 

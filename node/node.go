@@ -15,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
@@ -44,7 +44,7 @@ type Config struct {
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 
 	// Memory is the memory limit of the node. The state and the clients each get a share of it.
-	Memory budget.Node
+	Memory memlimit.Node
 
 	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
 	MaxConnections int

@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/span"
 )
 
@@ -73,7 +73,7 @@ type Config struct {
 	DiskReserve uint64
 
 	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a share of it.
-	MemoryLimit budget.Node
+	MemoryLimit memlimit.Node
 
 	// SnapshotThreshold and TrailingLogs are settings of Raft; see [cluster.Config]. 0 means the default.
 	SnapshotThreshold, TrailingLogs uint64

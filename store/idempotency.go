@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
 )
@@ -42,7 +42,7 @@ func (r IdempotencyRecords) Add(added *IdempotencyRecord) IdempotencyRecords {
 
 // Trim removes the oldest records that exceed the budget of a registry with a number of instances, and returns them.
 func (r IdempotencyRecords) Trim(instances int) (_ IdempotencyRecords, removed []*IdempotencyRecord) {
-	for r.bytes > budget.Idempotency.Bytes(instances) && r.Len() > 1 {
+	for r.bytes > memlimit.Idempotency.Bytes(instances) && r.Len() > 1 {
 		first := r.First()
 		oldest := r.At(first)
 		r.hash.RemoveAll(idempotencyHash(first, oldest))
@@ -60,7 +60,7 @@ func (r IdempotencyRecords) Segments() iter.Seq[table.Segment] {
 
 // Load implements [Loadable].
 func (r IdempotencyRecords) Load(key, value []byte) (_ IdempotencyRecords, err error) {
-	if r.Ring, err = r.SkipTo(key, budget.Idempotency.Bytes(budget.MaxInstances)/idempotencyBytes); err != nil {
+	if r.Ring, err = r.SkipTo(key, memlimit.Idempotency.Bytes(memlimit.MaxInstances)/idempotencyBytes); err != nil {
 		return r, err
 	}
 	record, err := decodeIdempotencyRecord(value)
@@ -88,7 +88,7 @@ type IdempotencyRecord struct {
 	Effects         []Effect  // of each operation; empty after an error
 }
 
-// size estimates the memory of the record; see package budget.
+// size estimates the memory of the record; see package memlimit.
 func (r *IdempotencyRecord) size() int { return idempotencyBytes + len(r.Key) + 2*len(r.Effects) }
 
 // RequestHash is the first half of a SHA-256.

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -43,7 +43,7 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	if len(removed) == 0 || removed[0].Key != "k0" || next.First() != uint64(len(removed)) || next.Next() != records {
 		t.Fatalf("removed %d records, left are %d to %d; want the oldest removed", len(removed), next.First(), next.Next())
 	}
-	if free := budget.Idempotency.Bytes(0) - next.bytes; free < 0 || free >= removed[len(removed)-1].size() {
+	if free := memlimit.Idempotency.Bytes(0) - next.bytes; free < 0 || free >= removed[len(removed)-1].size() {
 		t.Errorf("%d bytes of the budget are free, want less than one record", free)
 	}
 	var want codec.Hash

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/demo"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
@@ -46,7 +46,7 @@ type devCommand struct {
 
 	tls devTLSDir // "" unless secure is set
 
-	memory   budget.Node       // of each node
+	memory   memlimit.Node     // of each node
 	exporter *tracing.Exporter // nil if traces are off
 }
 
@@ -121,7 +121,7 @@ func (p *cli) runDev(ctx context.Context, d *devCommand) (err error) {
 	}
 	memory := limitMemory(log)
 	defer memory.start()()
-	d.memory = budget.Node(memory.limit) / budget.Node(d.nodes)
+	d.memory = memlimit.Node(memory.limit) / memlimit.Node(d.nodes)
 	start := time.Now()
 	nodes, err := p.startDevNodes(ctx, d, dir, log)
 	if err == nil {

@@ -2,5 +2,5 @@
 // and others).
 //
 // main.go builds the tree of commands. settings.go reads flags from the environment and from the configuration file.
-// connection.go has what all client commands share.
+// connection_flags.go has what all client commands share.
 package main

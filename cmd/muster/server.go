@@ -17,8 +17,8 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
@@ -127,7 +127,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			c.Metrics = prometheus.NewRegistry()
 			memory := limitMemory(c.Logger)
 			defer memory.start()()
-			c.MemoryLimit = budget.Node(memory.limit)
+			c.MemoryLimit = memlimit.Node(memory.limit)
 			if err := errors.Join(
 				cluster.ExportRaftMetrics(c.Metrics),
 				memory.register(c.Metrics),

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -28,7 +28,7 @@ const (
 	shortSlot, longSlot = Step, time.Minute
 	maxShortSlotPairs   = 100
 
-	// The memory of a slot, and of a pair without its names and slots; see package budget.
+	// The memory of a slot, and of a pair without its names and slots; see package memlimit.
 	slotBytes = 400
 	pairBytes = 192
 
@@ -235,7 +235,7 @@ func (c *callStore) add(reports []api.CallReport, instances int) {
 			p.period, p.overdue = period, now.Add(period+reportDelay)
 		}
 		for start, part := range report.parts(p.length) {
-			c.addPart(key, p, start, part, budget.CallReports.Bytes(instances))
+			c.addPart(key, p, start, part, memlimit.CallReports.Bytes(instances))
 		}
 	}
 }

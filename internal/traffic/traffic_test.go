@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -43,7 +43,7 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
-			want := budget.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
+			want := memlimit.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
 			for n := range want + 1 {
 				m.Report([]api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
 			}
@@ -72,7 +72,7 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 			for n := range 750 {
 				m.Report([]api.CallReport{{From: fmt.Sprint("caller-", n), To: "payments", Period: 5 * second, Count: 5}}, 0)
 			}
-			if limit := budget.CallReports.Bytes(0); m.calls.bytes+slotBytes > limit {
+			if limit := memlimit.CallReports.Bytes(0); m.calls.bytes+slotBytes > limit {
 				t.Fatalf("the reports take %d of %d bytes, want room for more", m.calls.bytes, limit)
 			}
 		}

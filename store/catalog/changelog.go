@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/registry"
 )
 
 // The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a delta.
 const (
 	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes. All
-	// services together are limited by [budget.ChangeLogs].
+	// services together are limited by [memlimit.ChangeLogs].
 	generationBytes = 32 << 10
 	minChangeBytes  = 1 << 10
 
@@ -163,7 +163,7 @@ func (t *Txn) logChange(s *Service, id string, old record) {
 // limitChangeLogs shortens the change logs if they exceed their budget, first those of the services that have not changed for
 // the longest time. It frees a quarter of the budget, because it has to visit all services.
 func (s *State) limitChangeLogs() {
-	limit := budget.ChangeLogs.Bytes(s.instances)
+	limit := memlimit.ChangeLogs.Bytes(s.instances)
 	if s.log.bytes <= limit {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
@@ -198,7 +198,7 @@ func TestChangeLogIsLimited(t *testing.T) {
 		})
 	}
 	counted, changes, changedServices := s.ChangeLogSize()
-	if counted != changes || changes > budget.ChangeLogs.Bytes(services) {
+	if counted != changes || changes > memlimit.ChangeLogs.Bytes(services) {
 		t.Errorf("%d bytes counted, %d in the change log; want the same, within the limit", counted, changes)
 	}
 	newest := s.Service(fmt.Sprint(services - 1))

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -22,7 +22,7 @@ type RetainedMaintenance struct {
 	Until       registry.Time
 }
 
-// size estimates the memory of the maintenance; see package budget.
+// size estimates the memory of the maintenance; see package memlimit.
 func (m *RetainedMaintenance) size() int { return 96 + len(m.Service) + len(m.ID) + len(m.Reason) }
 
 // Compare orders retained maintenances by service and ID.
@@ -93,7 +93,7 @@ func (t *Txn) makeRoomFor(added *RetainedMaintenance) {
 	for _, m := range t.next.retained {
 		size += m.size()
 	}
-	for size > budget.Maintenances.Bytes(t.Len()) && len(t.next.retained) > 0 {
+	for size > memlimit.Maintenances.Bytes(t.Len()) && len(t.next.retained) > 0 {
 		first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
 		t.removeRetained(first)
 		size -= first.size()

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
@@ -55,7 +55,7 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 
 func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
 	var full []*catalog.RetainedMaintenance
-	for n := range budget.Maintenances.Bytes(0) / (96 + len("web00000")) {
+	for n := range memlimit.Maintenances.Bytes(0) / (96 + len("web00000")) {
 		full = append(full, &catalog.RetainedMaintenance{Service: "web", ID: fmt.Sprintf("%05d", n), Until: registry.Time(1 + n)})
 	}
 	txn := catalog.NewState().Txn()

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"weak"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/consulhost"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/table"
@@ -229,7 +229,7 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 			return fmt.Errorf("instance %q of service %q: %w", m.ID, m.Service, err)
 		}
 	}
-	if l.retainedBytes += m.size(); l.retainedBytes > budget.Maintenances.Bytes(budget.MaxInstances) {
+	if l.retainedBytes += m.size(); l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
 		return errors.New("there are too many retained maintenances")
 	}
 	l.retained = append(l.retained, m)

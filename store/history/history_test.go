@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 )
 
@@ -60,20 +60,20 @@ func TestTransitionsShareTheirCause(t *testing.T) {
 
 // BenchmarkHistoryMemory reports the memory per transition, with and without a common cause.
 func BenchmarkHistoryMemory(b *testing.B) {
-	for name, causes := range map[string]uint64{"common cause": 1, "different causes": budget.MaxInstances} {
+	for name, causes := range map[string]uint64{"common cause": 1, "different causes": memlimit.MaxInstances} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				var before, after runtime.MemStats
 				runtime.GC()
 				runtime.ReadMemStats(&before)
 				var h History
-				for n := range uint64(budget.MaxInstances) {
+				for n := range uint64(memlimit.MaxInstances) {
 					evidence := fmt.Sprint("cause ", n%causes)
 					h = h.Add(newTransition(n), Cause{Rule: RuleReported, Cause: operation.Cause{Evidence: evidence}})
 				}
 				runtime.GC()
 				runtime.ReadMemStats(&after)
-				b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/budget.MaxInstances, "B/transition")
+				b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/memlimit.MaxInstances, "B/transition")
 				runtime.KeepAlive(h)
 			}
 		})

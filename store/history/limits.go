@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 )
 
 const (
@@ -36,18 +36,18 @@ func kindOf(t *Transition) kind {
 
 var historyLimits = [numKinds]struct {
 	perInstance int
-	total       budget.Records
+	total       memlimit.Records
 }{
-	kindCondition: {MaxTransitionsPerInstance, budget.Transitions},
-	kindUpdate:    {MaxUpdatesPerInstance, budget.Updates},
+	kindCondition: {MaxTransitionsPerInstance, memlimit.Transitions},
+	kindUpdate:    {MaxUpdatesPerInstance, memlimit.Updates},
 }
 
 // maxRecords returns how many transitions can fit into the largest budgets.
 func maxRecords() int {
-	return (budget.Transitions.Bytes(budget.MaxInstances) + budget.Updates.Bytes(budget.MaxInstances)) / transitionBytes
+	return (memlimit.Transitions.Bytes(memlimit.MaxInstances) + memlimit.Updates.Bytes(memlimit.MaxInstances)) / transitionBytes
 }
 
-// sizeOf estimates the memory of a transition; see package budget.
+// sizeOf estimates the memory of a transition; see package memlimit.
 func sizeOf(t *Transition, c *Cause) int {
 	size := transitionBytes + len(t.Service) + len(t.ID) + len(c.By.Address) + len(c.By.UserAgent) + len(c.By.Identity)
 	size += len(c.Check) + len(c.Evidence)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -82,7 +82,7 @@ func (r *recorder) wantConsistent(t *testing.T, transitions int) {
 
 func TestHistoryRemovesOldestTransitions(t *testing.T) {
 	r := newRecorder()
-	fit := budget.Transitions.Bytes(0) / (transitionBytes + len("orders") + len(idOf(0)))
+	fit := memlimit.Transitions.Bytes(0) / (transitionBytes + len("orders") + len(idOf(0)))
 	for n := range fit {
 		r.record(operation.Register{}, nil, version(n, 1))
 	}
@@ -129,8 +129,8 @@ func TestHistoryGrowsAndShrinksWithRegistry(t *testing.T) {
 	}
 	r.instances = 0
 	r.record(operation.Deregister{}, version(0, 1), nil)
-	if got := r.history.Len() * transitionBytes; got > budget.Transitions.Bytes(0) {
-		t.Errorf("the history of an empty registry has %d bytes, want at most %d", got, budget.Transitions.Bytes(0))
+	if got := r.history.Len() * transitionBytes; got > memlimit.Transitions.Bytes(0) {
+		t.Errorf("the history of an empty registry has %d bytes, want at most %d", got, memlimit.Transitions.Bytes(0))
 	}
 }
 
@@ -143,7 +143,7 @@ func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
 		}
 	}
 	newest := r.history.Newest()
-	updates := budget.Updates.Bytes(0) / sizeOf(newest, newest.Cause)
+	updates := memlimit.Updates.Bytes(0) / sizeOf(newest, newest.Cause)
 	if n := len(r.rules(0)); n < 2 || n >= 9 {
 		t.Errorf("%d transitions of the first instance are kept, want its registration and only its last updates", n)
 	}

@@ -76,7 +76,7 @@ func TestStartingASecureCluster(t *testing.T) {
 }
 
 func TestEnablingTLSAndTokens(t *testing.T) {
-	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/close-an-open-cluster.md"))
+	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/enable-tls-and-tokens.md"))
 }
 
 func TestBackups(t *testing.T) {

@@ -24,7 +24,7 @@ var (
 	}`,
 	}}
 	newerVersion = append([]patch.SourceChange{
-		{File: "fsm/operation.go", Old: "const CommandVersion = 2\n", New: "const CommandVersion = 3\n"},
+		{File: "fsm/command.go", Old: "const CommandVersion = 2\n", New: "const CommandVersion = 3\n"},
 		{File: "store/checkpoint/checkpoint.go", Old: "const format = 2\n", New: "const format = 3\n"},
 	}, olderVersion...)
 )

@@ -1,11 +1,11 @@
-// Package budget limits the memory for what a node keeps about the past, such as the history of instances that are gone. It also
+// Package memlimit limits the memory for what a node keeps about the past, such as the history of instances that are gone. It also
 // divides the memory limit of a node; see [Node].
 //
 // A budget depends only on the number of registered instances, like the memory that docs/explanation/scaling.md names. It never depends
 // on the settings or the machine of a node, because all nodes must remove the same records from the replicated state. For the
 // same reason, the size of a record is an estimate: a constant plus the length of its texts. A change of such a budget or
 // estimate changes the hash of the state; see fsm.CommandVersion.
-package budget
+package memlimit
 
 // Records is the limit for one kind of record.
 type Records int
