@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-json-experiment/json"
+
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -251,4 +253,20 @@ func catalogServices(c *call) (Response, error) {
 		l.err = cmp.Or(l.err, c.caller.Reserve(nil, len(body)))
 		return body
 	})
+}
+
+// encodeDetails returns the fields that Muster only stores, or "" if none is set.
+func encodeDetails(v any) string {
+	if details := string(encode(v)); details != "{}" {
+		return details
+	}
+	return ""
+}
+
+// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any text, which then counts as empty.
+func decodeDetails[T any](details string) (v T) {
+	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
+		return *new(T)
+	}
+	return v
 }
