@@ -54,7 +54,7 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 		t.Logf("NOT TESTED: %s, which needs a run of %s", rollingReplacement.name, minReplacementRun)
 	}
 	flags := []string{"--snapshot-threshold", "200", "--trailing-logs", "50"}
-	secure := testutil.EnvNumber(t, "MUSTER_CHAOS_CLOSED", 0) != 0
+	secure := testutil.EnvNumber(t, "MUSTER_CHAOS_SECURE", 0) != 0
 	if secure {
 		flags = append(flags, testcluster.Secure)
 	}
