@@ -22,10 +22,10 @@ import (
 	"time"
 )
 
-// CAKeyFile is the key of the authority, beside its [CAFile].
+// CAKeyFile is the key of the CA, beside its [CAFile].
 const CAKeyFile = "ca.key"
 
-// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with authorities of their
+// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with CAs of their
 // own can all have this name.
 const DefaultCluster = "muster"
 
@@ -39,7 +39,7 @@ const (
 	backdate = time.Hour
 )
 
-// roleCA is the role in the authority's own certificate, which keeps the name of the cluster. It has no rights.
+// roleCA is the role in the CA's own certificate, which keeps the name of the cluster. It has no permissions.
 const roleCA Role = "authority"
 
 const (
@@ -47,10 +47,10 @@ const (
 	keyMode    = 0o600
 )
 
-// Subject is a node or an operator who gets a folder with a certificate.
+// Subject is a node or an operator who gets a TLS directory with a certificate.
 type Subject struct {
 	Role Role
-	Name string // also that of the folder
+	Name string // also that of the directory
 
 	// Hosts are the DNS names and IP addresses under which clients reach a node. The default is those of the node's previous
 	// certificate, or else the loopback interface.
@@ -65,12 +65,12 @@ var (
 	validHostName    = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`)
 )
 
-// Validate returns an error if no certificate can be issued to the holder.
-func (h Subject) Validate() error {
-	if !validSubjectName.MatchString(h.Name) || slices.Contains([]string{CAFile, CAKeyFile, GossipKeysFile}, h.Name) {
-		return fmt.Errorf("%q can't be the name of a folder: use 1 to 63 letters, digits, dots, dashes or underscores", h.Name)
+// Validate returns an error if no certificate can be issued to the subject.
+func (s Subject) Validate() error {
+	if !validSubjectName.MatchString(s.Name) || slices.Contains([]string{CAFile, CAKeyFile, GossipKeysFile}, s.Name) {
+		return fmt.Errorf("%q can't be the name of a directory: use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
 	}
-	for _, host := range h.Hosts {
+	for _, host := range s.Hosts {
 		if net.ParseIP(host) == nil && !validHostName.MatchString(host) {
 			return fmt.Errorf("%q is neither an IP address nor a DNS name; give it without a scheme and a port", host)
 		}
@@ -86,7 +86,7 @@ func ValidateCluster(name string) error {
 	return nil
 }
 
-// CA issues certificates. Its folder has its certificate and key, the gossip keys for new nodes, and a folder for each holder.
+// CA issues certificates. Its directory has its certificate and key, the gossip keys for new nodes, and a directory per subject.
 type CA struct {
 	dir         string
 	cluster     string
@@ -94,20 +94,20 @@ type CA struct {
 	key         crypto.Signer
 }
 
-// Init creates an authority for a cluster in a folder, and issues a certificate to each holder. The holders and the name must be
+// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name must be
 // valid; "" means [DefaultCluster]. If one of its files exists, Init changes nothing and returns an [fs.ErrExist].
 func Init(dir, cluster string, subjects ...Subject) error {
 	names := []string{CAFile, CAKeyFile, GossipKeysFile}
-	for _, h := range subjects {
-		names = append(names, h.Name)
+	for _, s := range subjects {
+		names = append(names, s.Name)
 	}
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
 			return fmt.Errorf("%s: %w", filepath.Join(dir, name), fs.ErrExist)
 		}
 	}
-	a := new(CA)
-	certificate, key, err := a.sign(&x509.Certificate{
+	ca := new(CA)
+	certificate, key, err := ca.sign(&x509.Certificate{
 		Subject:  pkix.Name{CommonName: "Muster authority " + rand.Text()[:8]}, // People must tell two apart during a rotation.
 		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleCA}.uri()},
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
@@ -120,21 +120,21 @@ func Init(dir, cluster string, subjects ...Subject) error {
 	if err != nil {
 		return err
 	}
-	if a, err = OpenCA(dir, cluster); err != nil {
+	if ca, err = OpenCA(dir, cluster); err != nil {
 		return err
 	}
-	for _, h := range subjects {
-		if _, err := a.Issue(h); err != nil {
+	for _, s := range subjects {
+		if _, err := ca.Issue(s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// OpenCA opens the authority in a folder to issue certificates for a cluster; "" means the one that it was created for.
+// OpenCA opens the CA in a directory to issue certificates for a cluster; "" means the one that it was created for.
 func OpenCA(dir, cluster string) (*CA, error) {
 	certificatePath, keyPath := filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile)
-	caPool, err := readCertificates(certificatePath)
+	certificates, err := readCertificates(certificatePath)
 	if err != nil {
 		return nil, err
 	}
@@ -142,37 +142,36 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := slices.IndexFunc(caPool, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
+	n := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
 	if n < 0 {
-		return nil, fmt.Errorf("%s is not the key of an authority in %s", keyPath, certificatePath)
+		return nil, fmt.Errorf("%s is not the key of a CA in %s", keyPath, certificatePath)
 	}
-	identity, _ := IdentityOf(caPool[n]) // An authority of another program has none.
+	identity, _ := IdentityOf(certificates[n]) // A CA made by another tool has none.
 	cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
-	return &CA{dir: dir, cluster: cluster, certificate: caPool[n], key: key}, nil
+	return &CA{dir: dir, cluster: cluster, certificate: certificates[n], key: key}, nil
 }
 
-// Issue writes a new key and certificate to the folder of a valid holder, and returns the certificate. A new folder also gets
-// copies of the authority's certificate and, for a node, of the gossip keys. An existing folder keeps its own, which may be in a
-// rotation.
-func (a *CA) Issue(h Subject) (*x509.Certificate, error) {
-	dir := filepath.Join(a.dir, h.Name)
+// Issue writes a new key and certificate to the directory of a valid subject, and returns the certificate. A new directory also gets
+// copies of the CA certificate and, for a node, of the gossip keys. An existing directory keeps its own, which may be in a rotation.
+func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
+	dir := filepath.Join(ca.dir, s.Name)
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: h.Name}, URIs: []*url.URL{Identity{Cluster: a.cluster, Role: h.Role, Name: h.Name}.uri()},
+		Subject: pkix.Name{CommonName: s.Name}, URIs: []*url.URL{Identity{Cluster: ca.cluster, Role: s.Role, Name: s.Name}.uri()},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if previous, err := readCertificates(filepath.Join(dir, CertificateFile)); err == nil {
-		if identity, _ := IdentityOf(previous[0]); identity.Role != h.Role {
+		if identity, _ := IdentityOf(previous[0]); identity.Role != s.Role {
 			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, identity.Role)
 		}
 		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
 	}
 	validity, copies := operatorValidity, []file{{name: CAFile, mode: publicMode}}
-	if h.Role == RoleNode {
+	if s.Role == RoleNode {
 		validity, copies = nodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
-		setHosts(template, h.Hosts)
+		setHosts(template, s.Hosts)
 	}
-	certificate, key, err := a.sign(template, cmp.Or(h.Validity, validity))
+	certificate, key, err := ca.sign(template, cmp.Or(s.Validity, validity))
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +180,7 @@ func (a *CA) Issue(h Subject) (*x509.Certificate, error) {
 		if _, err := os.Stat(filepath.Join(dir, f.name)); err == nil {
 			continue
 		}
-		if f.content, err = os.ReadFile(filepath.Join(a.dir, f.name)); err != nil {
+		if f.content, err = os.ReadFile(filepath.Join(ca.dir, f.name)); err != nil {
 			return nil, err
 		}
 		files = append(files, f)
@@ -207,16 +206,16 @@ func setHosts(c *x509.Certificate, hosts []string) {
 	}
 }
 
-// sign completes a template, and returns its certificate and a new key in the PEM format. An authority that has no certificate yet
+// sign completes a template, and returns its certificate and a new key in the PEM format. A CA that has no certificate yet
 // signs its own. The keys use P-256, because browsers do not accept Ed25519.
-func (a *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
+func (ca *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
 	now := time.Now().Truncate(time.Second)
 	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-backdate), now.Add(validity), true
-	issuer, issuerKey := a.certificate, a.key
+	issuer, issuerKey := ca.certificate, ca.key
 	if issuer == nil {
 		issuer, issuerKey = template, key
 	}
@@ -261,7 +260,7 @@ type file struct {
 	mode    fs.FileMode
 }
 
-// writeFiles creates a folder if necessary, and replaces files in it. It writes all of them before it renames the first, so a full
+// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the first, so a full
 // disk does not leave a new key beside an old certificate.
 func writeFiles(dir string, files ...file) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {

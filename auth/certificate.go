@@ -15,27 +15,27 @@ import (
 	"time"
 )
 
-// The files of a node's or an operator's folder. The first three have the names that a Kubernetes Secret uses.
+// The files of a node's or an operator's TLS directory. The first three have the names that a Kubernetes Secret uses.
 const (
-	CAFile          = "ca.crt" // one or more authorities
+	CAFile          = "ca.crt" // one or more CAs
 	CertificateFile = "tls.crt"
 	KeyFile         = "tls.key"
 	GossipKeysFile  = "gossip.keys" // only for nodes
 )
 
-// Role is what the holder of a certificate is.
+// Role is what the subject of a certificate is.
 type Role string
 
 // The roles.
 const (
-	RoleNode     Role = "node"     // opens the peer port, and has no rights in the API
-	RoleOperator Role = "operator" // has all rights in the API
+	RoleNode     Role = "node"     // opens the peer port, and has no permissions in the API
+	RoleOperator Role = "operator" // has all permissions in the API
 )
 
 // uriScheme is that of the URI SAN with the identity. It is not spiffe, so that no certificate for another system matches by chance.
 const uriScheme = "muster"
 
-// Identity is what a certificate says about its holder, in the URI SAN muster://CLUSTER/ROLE/NAME.
+// Identity is what a certificate says about its subject, in the URI SAN muster://CLUSTER/ROLE/NAME.
 type Identity struct {
 	Cluster string // a name that the operator has chosen; not the ID of the cluster
 	Role    Role
@@ -82,7 +82,7 @@ func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) 
 	return err
 }
 
-// verify returns the chains from a certificate to an authority. The certificate is the first of the list; intermediates follow.
+// verify returns the chains from a certificate to a CA. The certificate is the first of the list; intermediates follow.
 func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	return certificates[0].Verify(x509.VerifyOptions{
 		Roots: roots, Intermediates: poolOf(certificates[1:]), KeyUsages: []x509.ExtKeyUsage{usage},
@@ -102,8 +102,8 @@ func expiryOf(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
-// parseCertificates returns all certificates in a PEM file. Package pem skips damaged blocks, but a file with one is an error here:
-// it may be half written, and a node that lost an authority would refuse the others.
+// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is an error here:
+// it may be half written, and a node that lost a CA would refuse the others.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -118,15 +118,15 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 	return certificates, nil
 }
 
-// OpenCAPool reads a file with the certificates of one or more authorities.
+// OpenCAPool reads a file with the certificates of one or more CAs.
 func OpenCAPool(path string) (*Files[x509.CertPool], error) {
 	return openFiles(func(contents [][]byte) (*x509.CertPool, error) {
-		caPool, err := parseCertificates(contents[0])
-		return poolOf(caPool), inFile(path, err)
+		caCerts, err := parseCertificates(contents[0])
+		return poolOf(caCerts), inFile(path, err)
 	}, path)
 }
 
-// OpenKeyPair reads the certificate and the key in a folder.
+// OpenKeyPair reads the certificate and the key in a directory.
 func OpenKeyPair(dir string) (*Files[tls.Certificate], error) {
 	return openFiles(func(contents [][]byte) (*tls.Certificate, error) {
 		pair, _, err := parseKeyPair(dir, contents[0], contents[1])
@@ -134,7 +134,7 @@ func OpenKeyPair(dir string) (*Files[tls.Certificate], error) {
 	}, filepath.Join(dir, CertificateFile), filepath.Join(dir, KeyFile))
 }
 
-// parseKeyPair returns the key pair in a folder, and its certificate with the intermediates.
+// parseKeyPair returns the key pair in a directory, and its certificate with the intermediates.
 func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x509.Certificate, error) {
 	path := filepath.Join(dir, CertificateFile)
 	chain, err := parseCertificates(certificate)

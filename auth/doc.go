@@ -1,4 +1,4 @@
-// Package auth has what closes a cluster: tokens and their rights, certificates and their roles, and the files that hold them.
+// Package auth has what secures a cluster: tokens and their permissions, certificates and their roles, and the files that hold them.
 // Package node decides what a caller may do. docs/guides/security.md describes the whole.
 //
 // The SDK imports this package, so it must not depend on parts of the server. It is not a stable API.

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// NodeDir is the folder with the certificates and the gossip keys of a node. Its methods are safe for concurrent use.
+// NodeDir is the TLS directory with the certificates and the gossip keys of a node. Its methods are safe for concurrent use.
 type NodeDir struct {
 	path         string
 	cluster      string // the name in the first certificate; later ones must have it too
@@ -23,10 +23,10 @@ type NodeDir struct {
 	gossipKeys   *Files[[][]byte]
 }
 
-// nodeCertificates is one version of the files ca.crt, tls.crt and tls.key. They are replaced together, so a node never uses an
-// authority that refuses its own certificate.
+// nodeCertificates is one version of the files ca.crt, tls.crt and tls.key. They are replaced together, so a node never uses a
+// CA that refuses its own certificate.
 type nodeCertificates struct {
-	caPool    []*x509.Certificate
+	caCerts   []*x509.Certificate
 	expiry    Expiry
 	api, peer *tls.Config
 }
@@ -37,7 +37,7 @@ type Expiry struct {
 	CA   time.Time `json:"authority"` // that has issued the node's certificate; of several, the first to expire
 }
 
-// OpenNodeDir reads the folder of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
+// OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
 // logged.
 func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	d = &NodeDir{path: path}
@@ -46,7 +46,7 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 		d.gossipKeys, err = openFiles(d.parseGossipKeys, d.file(GossipKeysFile))
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		err = fmt.Errorf("%w; use the folder of one node that 'muster tls init' has made, such as pki/n1", err)
+		err = fmt.Errorf("%w; use the TLS directory of one node that 'muster tls init' has made, such as pki/n1", err)
 	}
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 		}
 	}
 	if _, err := os.Stat(d.file(CAKeyFile)); err == nil {
-		log.Warn("a node does not need the key of the authority: keep it on another machine", "file", d.file(CAKeyFile))
+		log.Warn("a node does not need the key of the CA: keep it on another machine", "file", d.file(CAKeyFile))
 	}
 	return d, nil
 }
@@ -71,7 +71,7 @@ func (d *NodeDir) Reload(log *slog.Logger) (gossipKeysChanged bool) {
 }
 
 func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error) {
-	caPool, err := parseCertificates(contents[0])
+	caCerts, err := parseCertificates(contents[0])
 	if err != nil {
 		return nil, inFile(d.file(CAFile), err)
 	}
@@ -79,13 +79,13 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	if err != nil {
 		return nil, err
 	}
-	roots := poolOf(caPool)
+	roots := poolOf(caCerts)
 	chain, err := d.verifyOwn(own, roots)
 	if err != nil {
 		return nil, inFile(d.file(CertificateFile), err)
 	}
 
-	// Without session tickets, each connection is verified with the present authorities.
+	// Without session tickets, each connection is verified with the current CAs.
 	api := &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}, NextProtos: []string{"http/1.1"},
 		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
@@ -95,10 +95,10 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
 	peer.VerifyConnection = func(s tls.ConnectionState) error { return VerifyNode(s.PeerCertificates, roots, d.cluster) }
 	expiry := Expiry{Node: chain[0].NotAfter, CA: expiryOf(chain[min(1, len(chain)-1):])}
-	return &nodeCertificates{caPool: caPool, expiry: expiry, api: api, peer: peer}, nil
+	return &nodeCertificates{caCerts: caCerts, expiry: expiry, api: api, peer: peer}, nil
 }
 
-// verifyOwn checks the certificate of this node as other nodes will. It returns the chain to an authority.
+// verifyOwn checks the certificate of this node as other nodes will. It returns the chain to a CA.
 func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x509.Certificate, error) {
 	if d.certificates == nil {
 		identity, _ := IdentityOf(own[0]) // requireIdentity returns the error.
@@ -112,7 +112,7 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 		_, err = verify(own, roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w; an authority in %s must have issued it for server and client authentication", err, CAFile)
+		return nil, fmt.Errorf("%w; a CA in %s must have issued it for server and client authentication", err, CAFile)
 	}
 	return chains[0], nil
 }
@@ -128,21 +128,21 @@ func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
 // Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The chains are those that
 // the handshake has verified. A connection can last long, so Identify checks again that the certificate has not expired and that
-// its authority is still trusted.
+// its CA is still trusted.
 func (d *NodeDir) Identify(chains [][]*x509.Certificate, role Role) (Identity, error) {
 	for _, chain := range chains {
-		trusted := slices.ContainsFunc(d.certificates.Get().caPool, chain[len(chain)-1].Equal)
+		trusted := slices.ContainsFunc(d.certificates.Get().caCerts, chain[len(chain)-1].Equal)
 		if trusted && !time.Now().After(expiryOf(chain)) {
 			return requireIdentity(chain[0], d.cluster, role)
 		}
 	}
-	return Identity{}, errors.New("the certificate has expired, or its authority is no longer trusted")
+	return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
 }
 
-// Expiry returns when the present certificates expire.
+// Expiry returns when the current certificates expire.
 func (d *NodeDir) Expiry() Expiry { return d.certificates.Get().expiry }
 
-// GossipKeys returns the present keys, which must not be changed. The first encrypts, and all decrypt.
+// GossipKeys returns the current keys, which must not be changed. The first encrypts, and all decrypt.
 func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }
 
 // gossipKeySize selects AES-256.

@@ -147,19 +147,20 @@ func TestIdentifyChecksAgain(t *testing.T) {
 		if err := identify(pki + "/operator"); err != nil {
 			t.Fatal(err)
 		}
-		if identify(pki+"/n2") == nil || identify(testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s"})) == nil {
+		if identify(pki+"/n2") == nil ||
+			identify(testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s"})) == nil {
 			t.Error("a node, or the operator of another cluster, is an operator")
 		}
 		brief := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
 		time.Sleep(time.Hour)
 		if _, err := d.Identify([][]*x509.Certificate{{brief, ca}}, auth.RoleOperator); err == nil {
-			t.Error("an expired certificate still has its rights")
+			t.Error("an expired certificate still has its permissions")
 		}
 		for _, name := range []string{"/n1/ca.crt", "/n1/tls.crt", "/n1/tls.key"} {
 			testutil.Concatenate(t, pki+name, next+name)
 		}
 		if d.Reload(discard); identify(pki+"/operator") == nil {
-			t.Error("a certificate of a removed authority still has its rights")
+			t.Error("a certificate of a removed CA still has its permissions")
 		}
 	})
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Permission is what an operation requires of its caller.
+// Permission is what a request requires of its caller.
 type Permission string
 
-// The rights. Read and Write apply to a service.
+// The permissions. Read and Write apply to a service.
 const (
 	Read     Permission = "read"
 	Write    Permission = "write"
@@ -19,15 +19,15 @@ const (
 	Operator Permission = "operator"
 )
 
-// On describes the right for messages, such as "read on service payments". The service is "" for rights without one.
-func (r Permission) On(service string) string {
+// On describes the permission for messages, such as "read on service payments". The service is "" for permissions without one.
+func (p Permission) On(service string) string {
 	switch service {
 	case "":
-		return string(r)
+		return string(p)
 	case AllServices:
-		return string(r) + " on all services"
+		return string(p) + " on all services"
 	default:
-		return string(r) + " on service " + service
+		return string(p) + " on service " + service
 	}
 }
 
@@ -37,32 +37,32 @@ type Permissions struct {
 	Write    Patterns `json:"write"` // includes Read
 	Checks   bool     `json:"checks"`
 	Metrics  bool     `json:"metrics"`
-	Operator bool     `json:"operator"` // includes all other rights
+	Operator bool     `json:"operator"` // includes all other permissions
 }
 
-// Allows reports whether the rights include one. Only [Read] and [Write] use the service, which may be [AllServices].
-func (r *Permissions) Allows(permission Permission, service string) bool {
+// Allows reports whether the permissions include the given one. Only [Read] and [Write] use the service, which may be [AllServices].
+func (p *Permissions) Allows(permission Permission, service string) bool {
 	switch {
-	case r.Operator:
+	case p.Operator:
 		return true
 	case permission == Read:
-		return r.Read.Match(service) || r.Write.Match(service)
+		return p.Read.Match(service) || p.Write.Match(service)
 	case permission == Write:
-		return r.Write.Match(service)
+		return p.Write.Match(service)
 	default:
-		return permission == Checks && r.Checks || permission == Metrics && r.Metrics
+		return permission == Checks && p.Checks || permission == Metrics && p.Metrics
 	}
 }
 
 // Validate returns nil or a [registry.InvalidError].
-func (r *Permissions) Validate() error {
-	if len(r.Read)+len(r.Write) == 0 && !r.Metrics && !r.Operator {
+func (p *Permissions) Validate() error {
+	if len(p.Read)+len(p.Write) == 0 && !p.Metrics && !p.Operator {
 		return &registry.InvalidError{Field: "rights", Reason: "must include one of read, write, metrics and operator"}
 	}
-	if err := r.Read.Validate("rights.read"); err != nil {
+	if err := p.Read.Validate("rights.read"); err != nil {
 		return err
 	}
-	return r.Write.Validate("rights.write")
+	return p.Write.Validate("rights.write")
 }
 
 // AllServices is the pattern that matches every service. As the name of a service, only this pattern matches it.

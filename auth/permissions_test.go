@@ -35,8 +35,8 @@ func TestSecretIsNotPrinted(t *testing.T) {
 	subject := struct{ Token Secret }{secret}
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "%s %v %q %+v", secret, secret, secret, subject)
-	slog.New(slog.NewJSONHandler(&text, nil)).Info("", "secret", secret, "holder", subject)
-	slog.New(slog.NewTextHandler(&text, nil)).Info("", "secret", secret, "holder", subject)
+	slog.New(slog.NewJSONHandler(&text, nil)).Info("", "secret", secret, "subject", subject)
+	slog.New(slog.NewTextHandler(&text, nil)).Info("", "secret", secret, "subject", subject)
 	_, err := ParseSecret("secret " + string(secret))
 	if fmt.Fprint(&text, err); err == nil || strings.Contains(text.String(), string(secret)) {
 		t.Errorf("got %s, want an error and no secret", &text)

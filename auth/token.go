@@ -41,14 +41,14 @@ func (t *Token) Validate() error {
 // secretPrefix lets people and secret scanners recognize a secret.
 const secretPrefix = "muster_"
 
-// Secret is what a client sends to prove that it has a token. It prints as [redacted]; convert it to a string to get its text.
+// Secret is what a client sends to prove that it has a token. It prints as [redacted]; convert it to a string to get its value.
 type Secret string
 
 // NewSecret returns a secret with at least 128 random bits.
 func NewSecret() Secret { return Secret(secretPrefix + rand.Text()) }
 
-// ParseSecret returns the secret in a text, without the white space around it. It accepts whatever can be sent in a header, because
-// a proxy in front of the nodes may have tokens of its own. The error does not contain the text.
+// ParseSecret returns the secret in a string, without the white space around it. It accepts whatever can be sent in a header, because
+// a proxy in front of the nodes may have tokens of its own. The error does not contain the string.
 func ParseSecret(text string) (Secret, error) {
 	text = strings.TrimSpace(text)
 	if text == "" || strings.ContainsFunc(text, func(c rune) bool { return c <= ' ' || c > '~' }) {
@@ -81,7 +81,7 @@ func (h *Hash) ID() string { return hex.EncodeToString(h[:idBytes]) }
 // Equal compares two hashes in constant time.
 func (h *Hash) Equal(other Hash) bool { return subtle.ConstantTimeCompare(h[:], other[:]) == 1 }
 
-// ValidID reports whether a text has the form of a token's ID.
+// ValidID reports whether a string has the form of a token's ID.
 func ValidID(id string) bool {
 	return len(id) == 2*idBytes && strings.Trim(id, "0123456789abcdef") == ""
 }

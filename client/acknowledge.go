@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// maxAckDelay is the maximum delay before a failed acknowledgement is repeated. Drains wait for it.
+// maxAckDelay is the maximum delay before a failed acknowledgement is retried. Drains wait for it.
 const maxAckDelay = 2 * time.Second
 
 // endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.

@@ -84,7 +84,7 @@ func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 }
 
 // Drains wait for the acknowledgement, and no later event would trigger another one.
-func TestFailedAcknowledgementIsRepeated(t *testing.T) {
+func TestFailedAcknowledgementIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		index := cluster.put("payments", "p1", registry.Healthy)
@@ -127,7 +127,7 @@ func TestAcknowledgementsBackOff(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		if tries := refused.Load(); tries < 10 || tries > 60 {
-			t.Errorf("%d attempts within a minute, want 10 to 60", tries)
+			t.Errorf("%d tries within a minute, want 10 to 60", tries)
 		}
 		_ = c.Close()
 	})

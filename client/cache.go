@@ -94,7 +94,7 @@ type cache struct {
 	mu           sync.Mutex
 	services     map[string]*cachedService
 	subscription *subscription // nil until a service is subscribed
-	unavailable  error         // why no node answers; nil if one does
+	unavailable  error         // why no node responds; nil if one does
 }
 
 type cachedService struct {
@@ -159,7 +159,7 @@ func (c *cache) evict() bool {
 
 // get returns the data of a service, however old, or nil. If current is true, it can be used without asking a node: it is from the
 // client's cluster and includes the client's own writes up to the index written and everything that direct reads have returned,
-// or no node answers.
+// or no node responds.
 func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *serviceData, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -290,7 +290,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 	return reset, nil
 }
 
-// setUnavailable records that no node answers, and notifies all watchers.
+// setUnavailable records that no node responds, and notifies all watchers.
 func (c *cache) setUnavailable(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

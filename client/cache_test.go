@@ -38,9 +38,9 @@ func TestCacheIncludesOwnWrites(t *testing.T) {
 	if _, current := cache.get(e, "C1", 6); current {
 		t.Error("data at index 5 was used after a write at 6")
 	}
-	cache.setUnavailable(errors.New("no node answers"))
+	cache.setUnavailable(errors.New("no node responds"))
 	if _, current := cache.get(e, "C1", 6); !current {
-		t.Error("cached data was not used while no node answers")
+		t.Error("cached data was not used while no node responds")
 	}
 }
 
@@ -150,7 +150,7 @@ func TestIncompleteEventsAreDiscarded(t *testing.T) {
 		told := 0
 		for s, err := range watchUntilBreak(t, c, "payments") {
 			if err != nil {
-				continue // no node answers until the stream is open again
+				continue // no node responds until the stream is open again
 			}
 			if told++; told == 1 {
 				n.intercept(func(to http.ResponseWriter, r *http.Request) bool {

@@ -68,21 +68,21 @@ func readCacheFile(path string) ([]savedService, error) {
 	}
 	var file cacheFile
 	if err := json.Unmarshal(b, &file); err != nil {
-		return nil, fmt.Errorf("damaged file: %w", err)
+		return nil, fmt.Errorf("corrupted file: %w", err)
 	}
 	if file.Format != cacheFileFormat {
 		return nil, fmt.Errorf("unsupported format %d; this version reads format %d", file.Format, cacheFileFormat)
 	}
 	if sum := checksum(file.Services); sum != file.Checksum {
-		return nil, fmt.Errorf("damaged file: checksum %d instead of %d", sum, file.Checksum)
+		return nil, fmt.Errorf("corrupted file: checksum %d instead of %d", sum, file.Checksum)
 	}
 	var services []savedService
 	if err := json.Unmarshal(file.Services, &services); err != nil {
-		return nil, fmt.Errorf("damaged file: %w", err)
+		return nil, fmt.Errorf("corrupted file: %w", err)
 	}
 	for _, s := range services {
 		if slices.Contains(s.Instances, nil) {
-			return nil, fmt.Errorf("damaged file: an instance of service %q is null", s.Service)
+			return nil, fmt.Errorf("corrupted file: an instance of service %q is null", s.Service)
 		}
 	}
 	return services, nil

@@ -26,7 +26,7 @@ const (
 
 var _ traffic.Recorder = (*Client)(nil)
 
-// RecordCall counts a call to a service, so that the registry can show which programs call the service. Packages mesh and
+// RecordCall counts a call to a service, so that the registry can show which applications call the service. Packages mesh and
 // grpcresolver do this for their calls; use it for other protocols. A negative latency means that it was not measured.
 //
 // RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry asks. Calls are lost if a
@@ -78,7 +78,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 	}
 }
 
-// caller returns the name of this program; see [Config.Caller].
+// caller returns the name of this application; see [Config.Caller].
 func (c *Client) caller() string {
 	c.registrations.mu.Lock()
 	defer c.registrations.mu.Unlock()

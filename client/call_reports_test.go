@@ -49,7 +49,7 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 		synctest.Wait()
 		old.Store(false)
 		cluster.log.SetLeader(n.member)
-		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The answer names the new leader.
+		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The response names the new leader.
 		want("ledger", 6)
 	})
 }

@@ -32,23 +32,23 @@ var (
 	// ErrClosed is returned after [Client.Close].
 	ErrClosed = errors.New("client: closed")
 
-	// ErrNoLeader means that a node has answered that the cluster has no leader, for example because most nodes are down.
+	// ErrNoLeader means that a node has reported that the cluster has no leader, for example because most nodes are down.
 	// Writes and [Linearizable] reads need a leader.
 	ErrNoLeader = fault.ErrNoLeader
 
 	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may have been applied, or
-	// may still be. It is safe to repeat the call. The error also matches its cause, such as [ErrNoLeader].
+	// may still be. It is safe to retry the call. The error also matches its cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
-	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and repeats its
+	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and retries its
 	// heartbeats and watches until a node accepts it again, for example after [Config.TokenFile] has changed.
 	ErrUnauthorized = api.ErrUnauthorized
 
-	// ErrForbidden means that the token lacks a right. The error names it.
+	// ErrForbidden means that the token lacks a permission. The error names it.
 	ErrForbidden = api.ErrForbidden
 
-	// ErrLost is yielded by a watch if no node answers. The last snapshot may be outdated. The watch continues.
-	ErrLost = errors.New("client: no node answers")
+	// ErrLost is yielded by a watch if no node responds. The last snapshot may be outdated. The watch continues.
+	ErrLost = errors.New("client: no node responds")
 
 	// ErrNewHistory is yielded by a watch if the cluster was restored from older data or replaced by another cluster.
 	// The next snapshot may be older than the last one.
@@ -57,7 +57,7 @@ var (
 	// ErrTooMany is returned if the client watches as many services as one stream can carry.
 	ErrTooMany = errors.New("client: too many services are watched")
 
-	// ErrOtherCluster is returned if only nodes of another cluster answer. If that continues for 30 s at an address in
+	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for 30 s at an address in
 	// [Config.Addrs], the client switches to that cluster. It does not wait for one that was recovered from its own.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
@@ -75,7 +75,7 @@ const maxNameLength = 128
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without a scheme, HTTP is
 	// used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the other nodes, but several addresses help if a
-	// node is down when the program starts. An address may also be that of a load balancer, with a path prefix:
+	// node is down when the application starts. An address may also be that of a load balancer, with a path prefix:
 	// https://tools.example/muster.
 	Addrs []string
 
@@ -83,13 +83,13 @@ type Config struct {
 	// clients spread over the nodes.
 	InOrder bool
 
-	// Token is the secret of a token for a closed cluster, and TokenFile is a file that contains one. The client notices when the
+	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains one. The client notices when the
 	// file changes. Set at most one of them. Unless TLSDir is set, the default is the environment variable MUSTER_TOKEN_FILE,
 	// or else MUSTER_TOKEN. With a token, addresses on other machines must use HTTPS.
 	Token, TokenFile string
 
-	// CAFile is a file with the certificates of the cluster's authorities. TLSDir is the folder of an operator, whose certificate
-	// has all rights; programs should use a token. The client notices when the files change. If neither these nor TLSConfig nor
+	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an operator, whose certificate
+	// has all permissions; applications should use a token. The client notices when the files change. If neither these nor TLSConfig nor
 	// Transport are set, the defaults are the environment variables MUSTER_CA_FILE and MUSTER_TLS_DIR.
 	CAFile, TLSDir string
 
@@ -97,11 +97,11 @@ type Config struct {
 	// can have 128 bytes. By default it consists of the host name, the process id and a random part.
 	Name string
 
-	// Caller is the name of this program in the registry's lists of calls and watchers. It has the form of a service's
+	// Caller is the name of this application in the registry's lists of calls and watchers. It has the form of a service's
 	// name. By default it is the first service that the client has registered, or else the name of the executable.
 	Caller string
 
-	// CacheFile is a file for the cache, so that the program can start while the registry is down. Its folder must
+	// CacheFile is a file for the cache, so that the application can start while the registry is down. Its directory must
 	// exist. Each client needs its own file. If empty, the cache is only in memory.
 	CacheFile string
 
@@ -115,7 +115,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	// TracerProvider records a span for each call that asks a node, but none for heartbeats and watches. If nil, the client uses
-	// the global provider of OpenTelemetry, which records nothing until the program sets one.
+	// the global provider of OpenTelemetry, which records nothing until the application sets one.
 	TracerProvider trace.TracerProvider
 
 	// TLSConfig is used for addresses with https, for example for certificates of your own. It can't be combined with
@@ -189,7 +189,7 @@ func defaultName() string {
 	return host[:min(len(host), maxNameLength-len(suffix))] + suffix
 }
 
-// Client is a client of one cluster. It is safe for concurrent use. A program needs only one.
+// Client is a client of one cluster. It is safe for concurrent use. An application needs only one.
 type Client struct {
 	config        Config
 	calls         *apiclient.Client
@@ -256,7 +256,7 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// callTracer records the calls of the program. Package api adds a child for each request to a node.
+// callTracer records the calls of the application. Package apiclient adds a child for each request to a node.
 type callTracer struct{ tracer trace.Tracer }
 
 // start starts the span of a call about a service, and about an instance unless id is "". The function end takes the address of the

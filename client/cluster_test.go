@@ -283,7 +283,7 @@ func problem(w http.ResponseWriter, code api.Code) {
 	_ = json.NewEncoder(w).Encode(api.NewProblem(code, "said so"))
 }
 
-// refuse answers with no_leader.
+// refuse responds with no_leader.
 func refuse(w http.ResponseWriter, _ *http.Request) bool {
 	problem(w, api.CodeNoLeader)
 	return true

@@ -92,26 +92,26 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 	})
 }
 
-// decideUncertain repeats the attempts with an unknown outcome until they are decided. Otherwise a copy that is still
-// on its way could register the instance again after the deregistration.
+// decideUncertain retries the register calls with an unknown outcome until they are decided. Otherwise a copy that is still
+// in flight could register the instance again after the deregistration.
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
 		r.group.mu.Lock()
-		r.uncertain = slices.DeleteFunc(r.uncertain, func(a *registerCall) bool { return a.decided }) // by another target
+		r.uncertain = slices.DeleteFunc(r.uncertain, func(rc *registerCall) bool { return rc.decided }) // by another target
 		if len(r.uncertain) == 0 {
 			r.group.mu.Unlock()
 			return nil
 		}
-		a := r.uncertain[0]
+		rc := r.uncertain[0]
 		r.group.mu.Unlock()
-		if err := r.group.try(ctx, a); err != nil && !isRefused(err) {
+		if err := r.group.try(ctx, rc); err != nil && !isRefused(err) {
 			return err
 		}
 	}
 }
 
 // sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
-// and always answered with the same index.
+// and always returns the same index.
 func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
 	call := apiclient.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain)
 	r.group.mu.Lock()

@@ -16,8 +16,8 @@ const refreshTimeout = time.Second
 
 // Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
 //
-// The first call asks a node and starts to watch the service. Later calls are answered from the cache; see
-// [Config.Linger]. The result always includes the client's own writes. If no node answers, Discover returns what the
+// The first call asks a node and starts to watch the service. Later calls are served from the cache; see
+// [Config.Linger]. The result always includes the client's own writes. If no node responds, Discover returns what the
 // cache holds; [Client.Age] tells how old that is.
 //
 // If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
@@ -75,7 +75,7 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 	return apiclient.Retry(ctx, c.calls, apiclient.Discover(service, q))
 }
 
-// Age returns the time since the cached data of a service was last verified. While nodes answer, it is a few seconds.
+// Age returns the time since the cached data of a service was last verified. While nodes respond, it is a few seconds.
 // It returns false if the service is not in the cache.
 func (c *Client) Age(service string) (time.Duration, bool) { return c.cache.age(service) }
 

@@ -223,7 +223,7 @@ func TestReadsNeverGoBack(t *testing.T) {
 	})
 }
 
-// The stream may come from a node that is behind the one that answered a direct read.
+// The stream may come from a node that is behind the one that served a direct read.
 func TestCacheIsNotOlderThanDirectReads(t *testing.T) {
 	for name, change := range map[string]func(cluster *testCluster){
 		"another instance": func(cluster *testCluster) { cluster.put("payments", "p2", registry.Healthy) },

@@ -21,7 +21,7 @@ const (
 type DrainError struct {
 	Index       uint64   // at which the deregistration was committed; 0 if another client deregistered or took over the instance
 	Confirmed   int      // number of watches that have acknowledged the deregistration
-	Unconfirmed []string // names of the other watches, and "node:NAME" for nodes that did not answer
+	Unconfirmed []string // names of the other watches, and "node:NAME" for nodes that did not respond
 	Err         error    // why the result is unknown; nil if the time was over
 }
 
@@ -61,7 +61,7 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 	deadline, _ := ctx.Deadline()
 	err = r.retryDeregistration(ctx, func() error {
 		for {
-			// The last node may be asked after half of the time, and has to answer before the deadline, too.
+			// The last node may be asked after half of the time, and has to respond before the deadline, too.
 			response, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
 			switch {
 			case isNotFound(err), isSuperseded(err):

@@ -49,7 +49,7 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
 		startWatchers(t, f.nodes[0], time.Hour, "w1")
 		f.nodes[1].member.Handle(drain.CallProgress, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
-		f.silence(f.nodes[1])
+		f.makeUnresponsive(f.nodes[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		began := time.Now()
@@ -65,7 +65,7 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 	})
 }
 
-// The response is lost with the first node. The next one must not answer that there is nothing to drain.
+// The response is lost with the first node. The next one must not report that there is nothing to drain.
 func TestDrainContinuesOnAnotherNode(t *testing.T) {
 	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		died := 0
@@ -107,7 +107,7 @@ func TestDrainOfMissingInstanceIsAnError(t *testing.T) {
 	})
 }
 
-func TestFailedDrainCanBeRepeated(t *testing.T) {
+func TestFailedDrainCanBeRetried(t *testing.T) {
 	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
 		f.down(true)

@@ -39,7 +39,7 @@ func ExampleClient_Watch() {
 	defer func() { _ = c.Close() }()
 	for snapshot, err := range c.Watch(context.Background(), "payments") {
 		if err != nil {
-			log.Print(err) // what was seen still holds
+			log.Print(err) // what was seen is still valid
 			continue
 		}
 		fmt.Println(len(snapshot.Instances), "instances")
@@ -59,7 +59,7 @@ func ExampleClient_Register() {
 	}
 	defer func() { _ = c.Close() }()
 
-	// The program starts whether or not the registry is there.
+	// The application starts whether or not the registry is there.
 	ctx := context.Background()
 	r, err := c.Register(ctx, registry.Instance{Service: "payments", Address: "10.0.0.7", Port: 8080},
 		client.WithTTL(15*time.Second), client.WithDeregisterAfter(10*time.Minute), client.InBackground())

@@ -27,7 +27,7 @@ type faultyNetwork struct {
 	mu        sync.Mutex
 	asked     []asked
 	onRequest func(r *http.Request, body string) error // called before the node has a request; an error loses the request
-	onApplied func(r *http.Request, body string) error // called after the node has answered; an error loses the response
+	onApplied func(r *http.Request, body string) error // called after the node has responded; an error loses the response
 	away      bool                                     // No node accepts connections.
 }
 
@@ -63,8 +63,8 @@ func (f *faultyNetwork) set(change func()) {
 // down makes all connections fail.
 func (f *faultyNetwork) down(down bool) { f.set(func() { f.away = down }) }
 
-// silence makes nodes accept writes and heartbeats without an answer.
-func (f *faultyNetwork) silence(nodes ...*testNode) {
+// makeUnresponsive makes nodes accept writes and heartbeats without a response.
+func (f *faultyNetwork) makeUnresponsive(nodes ...*testNode) {
 	f.set(func() {
 		f.onRequest = func(r *http.Request, _ string) error {
 			if slices.ContainsFunc(nodes, func(n *testNode) bool { return n.URL == "http://"+r.URL.Host }) {

@@ -74,11 +74,11 @@ func FuzzInput(f *testing.F) {
 	})
 }
 
-// fixedBody answers all requests.
+// fixedBody responds to all requests.
 type fixedBody []byte
 
 func (b fixedBody) RoundTrip(r *http.Request) (*http.Response, error) {
-	time.Sleep(100 * time.Millisecond) // The client may repeat a request until its time is up.
+	time.Sleep(100 * time.Millisecond) // The client may retry a request until its time is up.
 	header := http.Header{api.HeaderCluster: {"c"}, api.HeaderIndex: {"1"}}
 	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(bytes.NewReader(b)), Request: r}, nil
 }

@@ -31,14 +31,14 @@ const (
 // heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and registers them if
 // necessary.
 //
-// While no node answers, the loop starts no more calls than usual. So clients cause no burst of calls when the
+// While no node responds, the loop starts no more calls than usual. So clients cause no burst of calls when the
 // registry comes back, and it has received all heartbeats after about a third of the TTL.
 type heartbeatLoop struct {
 	group         *registrations
 	ttl           time.Duration
 	registrations map[*Registration]struct{} // guarded by group.mu
 	wake          chan struct{}              // a registration is due
-	stopped       chan struct{}              // closed when the last member has left
+	stopped       chan struct{}              // closed when the last registration is removed
 
 	failedAt time.Time // the end of the last round that failed; only run uses it
 }
@@ -65,9 +65,9 @@ func (l *heartbeatLoop) retryDelay(failures int) time.Duration {
 	return jitter(min(first<<min(failures, 16), l.interval()))
 }
 
-// run sends heartbeats until the last member has left or ctx ends.
+// run sends heartbeats until the last registration is removed or ctx ends.
 func (l *heartbeatLoop) run(ctx context.Context) {
-	// The first delay is random, so that programs that start together spread their heartbeats.
+	// The first delay is random, so that processes that start together spread their heartbeats.
 	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
 	defer timer.Stop()
 	failures := 0 // in a row
@@ -109,7 +109,7 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 	}
 }
 
-// sendHeartbeats sends a heartbeat for each member that is neither superseded nor waits for its registration.
+// sendHeartbeats sends a heartbeat for each registration that is neither superseded nor waiting to be registered.
 func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout())
 	defer cancel()
@@ -141,7 +141,7 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	return nil
 }
 
-// handleHeartbeatResponse records the answer to heartbeats, or their error.
+// handleHeartbeatResponse records the response to heartbeats, or their error.
 func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, response api.HeartbeatResponse, err error) {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
@@ -158,7 +158,7 @@ func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, resp
 	for _, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
 		switch r, reason := l.group.byName[name], outdated[name]; {
-		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The answer is out of date.
+		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The response is out of date.
 		case err != nil:
 			r.failed(err)
 		case errors.Is(reason, registry.ErrSuperseded):

@@ -55,7 +55,7 @@ func TestOutageCausesNoMoreHeartbeatsThanUsual(t *testing.T) {
 	})
 }
 
-// The instance is registered with another document while a heartbeat is on its way. The answer then means nothing.
+// The instance is registered with another document while a heartbeat is in flight. The response then means nothing.
 func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
@@ -80,7 +80,7 @@ func TestHeartbeatOfEarlierDocumentIsIgnored(t *testing.T) {
 func TestFrozenNodeDoesNotExpireTheLease(t *testing.T) {
 	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
 		r := mustRegister(t, c, payments("p1"))
-		f.silence(f.nodes[0])
+		f.makeUnresponsive(f.nodes[0])
 		for range 100 {
 			time.Sleep(time.Second)
 			if s := r.Status(); time.Since(s.LastHeartbeat) > DefaultTTL*2/3 {

@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-// LocalAddress returns the IP address under which a program on this machine should register: the one from which the machine
+// LocalAddress returns the IP address under which an application on this machine should register: the one from which the machine
 // reaches the nodes of the registry. Behind NAT, for example in a container with published ports, configure the address
 // instead.
 //
 // If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that the nodes advertise, and
-// fails if no node answers. So it returns a loopback address only if the whole cluster uses loopback addresses.
+// fails if no node responds. So it returns a loopback address only if the whole cluster uses loopback addresses.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	local, err := sourceAddress(ctx, c.config.Addrs)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 // DefaultTTL is the TTL of the lease if neither the instance nor [WithTTL] sets it.
 const DefaultTTL = 15 * time.Second
 
-// refusedRetryDelay is the delay before a refused registration is repeated.
+// refusedRetryDelay is the delay before a refused registration is retried.
 const refusedRetryDelay = 30 * time.Second
 
 // RegisterOption is an option of [Client.Register].
@@ -43,7 +43,7 @@ func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
 
-// InBackground makes [Client.Register] return at once. The client registers the instance as soon as a node answers.
+// InBackground makes [Client.Register] return at once. The client registers the instance as soon as a node responds.
 // If the registry refuses the instance, [Registration.Status] tells why.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
@@ -53,7 +53,7 @@ func InBackground() RegisterOption {
 // client sends heartbeats, and registers the instance again if the registry has lost it or holds another document.
 //
 // Register returns when the registration is acknowledged. While no node accepts it, Register retries until ctx ends.
-// If it returns an error, the instance is not registered: the client takes back what may have been applied. A program
+// If it returns an error, the instance is not registered: the client takes back what may have been applied. An application
 // that must start without the registry uses [InBackground].
 //
 // Another call with the same service and id replaces the document and returns the same [Registration]. If that fails,
@@ -257,7 +257,7 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 			g.mu.Unlock()
 			return r, nil
 		}
-		if current { // The deregistration failed. The next registration has to decide its uncertain attempts.
+		if current { // The deregistration failed. The next registration has to decide its uncertain register calls.
 			next := g.add(name)
 			next.uncertain, next.mayExist = slices.Clone(r.uncertain), r.mayExist
 			r.done = true
@@ -272,9 +272,9 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 func (r *Registration) register(ctx context.Context, document registry.Instance) error {
 	g := r.group
 	g.mu.Lock()
-	a := newRegisterCall(g.calls, target{r, g.nextVersion(), document})
+	rc := newRegisterCall(g.calls, target{r, g.nextVersion(), document})
 	g.mu.Unlock()
-	err := retry(ctx, func() error { return g.try(ctx, a) })
+	err := retry(ctx, func() error { return g.try(ctx, rc) })
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if isSuperseded(err) {
@@ -311,32 +311,32 @@ type registered struct {
 	index    uint64
 }
 
-// registerCall is a registration of one or more instances with an idempotency key. It can be repeated, but is applied only
-// once. Once it is decided, copies that are still on their way have no effect.
+// registerCall is a registration of one or more instances with an idempotency key. It can be retried, but is applied only
+// once. Once it is decided, copies that are still in flight have no effect.
 type registerCall struct {
 	targets []target
 	send    func(ctx context.Context) ([]registered, error)
 	decided bool // guarded by registrations.mu
 }
 
-// newRegisterCall returns an attempt for targets of which all or none were registered before. The caller must hold the lock of
+// newRegisterCall returns a call for targets of which all or none were registered before. The caller must hold the lock of
 // the registrations.
 func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
-	a, again := &registerCall{targets: targets}, targets[0].wasRegistered()
+	rc, again := &registerCall{targets: targets}, targets[0].wasRegistered()
 	if len(targets) == 1 {
 		call := apiclient.Register(targets[0].document).Again(again)
-		a.send = func(ctx context.Context) ([]registered, error) {
+		rc.send = func(ctx context.Context) ([]registered, error) {
 			response, err := apiclient.Do(ctx, calls, call)
 			return []registered{{response.Body, response.Digest, response.Created, response.Index}}, err
 		}
-		return a
+		return rc
 	}
 	documents := make([]registry.Instance, len(targets))
 	for n, t := range targets {
 		documents[n] = t.document
 	}
 	call := apiclient.RegisterAll(documents...).Again(again)
-	a.send = func(ctx context.Context) ([]registered, error) {
+	rc.send = func(ctx context.Context) ([]registered, error) {
 		response, err := apiclient.Do(ctx, calls, call)
 		if err != nil {
 			return nil, err
@@ -350,34 +350,34 @@ func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
 		}
 		return results, nil
 	}
-	return a
+	return rc
 }
 
-// try sends an attempt and records the result. The caller must have locked all targets.
-func (g *registrations) try(ctx context.Context, a *registerCall) error {
-	results, err := a.send(ctx)
+// try sends a register call and records the result. The caller must have locked all targets.
+func (g *registrations) try(ctx context.Context, rc *registerCall) error {
+	results, err := rc.send(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	a.decided = a.decided || err == nil || isRefused(err)
-	for n, t := range a.targets {
+	rc.decided = rc.decided || err == nil || isRefused(err)
+	for n, t := range rc.targets {
 		switch {
 		case err == nil:
 			t.registered(t, results[n])
 		case fault.IsUnknown(err):
 			t.mayExist = true
-			if !slices.Contains(t.uncertain, a) {
-				t.uncertain = append(t.uncertain, a)
+			if !slices.Contains(t.uncertain, rc) {
+				t.uncertain = append(t.uncertain, rc)
 			}
 		}
-		t.uncertain = slices.DeleteFunc(t.uncertain, func(a *registerCall) bool { return a.decided })
+		t.uncertain = slices.DeleteFunc(t.uncertain, func(rc *registerCall) bool { return rc.decided })
 	}
 	return err
 }
 
-// isCurrent reports whether all targets still have to be registered with the documents of the attempt. The caller
+// isCurrent reports whether all targets still have to be registered with the documents of the call. The caller
 // must hold the lock of the registrations.
-func (a *registerCall) isCurrent() bool {
-	return !a.decided && !slices.ContainsFunc(a.targets, func(t target) bool {
+func (rc *registerCall) isCurrent() bool {
+	return !rc.decided && !slices.ContainsFunc(rc.targets, func(t target) bool {
 		return t.closing || t.outdated == nil || t.Registration.version != t.version
 	})
 }

@@ -19,8 +19,8 @@ type State string
 const (
 	Registering  State = "registering"  // not acknowledged yet
 	Registered   State = "registered"   // acknowledged, and heartbeats succeed
-	Retrying     State = "retrying"     // no node accepted the last attempt; another one follows
-	Refused      State = "refused"      // the registry refused the instance; another attempt follows every 30 s
+	Retrying     State = "retrying"     // no node accepted the last try; another one follows
+	Refused      State = "refused"      // the registry refused the instance; another try follows every 30 s
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
 	Superseded   State = "superseded"   // a newer process has registered the instance; the client waits until that is gone
@@ -37,7 +37,7 @@ type Status struct {
 	State         State
 	Since         time.Time // start of the state
 	LastHeartbeat time.Time // last acknowledged heartbeat or registration; zero if none
-	Err           error     // of the last attempt; nil if it succeeded
+	Err           error     // of the last try; nil if it succeeded
 	Index         uint64    // at which the last registration or the deregistration was committed
 	Created       bool      // the last registration created the instance; false if it existed
 	Reregistered  int       // how often the client had to register the instance again
@@ -67,8 +67,8 @@ type Registration struct {
 	digest   string            // of the last registration; empty before
 	loop     *heartbeatLoop    // nil if no heartbeats are sent
 
-	uncertain     []*registerCall // attempts with an unknown outcome
-	mayExist      bool            // an attempt succeeded or has an unknown outcome
+	uncertain     []*registerCall // calls with an unknown outcome
+	mayExist      bool            // a register call succeeded or has an unknown outcome
 	closing       bool            // the instance is to be deregistered
 	done          bool            // the instance is deregistered, or another Registration has taken over
 	deregisterKey string          // idempotency key of the deregistration
@@ -120,7 +120,7 @@ func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 }
 
 // Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer discovered, but
-// stays registered. If the instance has to be registered again, the client repeats the last report. It also does so
+// stays registered. If the instance has to be registered again, the client resends the last report. It also does so
 // if Report returns an error, unless the registry refused the report.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	ctx, end := r.group.tracer.start(ctx, "muster.Report", r.name.Service, r.name.ID)
@@ -201,14 +201,14 @@ func (r *Registration) registered(t target, result registered) {
 	r.setState(Registered, nil)
 }
 
-// failed records a failed attempt. The caller must hold group.mu.
+// failed records a failed try. The caller must hold group.mu.
 func (r *Registration) failed(err error) {
 	switch {
 	case r.closing:
 	case isRefused(err):
 		r.retryAt = time.Now().Add(jitter(refusedRetryDelay))
 		r.setState(Refused, err)
-	case errors.Is(err, ErrUnauthorized) && !r.wasRegistered(): // The program was probably started with a wrong token.
+	case errors.Is(err, ErrUnauthorized) && !r.wasRegistered(): // The process was probably started with a wrong token.
 		r.setState(Refused, err)
 	case r.status.State != Superseded:
 		r.setState(Retrying, err)

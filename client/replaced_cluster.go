@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// registrationTime is how long programs may need to register again after this client has switched to a new cluster. They notice
+	// registrationTime is how long applications may need to register again after this client has switched to a new cluster. They notice
 	// that cluster with a heartbeat, and switch to it with a later one. So it is enough for a TTL of 45 s.
 	registrationTime = 30 * time.Second
 
@@ -21,7 +21,7 @@ const (
 
 var errNotRegisteredAgain = errors.New("the cluster was replaced by another one, and instances have not registered there yet")
 
-// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node answered. An empty registry would fail
+// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node responded. An empty registry would fail
 // calls to instances that work. It returns when each service of the subscription has as many healthy instances as in the cache,
 // after registrationTime, or when the subscription ends.
 func (c *Client) awaitRegistrations(sub *subscription) {

@@ -17,7 +17,7 @@ const ownCluster = "01M823Y2FT0EV98Q7NNS8Q583M"
 // awaitEndpoints gives a client that is in use the time to learn the addresses of all nodes.
 func awaitEndpoints() { time.Sleep(time.Minute) }
 
-// down answers like a proxy in front of a node that does not run.
+// down responds like a proxy in front of a node that does not run.
 func down(w http.ResponseWriter, _ *http.Request) bool {
 	w.WriteHeader(http.StatusBadGateway)
 	return true
@@ -48,7 +48,7 @@ func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 	})
 }
 
-// Another node of the old cluster still answers reads, and serves the watch.
+// Another node of the old cluster still serves reads, and serves the watch.
 func TestClientContinuesAtOnceWithARecoveredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newCluster(t, ownCluster)

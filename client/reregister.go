@@ -20,22 +20,22 @@ const (
 	batchDelay    = 50 * time.Millisecond
 )
 
-// registerOutdated registers the members that need it, and then repairs the others. After half of the
+// registerOutdated sends the registrations that are outdated, and then repairs the others. After half of the
 // heartbeat interval, it leaves the rest for the next round, so that heartbeats are sent on time.
 func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout())
 	defer cancel()
 	end := time.Now().Add(l.interval() / 2)
 	for {
-		a := l.nextCall()
-		if a == nil {
+		rc := l.nextCall()
+		if rc == nil {
 			return l.repairRegistrations(ctx)
 		}
-		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", a.targets[0].name.Service, a.targets[0].name.ID)
-		err := l.group.try(traced, a)
+		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", rc.targets[0].name.Service, rc.targets[0].name.ID)
+		err := l.group.try(traced, rc)
 		endSpan(&err)
-		l.callDone(a, err)
-		for _, t := range a.targets {
+		l.callDone(rc, err)
+		for _, t := range rc.targets {
 			t.unlock()
 		}
 		if err != nil && !isRefused(err) {
@@ -48,8 +48,8 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	}
 }
 
-// nextCall locks members that have to be registered and returns an attempt for them, or nil. If the outcome of an
-// attempt is unknown, it is repeated first: with its key, it is applied only once.
+// nextCall locks registrations that have to be sent and returns a call for them, or nil. If the outcome of an
+// earlier call is unknown, that call is retried first: with its key, it is applied only once.
 func (l *heartbeatLoop) nextCall() *registerCall {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
@@ -64,8 +64,8 @@ func (l *heartbeatLoop) nextCall() *registerCall {
 			continue
 		}
 		if len(targets) == 0 && len(r.uncertain) > 0 {
-			if a := r.uncertain[len(r.uncertain)-1]; a.isCurrent() && a.tryLockOthers(r) {
-				return a
+			if rc := r.uncertain[len(r.uncertain)-1]; rc.isCurrent() && rc.tryLockOthers(r) {
+				return rc
 			}
 		}
 		document, err := json.Marshal(r.document)
@@ -86,9 +86,9 @@ func (l *heartbeatLoop) nextCall() *registerCall {
 }
 
 // tryLockOthers locks all targets except r, or none.
-func (a *registerCall) tryLockOthers(r *Registration) bool {
+func (rc *registerCall) tryLockOthers(r *Registration) bool {
 	var locked []*Registration
-	for _, t := range a.targets {
+	for _, t := range rc.targets {
 		if t.Registration == r {
 			continue
 		}
@@ -103,15 +103,15 @@ func (a *registerCall) tryLockOthers(r *Registration) bool {
 	return true
 }
 
-// callDone records the error of an attempt. If a batch was refused because of one instance, only that one has
+// callDone records the error of a register call. If a batch was refused because of one instance, only that one has
 // failed.
-func (l *heartbeatLoop) callDone(a *registerCall, err error) {
+func (l *heartbeatLoop) callDone(rc *registerCall, err error) {
 	if err == nil {
 		return
 	}
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
-	targets := a.targets
+	targets := rc.targets
 	if n, ok := failedItem(err, len(targets)); ok && isRefused(err) {
 		targets = targets[n : n+1]
 	}
@@ -124,7 +124,7 @@ func (l *heartbeatLoop) callDone(a *registerCall, err error) {
 	}
 }
 
-// repairRegistrations calls [Registration.repair] for all members that no other call changes.
+// repairRegistrations calls [Registration.repair] for all registrations that no other call changes.
 func (l *heartbeatLoop) repairRegistrations(ctx context.Context) error {
 	l.group.mu.Lock()
 	registrations := slices.Collect(maps.Keys(l.registrations))
@@ -142,7 +142,7 @@ func (l *heartbeatLoop) repairRegistrations(ctx context.Context) error {
 	return nil
 }
 
-// repair repeats a report that the registry does not have, or looks for a successor that is gone. The caller must have locked r.
+// repair resends a report that the registry does not have, or looks for a successor that is gone. The caller must have locked r.
 func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 	r.group.mu.Lock()
 	idle, superseded, reportPending := r.closing || r.outdated != nil, r.status.State == Superseded, r.reportPending

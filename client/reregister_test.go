@@ -82,13 +82,13 @@ func TestRegistrationsShareCalls(t *testing.T) {
 		if n := f.count("", began); n < 9 || n > 12 {
 			t.Errorf("%d calls in ten heartbeat intervals, want 9 to 12", n)
 		}
-		// All instances are lost, and no node answers for a while.
+		// All instances are lost, and no node responds for a while.
 		f.forgetAll()
 		f.down(true)
 		began = time.Now()
 		time.Sleep(40 * beat)
 		if n := f.count("", began); n > 4*60 { // one per interval, and a few more at the start
-			t.Errorf("%d attempts at three nodes in 40 heartbeat intervals, want at most 240", n)
+			t.Errorf("%d tries at three nodes in 40 heartbeat intervals, want at most 240", n)
 		}
 		f.down(false)
 		began = time.Now()

@@ -54,7 +54,7 @@ func backoff(failures int, limit time.Duration) time.Duration {
 	return d/2 + rand.N(d/2+1)
 }
 
-// isRefused reports whether the registry refused a call, so that repeating it is useless. A 401 says nothing about the call: it
+// isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says nothing about the call: it
 // may succeed with the next token.
 func isRefused(err error) bool {
 	p, ok := errors.AsType[*api.Problem](err)

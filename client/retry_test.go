@@ -102,7 +102,7 @@ func TestWritesReportNoLeaderAndUnknownOutcome(t *testing.T) {
 		"no node":                           {func(f *faultyNetwork) { f.away = true }, false, false},
 		"no leader":                         {func(f *faultyNetwork) { f.log.SetLeader(nil) }, true, false},
 		"the leader fails during the write": {func(f *faultyNetwork) { f.refusal.Store(new(fault.Unknown(fault.ErrNoLeader))) }, true, true},
-		"the node fails before it answers": {func(f *faultyNetwork) {
+		"the node fails before it responds": {func(f *faultyNetwork) {
 			f.onApplied = func(*http.Request, string) error { f.down(true); return io.EOF }
 		}, false, true},
 	} {
@@ -119,7 +119,7 @@ func TestWritesReportNoLeaderAndUnknownOutcome(t *testing.T) {
 	}
 }
 
-// A node waits for an election before it answers, so the deadline usually interrupts the last call.
+// A node waits for an election before it responds, so the deadline usually interrupts the last call.
 func TestDeadlineDoesNotHideNoLeader(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.log.SetLeader(nil)

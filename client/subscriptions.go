@@ -25,7 +25,7 @@ const (
 	// recentlyVerified is the maximum age of data from which the stream can continue. Older data is fetched again.
 	recentlyVerified = 5 * time.Second
 
-	// forgetAfter is how long a service that left the stream stays in the cache, in case no node answers.
+	// forgetAfter is how long a service that left the stream stays in the cache, in case no node responds.
 	forgetAfter = time.Hour
 )
 
@@ -69,7 +69,7 @@ func (c *Client) manageSubscriptions(ctx context.Context) {
 }
 
 // updateSubscriptions replaces the subscription if services join or leave. It returns false if some could not join,
-// because they had to be fetched and no node answered.
+// because they had to be fetched and no node responded.
 func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 	outdated, changed, empty := c.cache.reviewSubscriptions(ctx)
 	if empty {
@@ -163,7 +163,7 @@ func (c *cache) resubscribe(ctx context.Context) {
 	}
 	slices.Sort(sub.names)
 	if len(sub.names) == 0 {
-		c.unavailable = nil // Without a stream, nothing would detect that nodes answer again.
+		c.unavailable = nil // Without a stream, nothing would detect that nodes respond again.
 	}
 	c.subscription = sub
 	concurrent.Notify(c.resubscribed)
@@ -191,7 +191,7 @@ func (c *cache) currentSubscription() *subscription {
 	return c.subscription
 }
 
-// start prepares the next attempt to open the stream. The stream continues at the lowest version of its services. If
+// start prepares the next try to open the stream. The stream continues at the lowest version of its services. If
 // there is none, it starts with snapshots that are not older than the index seen. Data of another cluster is
 // invalidated.
 func (c *cache) start(sub *subscription, cluster string, seen uint64) {

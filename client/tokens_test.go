@@ -166,7 +166,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 	t.Setenv(apiclient.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.CAFile))
 	c, err := New(remote)
 	if err != nil {
-		t.Fatalf("with an authority, the address should be for HTTPS: %v", err)
+		t.Fatalf("with a CA, the address should be for HTTPS: %v", err)
 	}
 	_ = c.Close()
 	t.Setenv(apiclient.EnvTokenFile, "missing")

@@ -12,11 +12,11 @@ import (
 
 // Watch yields a snapshot of a service with instances of every status, and another one after each change, until ctx
 // ends. If the service does not exist, the snapshot is empty. A slow consumer misses intermediate snapshots, but
-// never the newest. If no node answers within a second, the first snapshot is what the cache holds.
+// never the newest. If no node responds within a second, the first snapshot is what the cache holds.
 //
 // Watch also yields errors, and continues afterwards:
 //
-//   - [ErrLost] if no node answers or accepts the token. The last snapshot may be outdated. If there was none, the watch
+//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If there was none, the watch
 //     first yields what the cache holds.
 //   - [ErrForbidden] if the token may not read the service.
 //   - [ErrNewHistory] if the next snapshot may be older than the last one.
@@ -57,7 +57,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			case <-w.wake:
 			case <-overdue:
 				if _, written := c.calls.LastWrite(); c.cache.stopWaiting(w.service, written) {
-					c.logCacheState(fmt.Errorf("no node has answered for %q within %s", service, refreshTimeout))
+					c.logCacheState(fmt.Errorf("no node has responded for %q within %s", service, refreshTimeout))
 				}
 			case <-ctx.Done():
 			case <-c.ctx.Done():

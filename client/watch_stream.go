@@ -119,7 +119,7 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 	}
 	c.calls.Observe(w.Cluster(), *e.ID)
 	if time.Duration(decoded.Age) > apiclient.MaxWatchAge {
-		err = fmt.Errorf("%s has not heard from a leader for %s", w.Node(), decoded.Age)
+		err = fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), decoded.Age)
 	}
 	c.logCacheState(err)
 	return nil

@@ -101,7 +101,7 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 				fresh = true
 			}
 			if err != nil {
-				continue // no node answers for a moment
+				continue // no node responds for a moment
 			}
 			if told++; told > 1 {
 				if ids := idsOf(s.Instances); !fresh || !slices.Equal(ids, []string{"p1"}) {

@@ -59,7 +59,7 @@ func TestWatchReportsLossOnce(t *testing.T) {
 			switch {
 			case errors.Is(err, ErrLost):
 				lost++
-				time.Sleep(300 * time.Millisecond) // more attempts fail
+				time.Sleep(300 * time.Millisecond) // more tries fail
 				cluster.put("payments", "p2", registry.Healthy)
 				n.intercept(nil)
 				continue

@@ -36,7 +36,7 @@ func Example() {
 	// 10.0.0.7
 }
 
-// A program that registers itself.
+// An application that registers itself.
 func ExampleServer_Instances() {
 	s := clienttest.NewServer()
 	defer s.Close()

@@ -1,6 +1,6 @@
 package clienttest_test
 
-// These tests follow the restart of a program through the SDK, the HTTP API, the leases and the state machine.
+// These tests follow the restart of an application through the SDK, the HTTP API, the leases and the state machine.
 
 import (
 	"context"

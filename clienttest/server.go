@@ -1,4 +1,4 @@
-// Package clienttest provides a registry for tests of programs that use package client.
+// Package clienttest provides a registry for tests of applications that use package client.
 //
 // A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory and starts within
 // milliseconds. It runs no health checks: the checks of an instance have the status that is reported for them. Calls that
@@ -62,7 +62,7 @@ func NewServer() *Server {
 	return s
 }
 
-// Stop stops the server, but not its clients, to test what a program does while no registry answers.
+// Stop stops the server, but not its clients, to test what an application does while no registry responds.
 func (s *Server) Stop() { s.stop() }
 
 // Close closes all clients of [Server.Client] and stops the server.
@@ -102,7 +102,7 @@ func (s *Server) ReportHealth(service, id, check string, status registry.Status)
 	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})
 }
 
-// Instances returns the instances of a service in every status, sorted by ID, for example to check what a program has
+// Instances returns the instances of a service in every status, sorted by ID, for example to check what an application has
 // registered.
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})

@@ -90,7 +90,7 @@ func TestClientsUseTheirCacheAfterAStop(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := c.DiscoverWith(ctx, "payments"); err == nil {
-		t.Error("a server answered after it was stopped; want an error")
+		t.Error("a server responded after it was stopped; want an error")
 	}
 }
 

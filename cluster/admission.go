@@ -22,7 +22,7 @@ import (
 const callProcess = "process"
 
 const (
-	// processTimeout is how long a member may take to answer at its address before another process can take its place.
+	// processTimeout is how long a member may take to respond at its address before another process can take its place.
 	processTimeout = 3 * time.Second
 
 	claimInterval = 250 * time.Millisecond // see [admission.checkClaims]
@@ -30,7 +30,7 @@ const (
 
 // admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
 //
-// A new process is refused while another one answers at the address of that member. Otherwise it is the member from then on, and
+// A new process is refused while another one responds at the address of that member. Otherwise it is the member from then on, and
 // its address is that of the member. This is the only way in which the address of a member changes.
 //
 // A refused process takes no part in the cluster until it is restarted; see [removalWatcher]. Otherwise it would replace the
@@ -117,7 +117,7 @@ func (a *admission) check(ctx context.Context, p peer.Process, s Server) error {
 	return err
 }
 
-// processAt returns the process that runs a node at an address. It fails if another node answers there, or none.
+// processAt returns the process that runs a node at an address. It fails if another node responds there, or none.
 func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Process, err error) {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
@@ -129,7 +129,7 @@ func (a *admission) processAt(ctx context.Context, at peer.Address) (p peer.Proc
 		return p, err
 	}
 	if json.Unmarshal(response, &p) != nil || p.RaftID != at.RaftID {
-		return peer.Process{}, fmt.Errorf("the answer from %s does not confirm node %s", at.HostPort, at.RaftID)
+		return peer.Process{}, fmt.Errorf("the response from %s does not confirm node %s", at.HostPort, at.RaftID)
 	}
 	return p, nil
 }

@@ -78,7 +78,7 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 	}
 }
 
-// The new process has no join addresses, and its old address is silent.
+// The new process has no join addresses, and its old address is unresponsive.
 func TestMemberIsAdmittedAtANewAddress(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

@@ -51,13 +51,13 @@ type voterManager struct {
 }
 
 // run runs autopilot until ctx ends.
-func (p *voterManager) run(ctx context.Context) {
-	d := &autopilotDelegate{voterManager: p, ctx: ctx}
-	running := autopilot.New(autopilotRaft{p.raft.Raft, ctx, p.membership}, d,
+func (m *voterManager) run(ctx context.Context) {
+	d := &autopilotDelegate{voterManager: m, ctx: ctx}
+	running := autopilot.New(autopilotRaft{m.raft.Raft, ctx, m.membership}, d,
 		autopilot.WithUpdateInterval(checkInterval),
 		autopilot.WithReconcileInterval(checkInterval),
-		autopilot.WithPromoter(p),
-		autopilot.WithLogger(raftLogger(p.log.With("part", "autopilot"))),
+		autopilot.WithPromoter(m),
+		autopilot.WithLogger(raftLogger(m.log.With("part", "autopilot"))),
 	)
 	running.Start(ctx)
 	<-ctx.Done()
@@ -70,19 +70,19 @@ func (p *voterManager) run(ctx context.Context) {
 // A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead one
 // among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
 // more of the other voters than before.
-func (p *voterManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
-	ready := p.readyServers(c, s)
-	voters := p.raft.voters()
+func (m *voterManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
+	ready := m.readyServers(c, s)
+	voters := m.raft.voters()
 	for _, v := range voters {
-		silent, _ := p.contactTracker.silentFor(v.ID)
-		dead := silent >= p.deadAfter && len(voters) > minVoters
-		replaceable := silent >= replaceAfter && len(ready) > 0
-		if (dead || replaceable) && string(v.ID) != p.raft.id {
+		elapsed, _ := m.contactTracker.sinceContact(v.ID)
+		dead := elapsed >= m.deadAfter && len(voters) > minVoters
+		replaceable := elapsed >= replaceAfter && len(ready) > 0
+		if (dead || replaceable) && string(v.ID) != m.raft.id {
 			changes.Demotions = []raft.ServerID{v.ID}
 			return changes
 		}
 	}
-	if !slices.ContainsFunc(voters, func(v raft.Server) bool { return !p.contactTracker.responds(v.ID) }) {
+	if !slices.ContainsFunc(voters, func(v raft.Server) bool { return !m.contactTracker.responds(v.ID) }) {
 		changes.Promotions = ready
 	}
 	return changes
@@ -90,13 +90,13 @@ func (p *voterManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *a
 
 // readyServers returns the nonvoters that can become voters: they keep up with the log, are no read replicas, and their names
 // are not taken.
-func (p *voterManager) readyServers(c *autopilot.Config, s *autopilot.State) (ready []raft.ServerID) {
-	servers := p.raft.servers()
+func (m *voterManager) readyServers(c *autopilot.Config, s *autopilot.State) (ready []raft.ServerID) {
+	servers := m.raft.servers()
 	for id, server := range s.Servers {
 		if server.State != autopilot.RaftNonVoter || !server.Health.IsStable(time.Now(), c.ServerStabilizationTime) {
 			continue
 		}
-		if last, ok := p.contactTracker.lastStatus(id); ok && !last.Replica && !p.membership.nameTaken(servers, id) {
+		if last, ok := m.contactTracker.lastStatus(id); ok && !last.Replica && !m.membership.nameTaken(servers, id) {
 			ready = append(ready, id)
 		}
 	}
@@ -176,8 +176,7 @@ func (d *autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
 	return known
 }
 
-// FetchServerStats checks all servers. A server that does not answer keeps its last status, with a last contact that is that
-// much older.
+// FetchServerStats checks all servers. A server that does not respond keeps its last status, with a last contact that is that much older.
 func (d *autopilotDelegate) FetchServerStats(
 	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
 ) map[raft.ServerID]*autopilot.ServerStats {
@@ -209,11 +208,11 @@ func (d *autopilotDelegate) RemoveFailedServer(s *autopilot.Server) {
 
 // Health is what the leader knows about the health of the cluster.
 type Health struct {
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that answer the leader
+	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that respond to the leader
 	// and keep up with the log.
 	FailureTolerance int `json:"failure_tolerance"`
 
-	// Healthy has the Raft ids of the nodes that answer the leader and keep up with the log.
+	// Healthy has the Raft ids of the nodes that respond to the leader and keep up with the log.
 	Healthy []string `json:"healthy"`
 }
 
@@ -233,9 +232,9 @@ func (m *Member) Health(ctx context.Context) (h Health, err error) {
 	return h, err
 }
 
-func (p *voterManager) handleHealth(context.Context, []byte) ([]byte, error) {
-	state := p.health.Load()
-	if !p.raft.isLeader() || state == nil {
+func (m *voterManager) handleHealth(context.Context, []byte) ([]byte, error) {
+	state := m.health.Load()
+	if !m.raft.isLeader() || state == nil {
 		return nil, fault.ErrNotLeader
 	}
 	h := Health{FailureTolerance: state.FailureTolerance, Healthy: []string{}}

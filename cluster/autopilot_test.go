@@ -94,7 +94,7 @@ func TestNewNodeTakesTheVoteOfADeadOneUntilItReturns(t *testing.T) {
 	})
 }
 
-// sinceResponse returns the time since this leader got an answer from another node.
+// sinceResponse returns the time since this leader got a response from another node.
 func (n *testNode) sinceResponse(other *testNode) time.Duration {
 	n.contactTracker.mu.Lock()
 	defer n.contactTracker.mu.Unlock()
@@ -115,8 +115,8 @@ func TestNodeThatGossipReachesKeepsItsVote(t *testing.T) {
 			w.disconnect(n.config.Name, cut.config.Name)
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := c.leaderOf(others...).sinceResponse(cut); silent < 2*cut.config.DeadAfter {
-				return fmt.Errorf("the node has been disconnected for %s", silent)
+			if elapsed := c.leaderOf(others...).sinceResponse(cut); elapsed < 2*cut.config.DeadAfter {
+				return fmt.Errorf("the node has been disconnected for %s", elapsed)
 			}
 			return nil
 		})
@@ -140,8 +140,8 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 		c.waitForServers(rest, c.serversWith(dead[:2]...)...)
 		dead[2].stop()
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := c.leaderOf(rest...).sinceResponse(dead[2]); silent < 2*dead[2].config.DeadAfter {
-				return fmt.Errorf("the node has been dead for %s", silent)
+			if elapsed := c.leaderOf(rest...).sinceResponse(dead[2]); elapsed < 2*dead[2].config.DeadAfter {
+				return fmt.Errorf("the node has been dead for %s", elapsed)
 			}
 			return nil
 		})

@@ -23,7 +23,7 @@ const udpProbes = 4
 // peerProbeTimeout limits the request to the peer port. The probes of the gossip port can take equally long.
 const peerProbeTimeout = 2 * time.Second
 
-// ProbeLinks contacts the peer port and the gossip port of all other nodes. It takes about 2 s if one does not answer.
+// ProbeLinks contacts the peer port and the gossip port of all other nodes. It takes about 2 s if one does not respond.
 func (d *directory) ProbeLinks(ctx context.Context) []api.Link {
 	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func (g *gossip) probe(raftID string) (tcp, udp error) {
 		}
 	}
 	if _, lost := errors.AsType[memberlist.NoPingResponseError](udp); lost {
-		udp = errors.New("no answer from " + n.GossipAddr)
+		udp = errors.New("no response from " + n.GossipAddr)
 	}
 	connecting.Wait()
 	return tcp, udp

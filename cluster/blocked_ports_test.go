@@ -26,7 +26,8 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 					continue
 				}
 				log.Print("[WARN] memberlist: Was able to connect to 01AAA over TCP but UDP probes failed, network may be misconfigured")
-				log.Print("[ERR] memberlist: Failed to send UDP ping: write udp 10.0.0.1:7302->10.0.0.3:7302: sendto: operation not permitted")
+				log.Print("[ERR] memberlist: Failed to send UDP ping: write udp 10.0.0.1:7302->10.0.0.3:7302: " +
+					"sendto: operation not permitted")
 			}
 		}
 		probe(3, true)

@@ -28,7 +28,7 @@ const (
 	callInit    = bootstrapPrefix + "init"     // form a cluster by request of an operator; see [Member.InitCluster]
 )
 
-// refusal is why nodes can't form a cluster. It is a [fault.ErrConflict] whose text can also stand in the log.
+// refusal is why nodes can't form a cluster. It is a [fault.ErrConflict] whose message can also be logged.
 type refusal struct{ error }
 
 func (refusal) Is(target error) bool { return target == fault.ErrConflict }
@@ -61,7 +61,7 @@ type bootstrapper struct {
 // common voter.
 //
 // The voters may also be nodes that have lost their disks, while others still have the data of their cluster. So each voter
-// first listens for a while, and refuses its vote after it has heard of a cluster.
+// first listens for a while, and refuses its vote after it has seen a cluster.
 func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) error {
 	voters := slices.DeleteFunc(slices.Clone(nodes), func(n gossipNode) bool {
 		return n.BootstrapExpect != b.expect || n.ClusterID != "" || n.NonVoter
@@ -132,7 +132,7 @@ func (b *bootstrapper) formCluster(ctx context.Context, voters []gossipNode, for
 	return vote, nil
 }
 
-// bootstrap collects the votes and starts the cluster. It can be repeated after an error.
+// bootstrap collects the votes and starts the cluster. It can be retried after an error.
 func (b *bootstrapper) bootstrap(ctx context.Context, vote bootstrapVote) error {
 	if err := b.identity.vote(vote); err != nil {
 		return err
@@ -167,8 +167,8 @@ func (b *bootstrapper) callVoters(ctx context.Context, call string, vote bootstr
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout+b.delay)
 		err := b.directory.callJSON(ctx, s.RaftID, call, vote, nil)
 		cancel()
-		if errors.Is(err, fault.ErrNotLeader) { // the answer to calls that are meant for another node
-			return refusef("node %q can't be part of a new cluster: it is stopping, or another node answers at its peer address %s; "+
+		if errors.Is(err, fault.ErrNotLeader) { // the response to calls that are meant for another node
+			return refusef("node %q can't be part of a new cluster: it is stopping, or another node responds at its peer address %s; "+
 				"if this persists, correct --peer-addr or --advertise-peer of that node", s.Name, s.PeerAddr)
 		}
 		if errors.Is(err, peer.ErrUnreachable) {
@@ -204,8 +204,8 @@ func (b *bootstrapper) handleVote(_ context.Context, vote bootstrapVote) ([]byte
 // InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes that gossip
 // has found take part, and no read replicas. InitCluster can be called on any of them.
 //
-// The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has heard of one. The
-// parameter force forms a new cluster beside those that the nodes have heard of.
+// The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has seen one. The
+// parameter force forms a new cluster beside those that the nodes have seen.
 func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
 	if id := b.identity.joinedCluster(); id != "" {
 		return formed, refusef("this node is a member of cluster %s already", id)

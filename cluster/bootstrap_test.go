@@ -195,7 +195,7 @@ func TestInitClusterFormsAClusterOfAllWaitingNodes(t *testing.T) {
 		}
 		if _, err := second.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) ||
 			!strings.Contains(err.Error(), "GONE") || first.identity.ClusterID() != "" {
-			t.Errorf("a cluster beside one that a node has heard of: %v, want a conflict that names GONE, and no vote", err)
+			t.Errorf("a cluster beside one that a node has seen: %v, want a conflict that names GONE, and no vote", err)
 		}
 		formed, err := replica.InitCluster(testContext(t), true)
 		if err != nil || len(formed.Voters) != 2 {

@@ -41,11 +41,11 @@ func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 	const reason = "of the 3 expected voters have met" // logged joinWarningDelay after the decision
 	for name, c := range map[string]struct {
 		join      []string
-		responded time.Duration // when all addresses have answered; 0 means never
+		responded time.Duration // when all addresses have responded; 0 means never
 		decides   time.Duration
 	}{
-		"all have answered":    {[]string{"127.0.0.1:1"}, firstJoinWait / 2, firstJoinWait / 2},
-		"one does not answer":  {[]string{"127.0.0.1:1"}, 0, firstJoinWait},
+		"all have responded":   {[]string{"127.0.0.1:1"}, firstJoinWait / 2, firstJoinWait / 2},
+		"one does not respond": {[]string{"127.0.0.1:1"}, 0, firstJoinWait},
 		"there is none to ask": {nil, 0, 0},
 	} {
 		simulate(t, func(t *testing.T, w *testNetwork) {

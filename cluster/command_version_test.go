@@ -60,7 +60,7 @@ func TestLeaderRefusesItsOwnCommandThatIsTooNew(t *testing.T) {
 	})
 }
 
-// The leader of this test takes every command for version 1, as an older program does with new fields.
+// The leader of this test takes every command for version 1, as an older binary does with new fields.
 func TestFollowerDoesNotForwardACommandThatIsTooNew(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

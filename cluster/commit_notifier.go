@@ -20,7 +20,7 @@ type commitNotifier struct {
 
 	pending chan raft.Log // the newest committed entry that was not sent yet
 	sending sync.WaitGroup
-	busy    sync.Map // the keys are the followers that have not answered the last notification
+	busy    sync.Map // the keys are the followers that have not responded to the last notification
 }
 
 // committed is called on the goroutine on which Raft applies entries. It must not block.

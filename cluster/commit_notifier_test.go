@@ -50,7 +50,8 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 		} {
 			var response raft.AppendEntriesResponse
 			id := raft.ServerID(follower.RaftID())
-			err := leader.raft.transport.NetworkTransport.AppendEntries(id, follower.self.address(), leader.notifier.request(a.entry), &response)
+			err := leader.raft.transport.NetworkTransport.AppendEntries(id, follower.self.address(),
+				leader.notifier.request(a.entry), &response)
 			if err != nil || response.Success != a.success {
 				t.Errorf("%s: success %v, %v, want %t", a.name, response.Success, err, a.success)
 			}
@@ -78,7 +79,7 @@ func TestOnlyCommitsOfTheCurrentTermAreNotified(t *testing.T) {
 	}
 }
 
-// TestFollowersLearnOfCommitsImmediately shows that a follower gets the next message after it has answered.
+// TestFollowersLearnOfCommitsImmediately shows that a follower gets the next message after it has responded.
 func TestCommitNotifierSendsOneMessagePerFollowerAtATime(t *testing.T) {
 	t.Parallel()
 	n := &commitNotifier{}

@@ -32,7 +32,7 @@ type Config struct {
 	Version    string
 	Meta       map[string]string // small: gossip carries 512 bytes for each node, names and addresses included
 
-	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
+	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that responds there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 only joins
 	NonVoter        bool     // join as a read replica, which never gets a vote
 
@@ -78,7 +78,7 @@ type Config struct {
 	CommandVersion int // the highest version of commands that Machine supports
 
 	// CheckCanLead returns why this node should not be the leader at present, for example because its disk is full. It returns nil
-	// if the node is fit. While it is unfit, the node hands leadership over. Nil means always fit.
+	// if the node can lead. A leader that can't lead transfers leadership. Without the function, the node can always lead.
 	CheckCanLead func() error
 
 	// GossipTransport replaces UDP and TCP on GossipAddr, in simulations.

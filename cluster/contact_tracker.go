@@ -11,8 +11,8 @@ import (
 // checkInterval is the time between two checks of all servers.
 const checkInterval = time.Second
 
-// contactTracker records when this leader last heard from each server, by an answer to a call or by gossip. A new leader starts
-// anew, so an election gives an unreachable node more time.
+// contactTracker records this leader's last contact with each server, by a response to a call or by gossip. A new leader starts
+// with no contacts, so an election gives an unreachable node more time.
 type contactTracker struct {
 	raft      *raftNode
 	gossip    *gossip
@@ -33,7 +33,7 @@ type statusReport struct {
 
 func (r statusReport) age() time.Duration { return time.Since(r.at) }
 
-// begin starts anew for a term.
+// begin resets the tracker for a term.
 func (c *contactTracker) begin(term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,8 +72,8 @@ func (c *contactTracker) lastStatus(id raft.ServerID) (statusReport, bool) {
 	return r, ok
 }
 
-// silentInTerm returns the time since the last contact with a server in a term, and whether there was one.
-func (c *contactTracker) silentInTerm(id raft.ServerID, term uint64) (silent time.Duration, ever bool) {
+// sinceContactInTerm returns the time since the last contact with a server in a term, and whether there was one.
+func (c *contactTracker) sinceContactInTerm(id raft.ServerID, term uint64) (elapsed time.Duration, ever bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.term != term {
@@ -86,11 +86,11 @@ func (c *contactTracker) silentInTerm(id raft.ServerID, term uint64) (silent tim
 	return time.Since(at), ever
 }
 
-func (c *contactTracker) silentFor(id raft.ServerID) (silent time.Duration, ever bool) {
-	return c.silentInTerm(id, c.raft.CurrentTerm())
+func (c *contactTracker) sinceContact(id raft.ServerID) (elapsed time.Duration, ever bool) {
+	return c.sinceContactInTerm(id, c.raft.CurrentTerm())
 }
 
-// responds reports whether a server has answered one of the last two checks.
+// responds reports whether a server has responded to one of the last two checks.
 func (c *contactTracker) responds(id raft.ServerID) bool {
 	last, ok := c.lastStatus(id)
 	return ok && last.age() < 2*checkInterval
@@ -100,14 +100,14 @@ func (c *contactTracker) responds(id raft.ServerID) bool {
 func (c *contactTracker) unreachable() map[raft.ServerID]time.Duration {
 	unreachable := map[raft.ServerID]time.Duration{}
 	for _, s := range c.raft.servers() {
-		if silent, _ := c.silentFor(s.ID); silent > 2*checkInterval {
-			unreachable[s.ID] = silent
+		if elapsed, _ := c.sinceContact(s.ID); elapsed > 2*checkInterval {
+			unreachable[s.ID] = elapsed
 		}
 	}
 	return unreachable
 }
 
-// checkServers asks all servers for their status. Gossip counts as a contact with those that do not answer.
+// checkServers asks all servers for their status. Gossip counts as a contact with those that do not respond.
 func (c *contactTracker) checkServers(ctx context.Context) {
 	servers := c.raft.servers()
 	statuses := c.directory.fetchStatuses(ctx, servers)

@@ -23,7 +23,7 @@ type directory struct {
 	port      *peer.Port
 
 	self          Server
-	refusedAsCopy atomic.Pointer[error] // the answer with which a node has refused this process; see [admission]
+	refusedAsCopy atomic.Pointer[error] // the response with which a node has refused this process; see [admission]
 }
 
 // lookup returns the current name and address of a node. The error is a [peer.ErrUnreachable].
@@ -117,7 +117,7 @@ func idsOf(servers []raft.Server) []string {
 	return ids
 }
 
-// Call sends a request to the node with a Raft id, and returns the answer of its handler. See [peer.Port.Call] for the errors.
+// Call sends a request to the node with a Raft id, and returns the response of its handler. See [peer.Port.Call] for the errors.
 // A call to this node needs no connection.
 func (d *directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	if raftID == d.raft.id {
@@ -134,7 +134,7 @@ func (d *directory) Call(ctx context.Context, raftID, name string, request []byt
 	return response, err
 }
 
-// Stream is like [Member.Call], for an answer of any length. The caller must close it.
+// Stream is like [Member.Call], for a response of any length. The caller must close it.
 func (d *directory) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
 	to, err := d.receiver(ctx, raftID)
 	if err != nil {
@@ -143,7 +143,7 @@ func (d *directory) Stream(ctx context.Context, raftID, name string, request []b
 	return d.port.Stream(ctx, to, name, request)
 }
 
-// callJSON is like [Member.Call], for a request and an answer in JSON. It ignores the answer if that parameter is nil.
+// callJSON is like [Member.Call], for a request and a response in JSON. It ignores the response if that parameter is nil.
 func (d *directory) callJSON(ctx context.Context, raftID, name string, request, response any) error {
 	b, err := json.Marshal(request)
 	if err != nil {

@@ -23,7 +23,7 @@ type EventLog interface {
 	EncodeEvents(after *uint64, events ...store.ClusterEvent) ([]byte, error)
 }
 
-// Run is one run of the program on a node.
+// Run is one run of the binary on a node.
 type Run struct {
 	StartedAt time.Time `json:"started_at"` // by the clock of the node
 	Version   string    `json:"version"`
@@ -45,13 +45,13 @@ const (
 	// stopEventTimeout limits how long the record of a stop may delay it.
 	stopEventTimeout = 500 * time.Millisecond
 
-	// missedChecks and passedChecks are how many checks a server must miss or answer until the leader records that it is
+	// missedChecks and passedChecks are how many checks a server must miss or pass until the leader records that it is
 	// unreachable or reachable again.
 	missedChecks = 3
 	passedChecks = 5
 
-	// maxEventText limits the bytes of a text in an event whose length is not limited otherwise.
-	maxEventText = 200
+	// maxEventString limits the bytes of a string in an event whose length is not limited otherwise.
+	maxEventString = 200
 )
 
 // eventRecorder writes the events of the cluster to the log.
@@ -116,7 +116,8 @@ func (r *eventRecorder) RecordStop(ctx context.Context) {
 	}
 	run := r.process
 	command, err := r.events.EncodeEvents(nil, store.ClusterEvent{
-		Type: store.NodeStopped, Node: r.directory.self.Name, RaftID: r.raft.id, Version: shorten(run.Version), StartedAt: run.StartedAt.UTC(),
+		Type: store.NodeStopped, Node: r.directory.self.Name, RaftID: r.raft.id, Version: shorten(run.Version),
+		StartedAt: run.StartedAt.UTC(),
 	})
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, stopEventTimeout)
@@ -152,12 +153,12 @@ type observedServer struct {
 	id    raft.ServerID
 	name  string
 	voter bool
-	run   Run // zero if the server has not answered this leader yet
+	run   Run // zero if the server has not responded to this leader yet
 
-	// Since when the server has not answered, and since when it has been healthy. One of them is zero, or both.
-	silentSince, healthySince time.Time
+	// Since when the server has not responded, and since when it has been healthy. One of them is zero, or both.
+	unresponsiveSince, healthySince time.Time
 
-	lastResponse time.Time // zero if the server has not answered this leader yet
+	lastResponse time.Time // zero if the server has not responded to this leader yet
 }
 
 func (r *eventRecorder) observe() observation {
@@ -176,7 +177,7 @@ func (r *eventRecorder) observe() observation {
 			last.at = r.contactTracker.begun()
 		}
 		if last.age() > missedChecks*checkInterval {
-			server.silentSince = last.at
+			server.unresponsiveSince = last.at
 		} else if health != nil && health.Servers[s.ID] != nil {
 			h := health.Servers[s.ID].Health
 			if h.Healthy && time.Since(h.StableSince) > passedChecks*checkInterval {
@@ -270,7 +271,7 @@ func (s observedServer) missingEvents(recorded store.ClusterEvents, forming bool
 	}
 	last, _ := recorded.Latest(id, store.NodeStarted, store.NodeStopped, store.NodeUnreachable, store.NodeReachable)
 	switch {
-	case !s.silentSince.IsZero() && last.Type != store.NodeStopped && last.Type != store.NodeUnreachable:
+	case !s.unresponsiveSince.IsZero() && last.Type != store.NodeStopped && last.Type != store.NodeUnreachable:
 		add(store.ClusterEvent{Type: store.NodeUnreachable, LastSeen: s.lastResponse.UTC()})
 	case !s.healthySince.IsZero() && last.Type == store.NodeUnreachable:
 		add(store.ClusterEvent{Type: store.NodeReachable})
@@ -295,5 +296,5 @@ func (r Run) startEvent() store.ClusterEvent {
 }
 
 func shorten(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), maxEventText)], "")
+	return strings.ToValidUTF8(text[:min(len(text), maxEventString)], "")
 }

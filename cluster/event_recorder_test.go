@@ -63,28 +63,28 @@ func TestMissingEvents(t *testing.T) {
 	// The leader is lost.
 	e.elect("n2")
 	e.want("leader_elected n2 lost")
-	e.server("n1").silentSince = at
+	e.server("n1").unresponsiveSince = at
 	e.want("node_unreachable n1")
 	if event, _ := e.recorded.Latest("n1", store.NodeUnreachable); !event.LastSeen.IsZero() {
-		t.Errorf("n1 has never answered this leader, but was last seen at %s", event.LastSeen)
+		t.Errorf("n1 has never responded to this leader, but was last seen at %s", event.LastSeen)
 	}
 	e.elect("n3")
 	e.transferNotice = transferNotice{Term: e.term - 1, Reason: "the node is stopping"}
 	e.want("leader_elected n3 handed_over")
-	e.server("n1").silentSince = time.Time{}
+	e.server("n1").unresponsiveSince = time.Time{}
 	e.want()
 	e.server("n1").healthySince = at
 	e.want("node_reachable n1")
 	e.elect("n1")
-	e.want("leader_elected n1 lost") // The handover was that of an earlier term.
+	e.want("leader_elected n1 lost") // The transfer was that of an earlier term.
 
 	// A crash, and an orderly stop.
 	e.server("n2").run = Run{StartedAt: at.Add(1), Version: "v2", PreviousVersion: "v1", PreviousSeen: at}
 	e.want("node_started n2 after_crash")
 	e.recorded = e.recorded.Add(store.ClusterEvent{Type: store.NodeStopped, Node: "n2", RaftID: "n2", StartedAt: at.Add(1)})
-	e.server("n2").silentSince = at
+	e.server("n2").unresponsiveSince = at
 	e.want()
-	e.server("n2").silentSince = time.Time{}
+	e.server("n2").unresponsiveSince = time.Time{}
 	e.server("n2").run = Run{StartedAt: at.Add(2), Version: "v2", PreviousSeen: at, PreviousStopped: true}
 	e.want("node_started n2 after_stop")
 

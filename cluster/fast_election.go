@@ -24,7 +24,7 @@ import (
 const callLeaderGone = "leader-gone"
 
 const (
-	// pollTimeout is how long a poll waits for voters that are silent or disagree, before the multiplier.
+	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the multiplier.
 	pollTimeout = 100 * time.Millisecond
 
 	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a process one by one, so the port
@@ -32,7 +32,7 @@ const (
 	probeInterval = 5 * time.Millisecond
 )
 
-// fastElector starts an election without waiting for Raft's timeout if the process of the leader has ended.
+// fastElector starts an election without waiting for Raft's timeout if the process of the leader has exited.
 //
 // A voter that loses its last Raft connection from the leader polls the other voters. If a majority finds the leader gone, the
 // voter with the most recent log becomes a candidate. The poll takes the place of the pre-vote, which voters refuse while they
@@ -76,7 +76,7 @@ func (e *fastElector) currentLeader() leaderTerm {
 	return leaderTerm{string(leader), e.raft.CurrentTerm()}
 }
 
-// replaceIfGone polls the voters until a majority answers, the leader has changed or is connected, or Raft's own timeout is due.
+// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own timeout is due.
 func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(consensus.HeartbeatTimeout))
 	defer cancel()
@@ -94,7 +94,7 @@ func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
 	}
 }
 
-// poll returns the answers of the voters by Raft id. It waits for all of them, so that they all choose the same candidate.
+// poll returns the responses of the voters by Raft id. It waits for all of them, so that they all choose the same candidate.
 func (e *fastElector) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(pollTimeout))
 	defer cancel()
@@ -129,7 +129,7 @@ func (e *fastElector) handleLeaderGone(ctx context.Context, l leaderTerm) ([]byt
 	return json.Marshal(pollResponse{e.raft.CurrentTerm(), consensus.LastTerm(e.raft.Raft), e.raft.LastIndex()})
 }
 
-// isGone reports whether the process that was the leader has ended. A closed port is not enough: a firewall may reject this node's
+// isGone reports whether the process that was the leader has exited. A closed port is not enough: a firewall may reject this node's
 // connections while those of the leader pass. And a leader that has restarted has an open port.
 func (e *fastElector) isGone(ctx context.Context, leader string) bool {
 	if e.port.HasRaftConnection(leader) {

@@ -95,7 +95,7 @@ func TestChooseCandidate(t *testing.T) {
 	}
 }
 
-// The followers find an open port, at which another process answers.
+// The followers find an open port, at which another process responds.
 func TestLeaderThatRestartsAtOnceIsReplacedAtOnce(t *testing.T) {
 	t.Parallel()
 	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
@@ -131,7 +131,7 @@ func TestVoterWithTheMostRecentLogIsElectedAtOnce(t *testing.T) {
 	})
 }
 
-func TestSilentVoterDelaysAFastElectionByOnePoll(t *testing.T) {
+func TestUnresponsiveVoterDelaysAFastElectionByOnePoll(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c, leader, followers := w.settledCluster(5)
@@ -145,7 +145,7 @@ func TestSilentVoterDelaysAFastElectionByOnePoll(t *testing.T) {
 	})
 }
 
-// Each follower takes its turn, because only the one with the highest id could become the candidate.
+// The test tries each follower, because only the one with the highest id could become the candidate.
 func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 	t.Parallel()
 	for name, block := range map[string]func(w *testNetwork, leader, follower string){
@@ -167,7 +167,8 @@ func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 					w.reconnect()
 					time.Sleep(3 * time.Second)
 					if !leader.IsLeader() || leader.Term() != term {
-						t.Fatalf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(), leader.Term(), term)
+						t.Fatalf("the previous leader is a %s in term %d, want the leader in term %d",
+							leader.RaftState(), leader.Term(), term)
 					}
 				}
 			})
@@ -195,7 +196,7 @@ func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
 }
 
 // The connections end, but nothing refuses new ones.
-func TestSilentLeaderIsReplacedAfterTheTimeout(t *testing.T) {
+func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
 		c, leader, followers := w.settledCluster(voters)

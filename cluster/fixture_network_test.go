@@ -149,7 +149,7 @@ func dial(t *testing.T, network peer.Network, address string) net.Conn {
 	return conn
 }
 
-// listenUnresponsive returns an address that accepts connections and never answers.
+// listenUnresponsive returns an address that accepts connections and never responds.
 func (w *testNetwork) listenUnresponsive() string {
 	t, n := w.t, w.newNode("unresponsive")
 	n.connect()

@@ -47,7 +47,7 @@ func (n *logRecorder) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// lines returns the recorded lines that contain a text.
+// lines returns the recorded lines that contain a string.
 func (n *logRecorder) lines(text string) []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -60,7 +60,7 @@ func (n *logRecorder) lines(text string) []string {
 	return found
 }
 
-// waitFor waits for a line that contains a text.
+// waitFor waits for a line that contains a string.
 func (n *logRecorder) waitFor(t *testing.T, text string) {
 	t.Helper()
 	testutil.Eventually(t, testTimeout, func() error {
@@ -266,7 +266,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, ignoredGoroutines()...)
 }
 
-// ignoredGoroutines lists goroutines that may stay after a stop: probes of memberlist that wait some seconds for an answer,
+// ignoredGoroutines lists goroutines that may stay after a stop: probes of memberlist that wait some seconds for a response,
 // and futures without a result after Raft has shut down.
 func ignoredGoroutines(others ...goleak.Option) []goleak.Option {
 	return slices.Concat(others, []goleak.Option{

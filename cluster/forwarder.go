@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// callPropose asks the leader to apply a command. The request is its [EncodedCommand.Data], and the answer its encoded result.
+	// callPropose asks the leader to apply a command. The request is its [EncodedCommand.Data], and the response its encoded result.
 	callPropose = "propose"
 
-	// callProposeBatch does so for several commands. The request is a [commandBatch], and the answer an [outcomeBatch].
+	// callProposeBatch does so for several commands. The request is a [commandBatch], and the response an [outcomeBatch].
 	callProposeBatch = "propose-batch"
 )
 
@@ -34,7 +34,7 @@ type forwarder struct {
 
 func newForwarder(r *router, c CommandCodec, maxBytes int) *forwarder {
 	f := &forwarder{router: r, codec: c}
-	// The answer has each instance that was changed. With this limit, it is no larger than the answer to a single write can be.
+	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
 	f.batcher = newBatcher(f.send, api.MaxOperations, maxBytes, "for the leader")
 	return f
 }
@@ -44,7 +44,7 @@ func (f *forwarder) run(ctx context.Context) {
 	f.calls.Wait()
 }
 
-// send returns when the leader has answered, or when the route has changed. So a leader that is paused does not delay the commands
+// send returns when the leader has responded, or when the route has changed. So a leader that is paused does not delay the commands
 // for its successor.
 func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	to, changed := f.router.leadership.route()
@@ -97,7 +97,7 @@ func (f *forwarder) sendOne(ctx context.Context, to route, p *proposal) {
 }
 
 func unreadableResponse(err error) error {
-	return fault.Unknown(fmt.Errorf("can't read the leader's answer: %w", err))
+	return fault.Unknown(fmt.Errorf("can't read the leader's response: %w", err))
 }
 
 // forwardReceiver is the leader's side of a [forwarder].

@@ -38,7 +38,7 @@ func FuzzPeerInput(f *testing.F) {
 			decoded, _ := decodeOutcomes(b, len(outcomes))
 			for _, o := range decoded {
 				if _, err := o.decode(newTestMachine()); err != nil {
-					encodeOutcome(nil, nil, err) // A node that forwards the call does this.
+					encodeOutcome(nil, nil, err) // A node that relays the call does this.
 				}
 			}
 		}},

@@ -101,7 +101,7 @@ type gossip struct {
 	raftID        string
 	log           *slog.Logger
 	libraryLog    *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
-	tls           *auth.NodeDir       // nil if the node is open
+	tls           *auth.NodeDir       // nil if the node is insecure
 	keyring       *memberlist.Keyring // empty unless gossip is encrypted
 	udp           udpMonitor
 	recordCluster func(clusterID, from string) // called for each member of a cluster
@@ -119,8 +119,8 @@ type gossip struct {
 	mu        sync.Mutex
 	local     nodeMeta
 	known     map[string]gossipNode // by Raft id; includes this node and nodes that are gone
-	confirmed map[string]gossipNode // the answers of other members about themselves; see [gossip.recordResponse]
-	doubted   map[string]bool       // members about which a message has differed from their answer
+	confirmed map[string]gossipNode // the responses of other members about themselves; see [gossip.recordResponse]
+	doubted   map[string]bool       // members about which a message has differed from their response
 	logged    map[string]bool       // other clusters that were logged
 }
 
@@ -138,9 +138,9 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, seenClusters *seenClusters, admission *admission) *gossip {
+func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, seen *seenClusters, admission *admission) *gossip {
 	return &gossip{
-		log: log, raftID: raftID, recordCluster: seenClusters.recordCluster, admission: admission, local: local, logged: map[string]bool{},
+		log: log, raftID: raftID, recordCluster: seen.recordCluster, admission: admission, local: local, logged: map[string]bool{},
 		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
 		udp:   udpMonitor{log: log, blocked: map[string]string{}},
 
@@ -262,12 +262,12 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 		error
 		WrappedErrors() []error
 	}](err); ok && len(all.WrappedErrors()) > 0 {
-		err = all.WrappedErrors()[0] // The text of the list has several lines.
+		err = all.WrappedErrors()[0] // The error message of the list has several lines.
 	}
 	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
 	switch {
 	case mentions("certificate"):
-		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, and each other's authority in ca.crt?", err)
+		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, and each other's CA in ca.crt?", err)
 	case mentions("decrypt"):
 		return fmt.Errorf("%w: do both nodes have the same gossip.keys?", err)
 	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
@@ -304,7 +304,7 @@ func (gossipDelegate) NotifyMsg([]byte) {}
 
 func (gossipDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState answers [gossip.clusterAt].
+// LocalState responds to [gossip.clusterAt].
 func (d gossipDelegate) LocalState(bool) []byte { return []byte(d.g.localMeta().ClusterID) }
 
 func (gossipDelegate) MergeRemoteState([]byte, bool) {}
@@ -340,7 +340,7 @@ func (e gossipEvents) update(m *memberlist.Node) {
 	e.g.known[m.Name] = n
 }
 
-// withNames replaces the Raft ids in a text with the names of the nodes.
+// withNames replaces the Raft ids in a string with the names of the nodes.
 func (g *gossip) withNames(text string) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -367,7 +367,7 @@ type MemberAddresses struct {
 	HTTPAddr, PeerAddr, GossipAddr string // host:port
 }
 
-// Peers returns the nodes of this cluster that have answered since the start, this one and dead ones included.
+// Peers returns the nodes of this cluster that have responded since the start, this one and dead ones included.
 func (g *gossip) Peers() []MemberAddresses {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -41,7 +41,7 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 		n.start().logs.waitFor(t, "the name in --advertise-gossip can't be resolved")
 		time.Sleep(10 * time.Second)
 		if id := n.ClusterID(); id != "" {
-			t.Fatalf("the node has formed cluster %s before it could hear of another", id)
+			t.Fatalf("the node has formed cluster %s before it could see another", id)
 		}
 		for _, address := range []string{"127.0.9.9:7302", n.host + ":7302"} { // The first is that of the last container.
 			resolved.Store(new(netip.MustParseAddrPort(address)))

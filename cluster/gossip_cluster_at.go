@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// clusterAt returns the cluster of the node that answers at a gossip address, or "" if that node has none. The transport is
+// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none. The transport is
 // nil except in simulations.
 //
 // The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer, which no

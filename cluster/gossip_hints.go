@@ -42,7 +42,7 @@ func (g *gossip) acceptsHint(n gossipNode) bool {
 	return true
 }
 
-// agrees reports whether a message agrees with the last answer of its member. If not, [gossipRepairer] asks the member again.
+// agrees reports whether a message agrees with the last response of its member. If not, [gossipRepairer] asks the member again.
 func (g *gossip) agrees(n gossipNode) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -52,7 +52,7 @@ func (g *gossip) agrees(n gossipNode) bool {
 	}
 	g.doubted[n.RaftID] = true
 	concurrent.Notify(g.doubts)
-	return !ok // Until the member answers, the message only serves as a sign of life.
+	return !ok // Until the member responds, the message only serves as a sign of life.
 }
 
 // hasRoom reports whether gossip may have a node that is no member. The places of the members are reserved.
@@ -79,7 +79,7 @@ func (g *gossip) hasRoom(raftID string, servers []raft.Server) bool {
 	return free > 0
 }
 
-// recordResponse records what a member has answered about itself at its peer port.
+// recordResponse records what a member has reported about itself at its peer port.
 func (g *gossip) recordResponse(n gossipNode) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,7 +99,7 @@ func (g *gossip) confirmedNode(raftID string) (gossipNode, bool) {
 	return n, ok
 }
 
-// takeDoubt reports whether a member must be asked: it has never answered, or a message has differed since the last call.
+// takeDoubt reports whether a member must be asked: it has never responded, or a message has differed since the last call.
 func (g *gossip) takeDoubt(raftID string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -61,9 +61,9 @@ func (w *testNetwork) newForeignNode() *foreignNode {
 }
 
 // tell says to a node that another one is alive, with the highest incarnation number.
-func (s *foreignNode) tell(to *testNode, raftID, host string, meta nodeMeta) {
+func (f *foreignNode) tell(to *testNode, raftID, host string, meta nodeMeta) {
 	encoded, _ := meta.encode()
-	_, _ = s.WriteTo(gossipMessage(aliveMessage, map[string]any{
+	_, _ = f.WriteTo(gossipMessage(aliveMessage, map[string]any{
 		"Incarnation": uint32(math.MaxUint32), "Node": raftID, "Addr": []byte(net.ParseIP(host)), "Port": simnet.GossipPort,
 		"Meta": encoded, "Vsn": []byte{1, 5, 2, 0, 0, 0},
 	}), to.GossipAddr())
@@ -71,10 +71,10 @@ func (s *foreignNode) tell(to *testNode, raftID, host string, meta nodeMeta) {
 }
 
 // crowd tells a node of 1,000 nodes that do not exist.
-func (s *foreignNode) crowd(to *testNode, clusterID string) {
+func (f *foreignNode) crowd(to *testNode, clusterID string) {
 	for i := range 1000 {
 		meta := nodeMeta{Name: fmt.Sprint("x", i), ClusterID: clusterID, PeerAddr: foreignHost + ":7301"}
-		s.tell(to, fmt.Sprint("X", i), foreignHost, meta)
+		f.tell(to, fmt.Sprint("X", i), foreignHost, meta)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestHTTPAddressIsUnknownUntilTheMemberHasToldIt(t *testing.T) {
 		s.tell(n.start(), other.RaftID(), foreignHost, meta)
 		waitForAlive(t, []*gossip{n.gossip}, 2)
 		if got := fmt.Sprint(n.NodeURLs(), n.Nodes(t.Context()), n.Peers()); strings.Contains(got, foreignHost) {
-			t.Errorf("the node shows %s, want nothing of the stranger", got)
+			t.Errorf("the node shows %s, want nothing of the foreign node", got)
 		}
 
 		// The incarnation number of the forged message is higher than any that the member will have.
@@ -177,7 +177,7 @@ func TestForgedNodesDoNotEnterTheGossipOfACluster(t *testing.T) {
 		c.add("n4", func(c *Config) { c.NonVoter = true }).start()
 		c.waitForServers(c.nodes, c.serversWith(c.nodes[3])...)
 		if got := s.connections.Load(); got != 0 {
-			t.Errorf("the stranger got %d connections, want none", got)
+			t.Errorf("the foreign node got %d connections, want none", got)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestClusterRefusesTheMemberAfterTheLimit(t *testing.T) {
 			}
 		}
 		if _, err := n.membership.handleJoin(t.Context(), last); err != nil {
-			t.Errorf("a member repeats its request: %v, want no error", err)
+			t.Errorf("a member retries its request: %v, want no error", err)
 		}
 		late := c.add("late").start()
 		late.waitForReason("limit of 64 members")

@@ -30,7 +30,7 @@ const (
 	// joinWarningDelay is how long a node may be alone or without a cluster before it logs a warning.
 	joinWarningDelay = 5 * time.Second
 
-	// firstJoinWait is how long a new node waits for the answers of all join addresses before it decides which cluster to join.
+	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which cluster to join.
 	firstJoinWait = time.Second
 )
 
@@ -42,11 +42,10 @@ type gossipJoiner struct {
 	log       *slog.Logger
 
 	failures atomic.Pointer[[]joinFailure] // nil until all addresses were contacted once
-	clusters sync.Map                      // the ids of the clusters that have last answered at an address, as a []string
+	clusters sync.Map                      // the ids of the clusters that have last responded at an address, as a []string
 }
 
-// isConfigured reports whether a member of a cluster answers at one of the addresses. It is only updated while this node has no
-// cluster.
+// isConfigured reports whether a member of a cluster responds at one of the addresses. It is only updated while this node has no cluster.
 func (j *gossipJoiner) isConfigured(clusterID string) bool {
 	return slices.ContainsFunc(j.join, func(address string) bool {
 		clusters, ok := j.clusters.Load(address)
@@ -71,7 +70,7 @@ func (j *gossipJoiner) run(ctx context.Context) {
 			interval = shortJoinPause
 		}
 		if len(j.join) > 0 && alone && time.Now().After(nextWarning) {
-			j.log.Warn("no node answers at the addresses to join: check that they are the gossip addresses of other nodes, "+
+			j.log.Warn("no node responds at the addresses to join: check that they are the gossip addresses of other nodes, "+
 				"that those nodes run, and that TCP and UDP are not blocked; still trying",
 				"join", j.join, "errors", describeFailures(failures))
 			nextWarning = time.Now().Add(6 * joinWarningDelay)
@@ -130,7 +129,7 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 				}
 				clusterID, err := j.contact(endpoint.String())
 				if err != nil {
-					j.log.Debug("a node to join did not answer", "address", endpoint, "error", err)
+					j.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
 					failures[i] = append(failures[i], joinFailure{address, err})
 				}
 				clusters = append(clusters, clusterID)

@@ -44,7 +44,7 @@ func (w *testNetwork) newGossipOnly(join ...string) (*Member, *logRecorder) {
 	return n.Member, n.logs
 }
 
-const joinWarning = "no node answers at the addresses to join"
+const joinWarning = "no node responds at the addresses to join"
 
 func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 	t.Parallel()
@@ -70,7 +70,7 @@ func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 		}
 		cancel()
 		<-done
-		if tries := len(logs.lines("a node to join did not answer")); tries < 100 {
+		if tries := len(logs.lines("a node to join did not respond")); tries < 100 {
 			t.Errorf("%d tries, want at least 100", tries)
 		}
 	})

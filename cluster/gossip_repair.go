@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// gossipRepairer asks a member for its status if gossip lacks it or differs from its last answer, and joins its gossip. So
+// gossipRepairer asks a member for its status if gossip lacks it or differs from its last response, and joins its gossip. So
 // gossip does not depend on [Config.Join], which may name only nodes that are gone.
 type gossipRepairer struct {
 	gossip     *gossip

@@ -54,15 +54,15 @@ func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 	return memberlist.Create(config)
 }
 
-// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On an open node,
+// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On an insecure node,
 // it checks the size of messages; see [isPlainPacket].
 //
-// On a closed node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the present
+// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the present
 // one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it gets one of its own
-// messages with the old version. It also sends such a message to every stranger who connects.
+// messages with the old version. It also sends such a message to every unauthenticated client that connects.
 type guardedTransport struct {
 	memberlist.Transport
-	tls         *auth.NodeDir // nil if the node is open
+	tls         *auth.NodeDir // nil if the node is insecure
 	connections *peer.Limit
 	streams     chan net.Conn
 	packets     chan *memberlist.Packet
@@ -131,8 +131,8 @@ func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(co
 	}
 }
 
-// isPlainPacket reports whether a packet of an open node is not compressed, and has all the bytes that it announces. Memberlist v0.7.0
-// allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A closed node authenticates messages first.
+// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the bytes that it announces. Memberlist v0.7.0
+// allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A secure node authenticates messages first.
 func isPlainPacket(b []byte) bool {
 	switch {
 	case len(b) < 2 || b[0] == compressedMessage:
@@ -166,13 +166,13 @@ type streamFields struct {
 	Join                                        bool
 }
 
-// checkedConn is an accepted connection of an open node. It checks a message before memberlist reads it; see [isPlainPacket].
+// checkedConn is an accepted connection of an insecure node. It checks a message before memberlist reads it; see [isPlainPacket].
 type checkedConn struct {
 	net.Conn
 	message io.Reader // nil until it was checked
 }
 
-var errGossipMessage = errors.New("the message is compressed, too large, or no gossip of an open node")
+var errGossipMessage = errors.New("the message is compressed, too large, or no gossip of an insecure node")
 
 func (c *checkedConn) Read(b []byte) (int, error) {
 	if c.message == nil {

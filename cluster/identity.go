@@ -38,14 +38,14 @@ type identityRecord struct {
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
 	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
 
-	// SeenClusters has the clusters that the node has heard of while it was a member of none. It does not form another beside
+	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another beside
 	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
 	SeenClusters []string `json:"heard,omitempty"`
 
 	RecoveredFrom string `json:"recovered_from,omitempty"` // the former cluster, if this node has formed its cluster by a [Recovery]
 }
 
-// maxSeenClusters limits identityRecord.Heard, because everyone who reaches the ports can name clusters. One is enough.
+// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters. One is enough.
 const maxSeenClusters = 8
 
 // isNews reports whether the node must store that a cluster exists.
@@ -58,7 +58,7 @@ func (r identityRecord) isNews(clusterID string) bool {
 type bootstrapVote struct {
 	ClusterID string   `json:"cluster_id"`
 	Servers   []Server `json:"servers"`
-	Forced    bool     `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have heard of
+	Forced    bool     `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have seen
 }
 
 func (v bootstrapVote) equal(other bootstrapVote) bool {
@@ -117,8 +117,7 @@ func (id *identity) ClusterID() string {
 	return rec.ClusterID
 }
 
-// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has heard of
-// another cluster.
+// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen another cluster.
 func (r identityRecord) canVote(v bootstrapVote) error {
 	switch {
 	case r.ClusterID == v.ClusterID:
@@ -128,7 +127,8 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.Vote != nil && !r.Vote.equal(v):
 		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
 	case r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced:
-		return refusef("the node has heard of cluster %s and forms no other beside it. %s", strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
+		return refusef("the node has seen cluster %s and forms no other beside it. %s",
+			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (id *identity) change(f func(*identityRecord) error) error {
 	return nil
 }
 
-// identityFormat is the version of the file. A program must not use a data directory with a higher version.
+// identityFormat is the version of the file. A binary must not use a data directory with a higher version.
 const identityFormat = 1
 
 // identityFile is the content of the file. The checksum detects flipped bits, which could turn one node into another.
@@ -247,7 +247,7 @@ func decodeIdentity(b []byte) (identityRecord, error) {
 		rec, err = file.record()
 	}
 	if err != nil {
-		return identityRecord{}, fmt.Errorf("is damaged (%w): "+
+		return identityRecord{}, fmt.Errorf("is corrupted (%w): "+
 			"remove this node from the cluster, and let it join again with an empty data directory", err)
 	}
 	return rec, nil

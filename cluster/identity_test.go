@@ -231,7 +231,7 @@ func TestNodeThatHasSeenAClusterOnlyVotesByForce(t *testing.T) {
 	}
 	id = newIdentity(t, dir)
 	if seenClusters := id.get().SeenClusters; len(seenClusters) != maxSeenClusters || seenClusters[0] != "A" {
-		t.Errorf("after a restart, the node has heard of %v, want %d clusters, A first", seenClusters, maxSeenClusters)
+		t.Errorf("after a restart, the node has seen %v, want %d clusters, A first", seenClusters, maxSeenClusters)
 	}
 	vote := bootstrapVote{ClusterID: "B"}
 	if err := id.vote(vote); err == nil {
@@ -242,7 +242,7 @@ func TestNodeThatHasSeenAClusterOnlyVotesByForce(t *testing.T) {
 		t.Error(err)
 	}
 	if id.recordCluster("C") || len(id.get().SeenClusters) > 0 {
-		t.Errorf("a member has heard of %v, want none", id.get().SeenClusters)
+		t.Errorf("a member has seen %v, want none", id.get().SeenClusters)
 	}
 }
 

@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// callJoin asks the leader to add this node to the cluster. The request is a [Server], and the answer the id of the cluster.
+// callJoin asks the leader to add this node to the cluster. The request is a [Server], and the response the id of the cluster.
 const callJoin = "join"
 
 // maxMembers limits the servers in the configuration of Raft, and the nodes in gossip.
 const maxMembers = 64
 
 // joinVia asks the members of a cluster to add this node. Only the leader does.
-func (f *clusterSearch) joinVia(ctx context.Context, members []gossipNode) error {
+func (cs *clusterSearch) joinVia(ctx context.Context, members []gossipNode) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
 			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): it must name nodes of one cluster only; "+
@@ -31,10 +31,10 @@ func (f *clusterSearch) joinVia(ctx context.Context, members []gossipNode) error
 	for _, n := range members {
 		var clusterID string
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		err := f.directory.callJSON(ctx, n.RaftID, callJoin, f.directory.self, &clusterID)
+		err := cs.directory.callJSON(ctx, n.RaftID, callJoin, cs.directory.self, &clusterID)
 		cancel()
 		if err == nil {
-			return f.bootstrapper.setCluster(clusterID)
+			return cs.bootstrapper.setCluster(clusterID)
 		}
 		if !errors.Is(err, fault.ErrNotLeader) && (len(errs) == 0 || errs[0].Error() != err.Error()) {
 			errs = append(errs, err)
@@ -53,7 +53,7 @@ func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error
 		return nil, err
 	}
 	defer m.unlockServers()
-	// Followers answer this too, because the gossip of the new node has no room for all members and may lack the leader.
+	// Followers handle this call too, because the gossip of the new node has no room for all members and may lack the leader.
 	if _, listed := serverIn(m.raft.servers(), raft.ServerID(node.RaftID)); !listed && len(m.raft.servers()) >= maxMembers {
 		m.refusals.Add(1)
 		return nil, refusef("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'", maxMembers)
@@ -78,7 +78,7 @@ func (m *membership) checkJoin(node Server) error {
 	if err := validateName(node.Name); err != nil {
 		return err
 	}
-	// The configuration and the events of the cluster store these texts.
+	// The configuration and the events of the cluster store these strings.
 	if len(node.Name)+len(node.RaftID) > registry.MaxNameBytes || len(node.PeerAddr) > maxMeta || parseServer(node.String()) != node {
 		return errors.New("its name, Raft id or address is too long, or contains a separator")
 	}

@@ -106,7 +106,7 @@ func TestJoinWithTextsThatCannotBeStoredIsRejected(t *testing.T) {
 		} {
 			s.CommandVersion = 1
 			if _, err := leader.membership.handleJoin(testContext(t), s); err == nil || !strings.Contains(err.Error(), "too long") {
-				t.Errorf("%.40s joins with the error %v, want one about its texts", s, err)
+				t.Errorf("%.40s joins with the error %v, want one about its strings", s, err)
 			}
 		}
 	})

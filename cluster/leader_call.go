@@ -21,8 +21,8 @@ const (
 	// leaderRetryInterval is the pause before the next try if the known leader did not accept a call.
 	leaderRetryInterval = 20 * time.Millisecond
 
-	// lateResponseWait is how long a call waits for the answer of a leader after another node has become the leader. A leader
-	// that hands over in an orderly way answers before.
+	// lateResponseWait is how long a call waits for the response of a leader after another node has become the leader. A leader
+	// that transfers leadership responds before that.
 	lateResponseWait = 250 * time.Millisecond
 )
 
@@ -34,21 +34,21 @@ type router struct {
 	diagnosis  *diagnosis
 }
 
-// CallLeader has the leader handle a request, and returns the answer. If this node is the leader, its handler is called
+// CallLeader has the leader handle a request, and returns the response. If this node is the leader, its handler is called
 // directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
 //
 // CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node was not the leader or
-// could not be reached. It stops waiting for an answer soon after another node has become the leader, because the previous
-// leader may be paused or cut off. If only other nodes reach the leader, one of them passes the request on.
+// could not be reached. It stops waiting for a response soon after another node has become the leader, because the previous
+// leader may be paused or cut off. If only other nodes reach the leader, one of them relays the request.
 //
 // The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the request
-// although no answer came, [fault.IsUnknown] is true.
+// although no response came, [fault.IsUnknown] is true.
 func (r *router) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return r.callLeader(ctx, name, request, false)
 }
 
 // CallLeaderIdempotent is like [Member.CallLeader], for requests that may be handled more than once: it also tries again if
-// the leader may have handled the request but did not answer.
+// the leader may have handled the request but did not respond.
 func (r *router) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return r.callLeader(ctx, name, request, true)
 }
@@ -84,7 +84,7 @@ func (r *router) send(ctx context.Context, to route, name string, request []byte
 			return fault.ErrNotLeader
 		}
 		if errors.Is(err, peer.ErrNoResponse) {
-			return fault.Unknown(fmt.Errorf("%w has answered: %w", fault.ErrNoLeader, err))
+			return fault.Unknown(fmt.Errorf("%w has responded: %w", fault.ErrNoLeader, err))
 		}
 		return err
 	})
@@ -165,7 +165,7 @@ func untilSuccessor(ctx context.Context, routes routeSource, leader string, call
 	cancel()
 	watch.Wait()
 	if ctx.Err() != nil && fault.IsUnknown(err) {
-		err = fault.Unknown(fmt.Errorf("%w before the leader answered", fault.ErrTimeout))
+		err = fault.Unknown(fmt.Errorf("%w before the leader responded", fault.ErrTimeout))
 	}
 	return err
 }
@@ -186,7 +186,7 @@ func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool
 	return concurrent.Sleep(ctx, lateResponseWait)
 }
 
-// callRelay asks a node to pass a request on to the leader that it follows. The request has the name of the call, a line
+// callRelay asks a node to relay a request to the leader that it follows. The request has the name of the call, a line
 // break and the request for the leader.
 const callRelay = "forward"
 
@@ -194,8 +194,7 @@ func relayRequest(name string, request []byte) []byte {
 	return slices.Concat([]byte(name), []byte("\n"), request)
 }
 
-// handleRelay tries the leader once, and only directly, so a request never passes more than one other node. The caller
-// repeats it if necessary.
+// handleRelay tries the leader once, and only directly, so a request is relayed at most once. The caller retries it if necessary.
 func (r *router) handleRelay(ctx context.Context, b []byte) ([]byte, error) {
 	name, request, _ := bytes.Cut(b, []byte("\n"))
 	leader, _ := r.leadership.Leader()

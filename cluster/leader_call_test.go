@@ -42,8 +42,8 @@ var errLost = fault.Unknown(fault.ErrNoLeader)
 
 func TestLeaderCall(t *testing.T) {
 	t.Parallel()
-	// The leader changes from "old" to "new" after 1 s. Each node answers with its error, or does not answer.
-	noResponse := errors.New("no answer")
+	// The leader changes from "old" to "new" after 1 s. Each node responds with its error, or does not respond.
+	noResponse := errors.New("no response")
 	retries := int(time.Second/leaderRetryInterval) + 2
 	for _, c := range []struct {
 		name       string
@@ -54,7 +54,7 @@ func TestLeaderCall(t *testing.T) {
 		tries      int
 		took       time.Duration
 	}{
-		{name: "the first leader answers", tries: 1},
+		{name: "the first leader responds", tries: 1},
 		{name: "the handler's error is returned", old: fault.ErrConflict, want: fault.ErrConflict, tries: 1},
 		{name: "nothing was done", old: fault.ErrNotLeader, tries: retries, took: time.Second},
 		{name: "lost", old: errLost, want: fault.ErrNoLeader, unknown: true, tries: 1},
@@ -126,7 +126,7 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 	})
 }
 
-// The previous leader is known again after a moment without a leader. Its answer is not lost.
+// The previous leader is known again after a moment without a leader. Its response is not lost.
 func TestLeaderCallWaitsForItsResponseUntilAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -170,7 +170,8 @@ func (m *Member) watchLeadership(ctx context.Context) {
 			clear(unreachable)
 			if leading {
 				m.contactTracker.begin(m.raft.CurrentTerm())
-				stopTasks = concurrent.Start(ctx, m.leadership.awaitReady, m.voterManager.run, m.membership.updateAddresses, m.eventRecorder.run)
+				stopTasks = concurrent.Start(ctx,
+					m.leadership.awaitReady, m.voterManager.run, m.membership.updateAddresses, m.eventRecorder.run)
 			}
 		case o := <-m.leadership.observations:
 			if previous, leader := m.leadership.update(); leader != previous {
@@ -200,7 +201,7 @@ func (m *Member) logLeader(previous, leader raft.ServerID) {
 	case string(previous) == m.RaftID() && leader == "":
 		log.Info("this node is not the leader any more")
 	case leader == "":
-		log.Info("this node does not hear from the leader any more", "leader", m.directory.nameOf(string(previous)))
+		log.Info("this node has lost contact with the leader", "leader", m.directory.nameOf(string(previous)))
 	case string(leader) == m.RaftID():
 		log.Info("this node is the leader")
 	default:
@@ -211,7 +212,7 @@ func (m *Member) logLeader(previous, leader raft.ServerID) {
 // unreachableAfter is how long a node must be unreachable before the log says so.
 const unreachableAfter = 2 * time.Second
 
-// unreachablePeers are the nodes that do not answer the heartbeats of this leader. Raft reports each failed heartbeat; only
+// unreachablePeers are the nodes that do not respond to the heartbeats of this leader. Raft reports each failed heartbeat; only
 // a longer failure and the recovery are worth a log line.
 type unreachablePeers map[raft.ServerID]bool
 
@@ -235,10 +236,10 @@ func (u unreachablePeers) update(o raft.Observation) (id raft.ServerID, changed 
 func (m *Member) logReachability(id raft.ServerID, unreachable bool) {
 	switch {
 	case !unreachable:
-		m.config.Log.Info("a node answers again", "node", m.directory.nameOf(string(id)))
+		m.config.Log.Info("a node responds again", "node", m.directory.nameOf(string(id)))
 	case m.eventRecorder.hasStopped(id):
 		m.config.Log.Info("a node has stopped", "node", m.directory.nameOf(string(id)))
 	default:
-		m.config.Log.Warn("a node does not answer", "node", m.directory.nameOf(string(id)))
+		m.config.Log.Warn("a node does not respond", "node", m.directory.nameOf(string(id)))
 	}
 }

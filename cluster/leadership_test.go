@@ -207,10 +207,10 @@ func TestLeaderLogsUnreachableNodesOnce(t *testing.T) {
 		for _, n := range c.others(away) {
 			w.disconnect(away.config.Name, n.config.Name)
 		}
-		leader.logs.waitFor(t, `msg="a node does not answer" node=`+away.config.Name)
+		leader.logs.waitFor(t, `msg="a node does not respond" node=`+away.config.Name)
 		w.reconnect()
-		leader.logs.waitFor(t, `msg="a node answers again" node=`+away.config.Name)
-		if n := len(leader.logs.lines("does not answer")); n != 1 {
+		leader.logs.waitFor(t, `msg="a node responds again" node=`+away.config.Name)
+		if n := len(leader.logs.lines("does not respond")); n != 1 {
 			t.Errorf("logged %d times, want 1", n)
 		}
 		if errs := leader.logs.lines("level=ERROR"); len(errs) > 0 {
@@ -235,8 +235,8 @@ func TestLeaderTasksEndWithTheLeadership(t *testing.T) {
 			t.Fatal(err)
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			if silent := old.sinceResponse(next); silent < 5*checkInterval {
-				return fmt.Errorf("the former leader has asked %s ago", silent)
+			if elapsed := old.sinceResponse(next); elapsed < 5*checkInterval {
+				return fmt.Errorf("the former leader has asked %s ago", elapsed)
 			}
 			return nil
 		})

@@ -59,7 +59,7 @@ func (l *logLimiter) run(ctx context.Context) {
 	for l.log != nil && concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := l.limit()
 		if l.log.TrimLog(limit) != nil {
-			return // The storage has reported the error, and the process ends.
+			return // The storage has reported the error, and the process exits.
 		}
 		due := l.log.LogBytes(snapshot, l.applied()) >= limit/2 || l.log.NeedsSnapshot()
 		if due && l.raft.await(ctx, l.raft.Snapshot()) != nil {

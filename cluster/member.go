@@ -145,8 +145,8 @@ func (m *Member) assemble() {
 	// Writes on the leader.
 	m.contactTracker = &contactTracker{raft: m.raft, gossip: m.gossip, directory: m.directory}
 	m.transferrer = &transferrer{
-		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker, transferLock: transferLock,
-		log: c.Log, transferring: semaphore.NewWeighted(1),
+		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker,
+		transferLock: transferLock, log: c.Log, transferring: semaphore.NewWeighted(1),
 	}
 	m.stepDownMonitor = &stepDownMonitor{checkCanLead: c.CheckCanLead, log: c.Log, cluster: struct {
 		*identity
@@ -192,7 +192,9 @@ func (m *Member) assemble() {
 		transferrer: m.transferrer, confirmer: m.confirmer, addressSettling: c.addressSettling, log: c.Log,
 		changing: semaphore.NewWeighted(1),
 	}
-	m.voterManager = &voterManager{raft: m.raft, contactTracker: m.contactTracker, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log}
+	m.voterManager = &voterManager{
+		raft: m.raft, contactTracker: m.contactTracker, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log,
+	}
 	m.eventRecorder = &eventRecorder{
 		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker,
 		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, voterManager: m.voterManager, process: c.Run,
@@ -294,7 +296,7 @@ func (m *Member) Refusals() map[string]func() uint64 {
 	}
 }
 
-// Failed returns a channel with the error after which the process must end.
+// Failed returns a channel with the error after which the process must exit.
 func (m *Member) Failed() <-chan error { return m.failed }
 
 func (m *Member) fail(err error) {
@@ -313,11 +315,11 @@ func (m *Member) failIfStalled(ctx context.Context) {
 }
 
 // ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel can keep a
-// process from ending. With its ports closed, the other nodes treat it as ended.
+// process from exiting. With its ports closed, the other nodes treat it as stopped.
 func (m *Member) ClosePorts() {
 	m.port.Close()
 	m.stopAdvertiser()
-	_ = m.gossip.stop() // The process ends anyway.
+	_ = m.gossip.stop() // The process exits anyway.
 }
 
 // Close stops the member and closes its files. The node stays in the cluster. Call [Member.StepDown] first. The context

@@ -21,7 +21,7 @@ func breakStart(t *testing.T, w *testNetwork, cause string, c *Config) {
 	t.Helper()
 	var err error
 	switch cause {
-	case "the folder of Raft":
+	case "the directory of Raft":
 		err = os.WriteFile(filepath.Join(c.DataDir, "raft"), nil, 0o600)
 	case "the identity":
 		err = os.WriteFile(filepath.Join(c.DataDir, "node.json"), []byte("{"), 0o600)
@@ -42,8 +42,8 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 		cause, message string
 		permanent      bool
 	}{
-		{"the folder of Raft", "create the folder for Raft", true},
-		{"the identity", "is damaged", true},
+		{"the directory of Raft", "create the directory for Raft", true},
+		{"the identity", "is corrupted", true},
 		{"the peer port", "open the peer port", false},
 		{"the gossip port", "open the gossip port", false},
 		{"the log", "the log has no entries", false},
@@ -193,7 +193,7 @@ func TestCloseDoesNotWaitForAnUnresponsiveNode(t *testing.T) {
 		select {
 		case err := <-calling:
 			if err == nil {
-				t.Error("the paused node answered")
+				t.Error("the paused node responded")
 			}
 		case <-time.After(testTimeout):
 			t.Error("the call still waits")

@@ -70,12 +70,12 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	if s, ok := serverIn(m.raft.servers(), id); !ok || s.Suffrage != raft.Voter || m.contactTracker.responds(id) {
 		return nil
 	}
-	silent, _ := m.contactTracker.silentFor(id)
+	elapsed, _ := m.contactTracker.sinceContact(id)
 	if err := m.raft.await(ctx, m.raft.DemoteVoter(id, 0, enqueueTimeout)); err != nil {
 		return err
 	}
 	m.log.Warn("an unreachable node has lost its vote, and gets it back when it returns; "+
 		"if it will not return, remove it with 'muster cluster remove'",
-		"node", m.directory.nameOf(string(id)), "raft_id", id, "unreachable_for", silent.Round(time.Second))
+		"node", m.directory.nameOf(string(id)), "raft_id", id, "unreachable_for", elapsed.Round(time.Second))
 	return nil
 }

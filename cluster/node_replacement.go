@@ -30,7 +30,7 @@ func (m *membership) nameHolder(name, newID string) (raft.Server, bool) {
 		if string(s.ID) == newID || name != serverOf(s).Name && name != m.directory.nameOf(string(s.ID)) {
 			continue
 		}
-		if silent, _ := m.contactTracker.silentFor(s.ID); silent < replaceAfter || m.gossip.isAlive(string(s.ID)) {
+		if elapsed, _ := m.contactTracker.sinceContact(s.ID); elapsed < replaceAfter || m.gossip.isAlive(string(s.ID)) {
 			return s, true
 		}
 	}
@@ -42,17 +42,16 @@ func (m *membership) nameHolder(name, newID string) (raft.Server, bool) {
 func (m *membership) nameTaken(servers []raft.Server, id raft.ServerID) bool {
 	own := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 	return own < 0 || slices.ContainsFunc(serversNamed(servers, serverOf(servers[own]).Name, id), func(s raft.Server) bool {
-		silent, ever := m.contactTracker.silentFor(s.ID)
+		elapsed, ever := m.contactTracker.sinceContact(s.ID)
 		first := slices.Index(servers, s) < own
-		return ever && silent < replaceAfter && (s.Suffrage == raft.Voter || first)
+		return ever && elapsed < replaceAfter && (s.Suffrage == raft.Voter || first)
 	})
 }
 
-// isReplaced reports whether an unreachable server without a vote was replaced: a voter or a read replica with the same name
-// answers.
+// isReplaced reports whether an unreachable server without a vote was replaced: a voter or a read replica with the same name responds.
 func (m *membership) isReplaced(s raft.Server) bool {
-	silent, _ := m.contactTracker.silentFor(s.ID)
-	if s.Suffrage == raft.Voter || silent < replaceAfter {
+	elapsed, _ := m.contactTracker.sinceContact(s.ID)
+	if s.Suffrage == raft.Voter || elapsed < replaceAfter {
 		return false
 	}
 	return slices.ContainsFunc(serversNamed(m.raft.servers(), serverOf(s).Name, s.ID), func(other raft.Server) bool {

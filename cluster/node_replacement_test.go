@@ -29,7 +29,7 @@ func TestNodeWithoutItsDiskReplacesItself(t *testing.T) {
 		lost.logs.waitFor(t, "has the name \\\""+label) // The old node may still be alive.
 		lost.waitForCluster()
 
-		// The node has the address of the old one, and must not answer in its name.
+		// The node has the address of the old one, and must not respond in its name.
 		leader := c.leaderOf(c.nodes...)
 		at := Server{RaftID: old, Name: label, PeerAddr: address}
 		var vote raft.RequestVoteResponse
@@ -40,7 +40,7 @@ func TestNodeWithoutItsDiskReplacesItself(t *testing.T) {
 			t.Error("the node voted in the name of the old one")
 		}
 		if _, err := leader.port.Call(testContext(t), at.receiver(), callTerm, nil); err == nil {
-			t.Error("the node answered a call to the old one")
+			t.Error("the node responded to a call to the old one")
 		}
 
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter", "n3:voter")

@@ -93,7 +93,7 @@ func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, 
 	return st, err
 }
 
-// fetchStatuses asks servers for their status. Those that do not answer before ctx ends are missing in the result.
+// fetchStatuses asks servers for their status. Those that do not respond before ctx ends are missing in the result.
 func (d *directory) fetchStatuses(ctx context.Context, servers []raft.Server) map[raft.ServerID]status {
 	ids := make([]raft.ServerID, len(servers))
 	for i, s := range servers {
@@ -122,9 +122,9 @@ func (m *Member) Nodes(ctx context.Context) []api.Node {
 			n.ID, n.State, n.StartedAt = st.Name, st.State, st.Run.StartedAt
 			n.AppliedIndex, n.StateHash, n.StateHashIndex = st.AppliedIndex, st.StateHash.Hash, st.StateHash.Index
 			n.DiskFree, n.DiskSize, n.DiskReserve = st.Disk.Free, st.Disk.Total, st.Disk.Reserve
-			n.LastContact = new(registry.Duration(st.LastContact)) // since the node heard from the leader
-		} else if silent, ok := unreachable[s.ID]; ok {
-			n.LastContact = new(registry.Duration(silent)) // since the leader heard from the node
+			n.LastContact = new(registry.Duration(st.LastContact)) // since the node's last contact with the leader
+		} else if elapsed, ok := unreachable[s.ID]; ok {
+			n.LastContact = new(registry.Duration(elapsed)) // since the leader's last contact with the node
 		}
 		nodes[i] = n
 	}

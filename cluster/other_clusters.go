@@ -30,39 +30,39 @@ type clusterContact struct {
 const recentContact = 10 * time.Second
 
 // recordCluster stores that a node at an address has named its cluster, if this node has none. From then on it forms none.
-func (h *seenClusters) recordCluster(clusterID, from string) {
-	if clusterID == "" || h.identity.joinedCluster() != "" {
+func (s *seenClusters) recordCluster(clusterID, from string) {
+	if clusterID == "" || s.identity.joinedCluster() != "" {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from)
-	if last := h.last.Load(); last != nil && time.Since(last.at) < recentContact {
+	if last := s.last.Load(); last != nil && time.Since(last.at) < recentContact {
 		host = last.host // so that the reason in the log does not alternate between two nodes
 	}
-	h.last.Store(&clusterContact{host, time.Now()})
-	if h.identity.recordCluster(clusterID) {
-		h.log.Info("this node has heard of a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
+	s.last.Store(&clusterContact{host, time.Now()})
+	if s.identity.recordCluster(clusterID) {
+		s.log.Info("this node has seen a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
 	}
 }
 
-// recordPeerCluster is hear for the peer port. The sender of a bootstrap call may name a cluster that does not exist yet.
-func (h *seenClusters) recordPeerCluster(clusterID, from, call string) {
+// recordPeerCluster is recordCluster for the peer port. The sender of a bootstrap call may name a cluster that does not exist yet.
+func (s *seenClusters) recordPeerCluster(clusterID, from, call string) {
 	if !strings.HasPrefix(call, bootstrapPrefix) {
-		h.recordCluster(clusterID, from)
+		s.recordCluster(clusterID, from)
 	}
 }
 
-// seenClusterAdvice says what an operator can do about a node that has heard of a cluster.
+// seenClusterAdvice says what an operator can do about a node that has seen a cluster.
 const seenClusterAdvice = "To join that cluster, name a running node of it in --join. To form a new one, run 'muster cluster init --force'"
 
-// describe says why this node waits after it has heard of clusters.
-func (h *seenClusters) describe(seenClusters []string) error {
-	found := "No node of it answers at the addresses in --join"
-	if last := h.last.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("A node of it runs on %s, but none answers at the addresses in --join. This node may have got the address "+
+// describe says why this node waits after it has seen clusters.
+func (s *seenClusters) describe(ids []string) error {
+	found := "No node of it responds at the addresses in --join"
+	if last := s.last.Load(); last != nil && time.Since(last.at) < recentContact {
+		found = fmt.Sprintf("A node of it runs on %s, but none responds at the addresses in --join. This node may have got the address "+
 			"of a former member", last.host)
 	}
-	return fmt.Errorf("this node has heard of cluster %s and forms no other beside it. %s. %s",
-		strings.Join(seenClusters, " and "), found, seenClusterAdvice)
+	return fmt.Errorf("this node has seen cluster %s and forms no other beside it. %s. %s",
+		strings.Join(ids, " and "), found, seenClusterAdvice)
 }
 
 // errNotMember is why gossip ignores a node.

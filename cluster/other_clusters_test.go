@@ -63,7 +63,7 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.withoutDisk(firstFlags)
 		}
 		for _, n := range lost {
-			n.logs.waitFor(t, "this node has heard of a cluster")
+			n.logs.waitFor(t, "this node has seen a cluster")
 		}
 
 		// The operator stops the last nodes that have the data. The others know that without gossip, also after a restart.
@@ -130,7 +130,7 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 			if id := n.ClusterID(); id != "" {
 				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Name, id)
 			}
-			n.waitForReason("has heard of cluster " + lost.ClusterID())
+			n.waitForReason("has seen cluster " + lost.ClusterID())
 		}
 		waitForAlive(t, []*gossip{old.nodes[0].gossip, old.nodes[1].gossip}, 2, 2)
 
@@ -151,7 +151,7 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.add("n2").start()
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.BootstrapDelay = 5 * time.Second })
-		first.logs.waitFor(t, "this node has heard of a cluster")
+		first.logs.waitFor(t, "this node has seen a cluster")
 		first.waitForReason("A node of it runs on " + c.nodes[1].host)
 		if id := first.identity.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
@@ -190,7 +190,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			t.Errorf("a call from the other cluster: %v, want a refusal that names the cluster", err)
 		}
 		request := a.notifier.request(raft.Log{Index: 1, Term: a.Term() + 100})
-		if a.raft.transport.NetworkTransport.AppendEntries(raft.ServerID(b.RaftID()), at.address(), request, new(raft.AppendEntriesResponse)) == nil {
+		var response raft.AppendEntriesResponse
+		if a.raft.transport.NetworkTransport.AppendEntries(raft.ServerID(b.RaftID()), at.address(), request, &response) == nil {
 			t.Error("the other cluster accepted a Raft message")
 		}
 		if b.Term() > 50 {
@@ -252,7 +253,7 @@ func TestNodeDoesNotForgetItselfBecauseOfItsFormerCluster(t *testing.T) {
 		n := w.startCluster(1).leader()
 		former := &memberlist.Node{Name: n.RaftID(), Meta: []byte(`{"c":"FORMER"}`)}
 		if err := (memberFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errNotMember) {
-			t.Errorf("the old metadata was answered with %v, want errNotMember", err)
+			t.Errorf("the old metadata got the error %v, want errNotMember", err)
 		}
 		if self := n.Nodes(t.Context())[0]; self.GossipState != "alive" || self.HTTP == "" {
 			t.Errorf("the node shows itself as %q at %q, want alive with an address", self.GossipState, self.HTTP)

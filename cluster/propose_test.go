@@ -81,7 +81,8 @@ func TestEntryWithoutAQuorumHasAnUnknownOutcome(t *testing.T) {
 		c := w.startCluster(2)
 		leader := c.leader()
 		w.disconnect("n1", "n2")
-		if _, err := leader.appender.appendEntry(testContext(t), []byte("x")); !fault.IsUnknown(err) && !errors.Is(err, fault.ErrNotLeader) {
+		if _, err := leader.appender.appendEntry(testContext(t), []byte("x")); !fault.IsUnknown(err) &&
+			!errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("got %v, want an unknown outcome or ErrNotLeader", err)
 		}
 	})

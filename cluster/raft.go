@@ -113,7 +113,7 @@ func (r *raftNode) others() []raft.Server {
 // result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
 func (r *raftNode) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)
-	go func() { result <- future.Error() }() // may stay until the process ends
+	go func() { result <- future.Error() }() // may stay until the process exits
 	var gaveUp error
 	select {
 	case err := <-result:
@@ -138,7 +138,7 @@ func (r *raftNode) stop(port *peer.Port) error {
 	return r.stopErr
 }
 
-// shutDown closes the peer port before it waits for Raft, because Raft waits for the answers of other nodes.
+// shutDown closes the peer port before it waits for Raft, because Raft waits for the responses of other nodes.
 func (r *raftNode) shutDown(port *peer.Port) error {
 	var stopped raft.Future
 	var errs []error

@@ -51,7 +51,7 @@ type reader struct {
 }
 
 // ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied it can
-// answer a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader that was
+// serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader that was
 // isolated or paused can't return an old index. The index also includes every write that any node had applied: what one read
 // has shown, a later one on another node shows too. Concurrent calls share a round.
 //
@@ -184,7 +184,7 @@ func (f *confirmer) lastCommand(committed uint64) (uint64, error) {
 // confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter stores a
 // higher term before it votes for another leader, so there was no other leader then.
 //
-// VerifyLeader of raft v1.8.0 is not enough: it counts the answers of nonvoters, and answers to heartbeats that were sent
+// VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to heartbeats that were sent
 // before the call. A leader that had been paused could confirm a stale read.
 func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
 	voters := f.raft.voters()
@@ -237,7 +237,7 @@ func decodeConfirmation(b []byte) (confirmation, error) {
 // errStopping is the error of requests to a closed coalescer.
 var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
 
-// coalescer answers concurrent requests with few rounds of one function. A request gets the result of a round that started
+// coalescer serves concurrent requests with few rounds of one function. A request gets the result of a round that started
 // after the request.
 type coalescer[T any] struct {
 	do func(context.Context) (T, error)

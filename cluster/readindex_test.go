@@ -300,7 +300,7 @@ type request struct{ at, timeout time.Duration }
 
 // requestResult is the result of a request. A counter orders all requests and rounds.
 type requestResult struct {
-	asked, round uint64 // the counter at the request, and at the start of the round that answered it
+	asked, round uint64 // the counter at the request, and at the start of the round that served it
 	err          error
 	took         time.Duration
 }

@@ -22,7 +22,7 @@ import (
 // callRemove asks the leader to remove a node.
 const callRemove = "remove"
 
-// quorumCheckTimeout is how long the other voters may take to answer before a voter is removed.
+// quorumCheckTimeout is how long the other voters may take to respond before a voter is removed.
 const quorumCheckTimeout = 2 * time.Second
 
 type removeRequest struct {
@@ -31,7 +31,7 @@ type removeRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// RemoveNode removes a node from the cluster for good, given by the name that [Member.Nodes] shows or by its Raft id. It can
+// RemoveNode removes a node from the cluster permanently, given by the name that [Member.Nodes] shows or by its Raft id. It can
 // be called on any node. If the node is the leader, it first transfers its leadership.
 //
 // The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if several nodes have the name or the other voters would have
@@ -95,7 +95,7 @@ func (m *membership) checkQuorumWithout(ctx context.Context, s raft.Server, forc
 	defer cancel()
 	responded := len(m.directory.fetchStatuses(ctx, others))
 	if needed := len(others)/2 + 1; responded < needed {
-		return fmt.Errorf("%w: without node %q, %d of %d voters must answer, and %d do: the cluster would lose its quorum; "+
+		return fmt.Errorf("%w: without node %q, %d of %d voters must respond, and %d do: the cluster would lose its quorum; "+
 			"start other nodes again, or remove the dead ones first", fault.ErrConflict, name, needed, len(others), responded)
 	}
 	return nil
@@ -200,7 +200,7 @@ func (w *removalWatcher) setRemoved(reason string) {
 	w.log.Warn(reason)
 }
 
-// askRemoved asks all nodes until the leader answers.
+// askRemoved asks all nodes until the leader responds.
 func (w *removalWatcher) askRemoved(ctx context.Context) bool {
 	members := map[string]bool{}
 	for _, s := range w.raft.servers() {

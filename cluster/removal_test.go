@@ -77,7 +77,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 			testutil.Eventually(t, testTimeout, func() error { // Gossip spreads the new name.
 				refusal := fmt.Sprint(leader.membership.checkJoin(Server{RaftID: "new", Name: ambiguous}))
 				if !strings.Contains(refusal, "has the name") {
-					return fmt.Errorf("a new node with the name %q gets the answer %q", ambiguous, refusal)
+					return fmt.Errorf("a new node with the name %q gets the response %q", ambiguous, refusal)
 				}
 				if names := leader.NodeNames(); ambiguous == aName && (names[a.RaftID()] != a.RaftID() || names[b.RaftID()] != b.RaftID()) {
 					return fmt.Errorf("two nodes with the same name are called %v", names)

@@ -15,7 +15,7 @@ import (
 // route is the way of a request to the leader. A node that the leader can't reach sends its requests through another node.
 type route struct {
 	leader string // Raft id; "" if no leader can be reached
-	via    string // Raft id of the node that passes the request on; "" if it is sent directly
+	via    string // Raft id of the node that relays the request; "" if it is sent directly
 }
 
 // leaderView is what this node has found out about the leader by asking other nodes.
@@ -27,12 +27,12 @@ type leaderView struct {
 }
 
 const (
-	// A node asks the leader for its status every routeInterval. While the leader does not answer, the node asks all others
+	// A node asks the leader for its status every routeInterval. While the leader does not respond, the node asks all others
 	// every shortRouteInterval.
 	routeInterval      = time.Second
 	shortRouteInterval = 250 * time.Millisecond
 
-	// routeTimeout is how long they may take to answer, before the multiplier.
+	// routeTimeout is how long they may take to respond, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
 
 	// Requests to the leader must fail for routeWarningDelay before the node logs it. The reason may change with every node
@@ -52,9 +52,9 @@ type routeWatcher struct {
 	log        *slog.Logger
 
 	leader  string    // that this node follows
-	failing time.Time // when the leader stopped answering or was lost; zero while it answers
+	failing time.Time // when the leader stopped responding or was lost; zero while it responds
 
-	logged   string // the last warning; "" after the leader has answered again
+	logged   string // the last warning; "" after the leader has responded again
 	loggedAt time.Time
 }
 
@@ -79,7 +79,7 @@ func (w *routeWatcher) run(ctx context.Context) {
 }
 
 // check asks the leader for its status, or all nodes if the leader is failing. It returns false if it has learned nothing: the
-// leader has missed a single check, and its answer may be late.
+// leader has missed a single check, and its response may be late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
 	now := time.Now()
 	if leader != w.leader {
@@ -120,7 +120,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 func (r route) next() string { return cmp.Or(r.via, r.leader) }
 
 // chooseRoute returns the way to the leader with the highest term, from the statuses that other nodes have sent since the time
-// asked. A node can pass requests on if it has heard from the leader after the leader began to fail for this node. Otherwise
+// asked. A node can relay requests if it has had contact with the leader after the leader began to fail for this node. Otherwise
 // the leader may have crashed, and the other node has not noticed it yet.
 func chooseRoute(statuses map[raft.ServerID]status, self string, asked, failing time.Time) (best route) {
 	var term uint64
@@ -148,7 +148,7 @@ func (w *routeWatcher) logView(view leaderView) {
 		text = view.noWrites.Error()
 	}
 	switch {
-	case w.identity.joinedCluster() == "": // The finder logs why.
+	case w.identity.joinedCluster() == "": // The cluster search logs why.
 		w.failing = time.Now() // The wait for the first leader begins when there is a cluster.
 	case text == "" && w.logged != "":
 		w.logged = ""

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// waitForError waits until an error of a node contains all texts.
+// waitForError waits until an error of a node contains all strings.
 func (n *testNode) waitForError(of func() error, texts ...string) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
@@ -37,7 +37,8 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		term := leader.Term()
 		w.disconnect(cutOff.config.Name, leader.config.Name)
-		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(), "through "+between.config.Name)
+		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(),
+			"through "+between.config.Name)
 		if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
 			t.Errorf("the node does not follow a leader: %v", err)
 		}
@@ -130,12 +131,12 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
 		if _, err := cutOff.Call(testContext(t), between.RaftID(), callRelay, request); err != nil {
-			t.Errorf("a node with a connection to the leader returned %v, want the leader's answer", err)
+			t.Errorf("a node with a connection to the leader returned %v, want the leader's response", err)
 		}
 	})
 }
 
-// The other node has heard from the leader after the check began. That does not show that the leader is still running.
+// The other node has had contact with the leader after the check began. That does not show that the leader is still running.
 func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -166,18 +167,18 @@ func TestChooseRoute(t *testing.T) {
 		statuses map[raft.ServerID]status
 		want     route
 	}{
-		{name: "nobody answers"},
+		{name: "nobody responds"},
 		{
 			name:     "the other nodes have not noticed yet that the leader is lost",
 			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: old}},
 		},
 		{
-			name:     "another node hears from the leader",
+			name:     "another node has contact with the leader",
 			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: recent}},
 			want:     route{leader: "a", via: "b"},
 		},
 		{
-			name: "the leader answers",
+			name: "the leader responds",
 			statuses: map[raft.ServerID]status{
 				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "a", Term: 1, LastContact: recent},
 			},

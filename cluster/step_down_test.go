@@ -95,7 +95,7 @@ func (p *fakeVoters) transferred() []string {
 	return slices.Clone(p.transfers)
 }
 
-// runStepDownMonitor runs the resigner of n1, the leader, while f changes the cluster.
+// runStepDownMonitor runs the [stepDownMonitor] of n1, the leader, while f changes the cluster.
 func runStepDownMonitor(t *testing.T, f func(p *fakeVoters, r *stepDownMonitor)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeVoters{leader: "n1", changed: make(chan struct{}), unableToLead: map[string]bool{}, down: map[string]bool{}}
@@ -142,7 +142,7 @@ func TestWritesAreRejectedWhileNoVoterCanLead(t *testing.T) {
 		}
 		p.set(func() { p.unableToLead["n1"] = false })
 		if err := r.refusal(); err != nil {
-			t.Errorf("after the node is fit again: %v", err)
+			t.Errorf("after the node can lead again: %v", err)
 		}
 		p.set(func() { p.unableToLead["n1"], p.down["n3"] = true, false })
 		time.Sleep(2 * maxStepDownPause)

@@ -184,28 +184,28 @@ func newTransferLock() *transferLock {
 }
 
 // enter reports whether an entry may pass. The caller must then call leave when the entry has a result.
-func (g *transferLock) enter() bool {
-	if !g.inside.TryAcquire(1) {
+func (l *transferLock) enter() bool {
+	if !l.inside.TryAcquire(1) {
 		return false
 	}
-	if g.closed.Load() { // Before TryAcquire, the check could miss a concurrent close.
-		g.leave()
+	if l.closed.Load() { // Before TryAcquire, the check could miss a concurrent close.
+		l.leave()
 		return false
 	}
 	return true
 }
 
-func (g *transferLock) leave() { g.inside.Release(1) }
+func (l *transferLock) leave() { l.inside.Release(1) }
 
-// close waits until no entry is inside, or ctx ends. The caller must open the gate again.
-func (g *transferLock) close(ctx context.Context) {
-	g.closed.Store(true)
-	if g.inside.Acquire(ctx, math.MaxInt64) == nil {
-		g.inside.Release(math.MaxInt64)
+// close waits until no entry is inside, or ctx ends. The caller must call open afterwards.
+func (l *transferLock) close(ctx context.Context) {
+	l.closed.Store(true)
+	if l.inside.Acquire(ctx, math.MaxInt64) == nil {
+		l.inside.Release(math.MaxInt64)
 	}
 }
 
-func (g *transferLock) open() { g.closed.Store(false) }
+func (l *transferLock) open() { l.closed.Store(false) }
 
 // callAnnounceTransfer tells a voter that the leader is about to transfer the leadership to it. The request is a [transferNotice].
 const callAnnounceTransfer = "handover"
@@ -226,18 +226,18 @@ type transferNotice struct {
 	at time.Time // when it was announced
 }
 
-// announceTransfer tells a voter why it becomes the leader, so that it can record the reason. Without an answer, the transfer
-// goes on.
+// announceTransfer tells a voter why it becomes the leader, so that it can record the reason. Without a response, the transfer goes on.
 func (t *transferrer) announceTransfer(ctx context.Context, to raft.ServerID, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, transferNoticeTimeout)
 	defer cancel()
-	if err := t.directory.callJSON(ctx, string(to), callAnnounceTransfer, transferNotice{Term: t.raft.CurrentTerm(), Reason: reason}, nil); err != nil {
+	notice := transferNotice{Term: t.raft.CurrentTerm(), Reason: reason}
+	if err := t.directory.callJSON(ctx, string(to), callAnnounceTransfer, notice, nil); err != nil {
 		t.log.Debug("the next leader does not know the reason of the transfer", "error", err)
 	}
 }
 
-func (t *transferrer) handleTransferNotice(_ context.Context, h transferNotice) ([]byte, error) {
-	h.at = time.Now()
-	t.transferNotice.Store(&h)
+func (t *transferrer) handleTransferNotice(_ context.Context, notice transferNotice) ([]byte, error) {
+	notice.at = time.Now()
+	t.transferNotice.Store(&notice)
 	return nil, nil
 }

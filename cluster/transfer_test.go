@@ -56,7 +56,7 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 			t.Errorf("after %v: %v, want ErrTimeout after 1s", time.Since(began), err)
 		}
 		if !m.transferLock.enter() {
-			t.Error("the gate is closed")
+			t.Error("the lock is held")
 		}
 	})
 }
@@ -65,12 +65,12 @@ func TestTransferLockWaitsForEntriesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newTransferLock()
 		if !g.enter() {
-			t.Fatal("the gate is closed at the start")
+			t.Fatal("the lock is held at the start")
 		}
 		go func() {
 			time.Sleep(time.Second)
 			if g.enter() {
-				t.Error("an entry entered the closed gate")
+				t.Error("an entry entered while the lock was held")
 			}
 			g.leave()
 		}()
@@ -81,7 +81,7 @@ func TestTransferLockWaitsForEntriesInFlight(t *testing.T) {
 		}
 		g.open()
 		if !g.enter() {
-			t.Error("the gate is still closed")
+			t.Error("the lock is still held")
 		}
 	})
 }

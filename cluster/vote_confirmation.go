@@ -24,7 +24,7 @@ const (
 	roleVoter    role = "voter"
 )
 
-// handleRole answers only while no change is in progress, and if a majority confirms this leader afterwards, so that
+// handleRole responds only while no change is in progress, and if a majority confirms this leader afterwards, so that
 // there can't be a newer configuration.
 func (m *membership) handleRole(ctx context.Context, request []byte) ([]byte, error) {
 	id := string(request)
@@ -62,8 +62,8 @@ func (w *voteWatcher) VoteError() error {
 	if w.replica || w.confirmed.Load() && w.isVoter() {
 		return nil
 	}
-	return fmt.Errorf("%w: this node answers requests, but has no vote yet, so no other node may be stopped: it gets the vote when it "+
-		"keeps up with the log, and all voters answer or have been unreachable for %s", fault.ErrNotReady, replaceAfter)
+	return fmt.Errorf("%w: this node serves requests, but has no vote yet, so no other node may be stopped: it gets the vote when it "+
+		"keeps up with the log, and all voters respond or have been unreachable for %s", fault.ErrNotReady, replaceAfter)
 }
 
 func (w *voteWatcher) isVoter() bool { return slices.Contains(w.directory.Voters(), w.raft.id) }
@@ -87,7 +87,7 @@ func (w *voteWatcher) run(ctx context.Context) {
 	}
 }
 
-// askRole returns the role of this node, or [roleNone] if no leader answers.
+// askRole returns the role of this node, or [roleNone] if no leader responds.
 func (w *voteWatcher) askRole(ctx context.Context) role {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

@@ -77,7 +77,7 @@ func (d *diagnosis) FollowError() error {
 		return fmt.Errorf("%w: %s", fault.ErrNotReady, text)
 	}
 	if err := d.stalls.Err(); err != nil {
-		// Not a [fault.ErrNotReady], which would end the watches. If the others can take writes without this node, it ends soon.
+		// Not a [fault.ErrNotReady], which would end the watches. If the others can take writes without this node, it exits soon.
 		return fmt.Errorf("%w: check the disk of this node", err)
 	}
 	if leader != "" {
@@ -87,28 +87,28 @@ func (d *diagnosis) FollowError() error {
 }
 
 // describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this node
-// follows, if any. The statuses are those of all other nodes that answer, or nil if they have not been asked yet.
+// follows, if any. The statuses are those of all other nodes that respond, or nil if they have not been asked yet.
 func (d *diagnosis) describeNoLeader(follows string, statuses map[raft.ServerID]status) error {
 	voters := d.raft.voters()
 	switch {
 	case len(voters) == 0:
 		return fmt.Errorf("%w: %s", fault.ErrNoLeader, d.clusterSearch.waitsFor())
 	case follows != "":
-		return fmt.Errorf("%w can be reached: %s does not answer", fault.ErrNoLeader, d.directory.labelOf(follows))
+		return fmt.Errorf("%w can be reached: %s does not respond", fault.ErrNoLeader, d.directory.labelOf(follows))
 	case statuses == nil:
 		return fmt.Errorf("%w can be reached: waiting for a leader (term %d)", fault.ErrNoLeader, d.raft.CurrentTerm())
 	}
-	var silent []string
+	var unresponsive []string
 	for _, v := range voters {
 		if _, responded := statuses[v.ID]; !responded && string(v.ID) != d.raft.id {
-			silent = append(silent, d.directory.labelOf(string(v.ID)))
+			unresponsive = append(unresponsive, d.directory.labelOf(string(v.ID)))
 		}
 	}
-	seen, needed := len(voters)-len(silent), len(voters)/2+1
+	seen, needed := len(voters)-len(unresponsive), len(voters)/2+1
 	text := fmt.Sprintf("waiting for a leader (term %d, %d of %d voters seen)", d.raft.CurrentTerm(), seen, len(voters))
-	if len(silent) > 0 {
-		slices.Sort(silent)
-		text += "; no answer from " + strings.Join(silent, " and ")
+	if len(unresponsive) > 0 {
+		slices.Sort(unresponsive)
+		text += "; no response from " + strings.Join(unresponsive, " and ")
 	}
 	if seen < needed {
 		text += fmt.Sprintf(": start these nodes or repair the network, because %d voters must see each other", needed)

@@ -24,7 +24,7 @@ func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
 		stopped.stop()
 		leader.stop()
 		left.waitForError(left.WriteError, "1 of 3 voters seen",
-			"no answer from "+min(leader.config.Name, stopped.config.Name), max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
+			"no response from "+min(leader.config.Name, stopped.config.Name), max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
 		want := left.WriteError().Error()
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -40,7 +40,9 @@ func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
 	t.Parallel()
 	log := &batchLog{delay: time.Minute}
 	batching(t, log, func(t *testing.T, b *batcher) {
-		m := &diagnosis{raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{stepDownMonitor: &stepDownMonitor{checkCanLead: noError}}}
+		m := &diagnosis{
+			raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{stepDownMonitor: &stepDownMonitor{checkCanLead: noError}},
+		}
 		done := make(chan struct{})
 		go func() {
 			_, _ = b.propose(t.Context(), EncodedCommand{Data: []byte("x"), Version: 1})

@@ -16,7 +16,7 @@ import (
 // minRecordBytes is the size of the smallest record in a message: an A record with a compressed name.
 const minRecordBytes = 16
 
-// lookup is the work on one question.
+// lookup is the state of one query.
 type lookup struct {
 	dns.Question
 	name  name
@@ -25,7 +25,7 @@ type lookup struct {
 	limit int // one more record than the answer has room for
 }
 
-// answer fills the reply to a question. It may add more records than fit into a size.
+// answer fills the reply to a query. It may add more records than fit into a size.
 func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg, size int) {
 	q := reply.Question[0]
 	l := lookup{Question: q, name: parseName(q.Name, s.node.Datacenter()), ttl: s.ttl, reply: reply, limit: size/minRecordBytes + 1}

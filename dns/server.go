@@ -31,7 +31,7 @@ const (
 	// maxDatagram is the most that a UDP packet over IPv4 can carry.
 	maxDatagram = 65_507
 
-	// tcpTimeout is how long a client may take to send a question and to receive its answer. RFC 7766 recommends some seconds.
+	// tcpTimeout is how long a client may take to send a query and to receive its answer. RFC 7766 recommends some seconds.
 	tcpTimeout = 10 * time.Second
 
 	// errorPause follows an error of a socket, such as too many open files.
@@ -71,7 +71,7 @@ func (p *Ports) Addr() string { return p.TCP.Addr().String() }
 // Close closes the ports. It may be called more than once.
 func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
 
-// Server answers the DNS questions of one node.
+// Server answers the DNS queries of one node.
 //
 // It has its own loops, because the server of miekg/dns starts a goroutine for each packet without a limit.
 type Server struct {
@@ -85,10 +85,10 @@ type Server struct {
 func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
-		Help: "DNS questions by response code.",
+		Help: "DNS queries by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
-		queries.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first question only if it has seen the 0.
+		queries.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first query only if it has seen the 0.
 	}
 	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), queries: queries}
 }
@@ -96,7 +96,7 @@ func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
 // Metrics returns the metrics of the server.
 func (s *Server) Metrics() prometheus.Collector { return s.queries }
 
-// Serve answers questions until ctx ends. Then it closes the ports, and returns when all connections are closed.
+// Serve answers queries until ctx ends. Then it closes the ports, and returns when all connections are closed.
 func (s *Server) Serve(ctx context.Context, ports *Ports) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -123,7 +123,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 		} else if err != nil {
 			concurrent.Sleep(ctx, errorPause)
 		} else if answer := s.respond(ctx, callerAt(session.RemoteAddr()), packet[:n], false); answer != nil {
-			_, _ = dns.WriteToSessionUDP(conn, answer, session) // The client asks again.
+			_, _ = dns.WriteToSessionUDP(conn, answer, session) // The client retries.
 		}
 	}
 }
@@ -133,7 +133,7 @@ func callerAt(address net.Addr) node.Caller {
 	return node.Caller{Address: ip, Call: "dns"}
 }
 
-// serveTCP answers the questions of a connection, one after the other.
+// serveTCP answers the queries of a connection, one after the other.
 func (s *Server) serveTCP(ctx context.Context, conn *quota.Conn) {
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -154,7 +154,7 @@ func (s *Server) serveTCP(ctx context.Context, conn *quota.Conn) {
 	}
 }
 
-// answerTCP answers one question within the limits of the client. After an error the connection must be closed.
+// answerTCP answers one query within the limits of the client. After an error the connection must be closed.
 func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	caller, err := s.node.Admit(callerAt(conn.RemoteAddr()), len(packet), false)
 	defer caller.Release()
@@ -164,7 +164,7 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	var answer []byte
 	err = s.node.Compute(conn.Context(), caller, func(ctx context.Context) error {
 		if answer = s.respond(ctx, caller, packet, true); answer == nil {
-			return errors.New("the message is not a question")
+			return errors.New("the message is not a query")
 		}
 		answer = append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...)
 		return caller.Reserve(nil, len(answer))
@@ -176,11 +176,11 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	return err
 }
 
-// respond returns the answer to a message, or nil if the message is not a question.
+// respond returns the answer to a message, or nil if the message is not a query.
 func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte, overTCP bool) []byte {
-	defer func() { // As in net/http, one message must not end the node.
+	defer func() { // As in net/http, one message must not crash the node.
 		if cause := recover(); cause != nil {
-			s.log.Error("panic in a DNS question", "from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
+			s.log.Error("panic in a DNS query", "from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
 		}
 	}()
 	var request dns.Msg

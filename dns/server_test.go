@@ -54,19 +54,19 @@ func (f fixture) register(i registry.Instance) {
 	}
 }
 
-func (f fixture) exchange(network string, question *dns.Msg) *dns.Msg {
+func (f fixture) exchange(network string, query *dns.Msg) *dns.Msg {
 	f.Helper()
-	reply, _, err := (&dns.Client{Net: network, Timeout: time.Minute}).Exchange(question, f.address)
+	reply, _, err := (&dns.Client{Net: network, Timeout: time.Minute}).Exchange(query, f.address)
 	if err != nil {
 		f.Fatal(err)
 	}
 	return reply
 }
 
-// want asks a question such as "web.service.muster. A". It expects the response code and the data of all records, sorted.
-func (f fixture) want(question, want string) {
+// want sends a query such as "web.service.muster. A". It expects the response code and the data of all records, sorted.
+func (f fixture) want(query, want string) {
 	f.Helper()
-	name, recordType, _ := strings.Cut(question, " ")
+	name, recordType, _ := strings.Cut(query, " ")
 	reply := f.exchange("udp", new(dns.Msg).SetQuestion(name, dns.StringToType[recordType]))
 	var records []string
 	for _, r := range slices.Concat(reply.Answer, reply.Extra, reply.Ns) {
@@ -75,12 +75,12 @@ func (f fixture) want(question, want string) {
 			data = fmt.Sprint("SOA ", soa.Hdr.Name, " ", soa.Minttl)
 		}
 		if records = append(records, data); r.Header().Ttl != 5 || !reply.Authoritative {
-			f.Errorf("%s: got %v, want an authoritative answer with the TTL 5", question, reply)
+			f.Errorf("%s: got %v, want an authoritative answer with the TTL 5", query, reply)
 		}
 	}
 	slices.Sort(records)
 	if got := strings.Join(append([]string{dns.RcodeToString[reply.Rcode]}, records...), ", "); got != want {
-		f.Errorf("%s: got %q, want %q", question, got, want)
+		f.Errorf("%s: got %q, want %q", query, got, want)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestNames(t *testing.T) {
 		Checks: []registry.Check{{Type: registry.CheckTTL, Status: registry.Warning, Consul: &registry.ConsulCheck{}}},
 	})
 	const noData, noName = "NOERROR, SOA muster. 5", "NXDOMAIN, SOA muster. 5"
-	for question, want := range map[string]string{
+	for query, want := range map[string]string{
 		"web.service.muster. A":                             "NOERROR, 10.0.0.1",
 		"WEB.Service.DC1.Consul. AAAA":                      "NOERROR, 2001:db8::1",
 		"v1.2.web.service.muster. SRV":                      "NOERROR, 1 100 80 0a000001.addr.muster., 10.0.0.1",
@@ -123,7 +123,7 @@ func TestNames(t *testing.T) {
 		". NS":                                              "REFUSED",
 		"muster. AXFR":                                      "REFUSED",
 	} {
-		f.want(question, want)
+		f.want(query, want)
 	}
 }
 
@@ -146,11 +146,11 @@ func TestLargeServiceIsTruncatedOverUDP(t *testing.T) {
 		{"udp", dns.TypeSRV, 21_000, 500, 501}, // Only additional records are missing.
 		{"tcp", dns.TypeSRV, 0, 500, 1000},
 	} {
-		question := new(dns.Msg).SetQuestion("web.service.muster.", test.recordType)
+		query := new(dns.Msg).SetQuestion("web.service.muster.", test.recordType)
 		if test.size > 0 {
-			question.SetEdns0(test.size, false)
+			query.SetEdns0(test.size, false)
 		}
-		reply := f.exchange(test.network, question)
+		reply := f.exchange(test.network, query)
 		if got := len(reply.Answer); got < test.answers || got+len(reply.Extra) < test.all || reply.Truncated != (got < 500) {
 			t.Fatalf("%+v: got %d answers and %d additional records, truncated: %t", test, got, len(reply.Extra), reply.Truncated)
 		}
@@ -203,7 +203,7 @@ func TestOtherMessagesGetAnError(t *testing.T) {
 	}
 }
 
-// FuzzMessage expects no answer, or a valid one that is no larger than the question allows.
+// FuzzMessage expects no answer, or a valid one that is no larger than the query allows.
 func FuzzMessage(f *testing.F) {
 	for _, name := range []string{"web.service.muster.", "_web._a.dc1.consul.", "n1.node.consul.", "7f000001.addr.muster."} {
 		packet, _ := new(dns.Msg).SetQuestion(name, dns.TypeSRV).SetEdns0(600, true).Pack()
@@ -218,14 +218,14 @@ func FuzzMessage(f *testing.F) {
 		if answer == nil {
 			return
 		}
-		var question, reply dns.Msg
-		_ = question.Unpack(packet)
+		var query, reply dns.Msg
+		_ = query.Unpack(packet)
 		size := dns.MinMsgSize
-		if edns := question.IsEdns0(); edns != nil {
+		if edns := query.IsEdns0(); edns != nil {
 			size = max(size, int(edns.UDPSize()))
 		}
-		if err := reply.Unpack(answer); err != nil || !reply.Response || question.Response || len(answer) > size {
-			t.Fatalf("got %d bytes with %v, %v for %v; want a response of at most %d bytes", len(answer), &reply, err, &question, size)
+		if err := reply.Unpack(answer); err != nil || !reply.Response || query.Response || len(answer) > size {
+			t.Fatalf("got %d bytes with %v, %v for %v; want a response of at most %d bytes", len(answer), &reply, err, &query, size)
 		}
 	})
 }

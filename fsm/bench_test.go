@@ -158,7 +158,7 @@ func BenchmarkIdempotencyMemory(b *testing.B) {
 	}
 }
 
-// manyKeys is more than the budget of a small registry allows.
+// manyKeys is more than the size limit of a small registry allows.
 const manyKeys = 75_000
 
 // remembering returns a machine with n idempotency records.

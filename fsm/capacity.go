@@ -18,29 +18,29 @@ const shortText = 128
 // limit. Call it before Raft starts.
 func (m *Machine) SetCapacity(bytes int) { m.capacity = bytes }
 
-// CapacityRefusals returns how often [Machine.CheckCapacity] has refused an operation.
+// CapacityRefusals returns how often [Machine.CheckCapacity] has refused a command.
 func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
 
-// CheckCapacity returns an error if the registry is full and a valid operation would make it larger. The leader calls it before the
-// operation enters the log. So nodes with less memory still apply the same writes. Writes that are already on their way can exceed
+// CheckCapacity returns an error if the registry is full and a valid command would make it larger. The leader calls it before the
+// command enters the log. So nodes with less memory still apply the same writes. Writes that are already on their way can exceed
 // the capacity a little.
-func (m *Machine) CheckCapacity(op Command) error {
+func (m *Machine) CheckCapacity(command Command) error {
 	if m.capacity == 0 {
 		return nil
 	}
 	state := m.catalog.State()
-	switch op := op.(type) {
+	switch command := command.(type) {
 	case Write:
-		for n, o := range op.Operations {
-			if advice := m.exceeds(state, o); advice != "" {
+		for n, op := range command.Operations {
+			if advice := m.exceeds(state, op); advice != "" {
 				m.refusals.Add(1)
-				return operation.ErrorAt(n, op.Operations, fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
+				return operation.ErrorAt(n, command.Operations, fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
 					fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice))
 			}
 		}
 	case restoreStep:
 		// Each node has the chunks in memory beside the old and the new state. A backup of a full registry is smaller than its size.
-		if op.kind == stepChunk && op.number >= uint64(m.capacity/maxChunkSize) {
+		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
 			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",
 				registry.ErrInvalid, humanize.IBytes(uint64(m.capacity)))
@@ -62,7 +62,7 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 	case operation.SetMaintenance:
 		text = op.Maintenance.Reason
 	}
-	// Long texts have a quarter more, so that they still fit after registrations have filled the registry.
+	// Long strings have a quarter more, so that they still fit after registrations have filled the registry.
 	if len(text) > shortText && state.Size() >= m.capacity+m.capacity/4 {
 		return fmt.Sprintf("send an output or a reason of at most %d bytes", shortText)
 	}

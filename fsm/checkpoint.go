@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-// Checkpoints take turns with the log on the disk. A late checkpoint only makes the next start replay more of the log. So
+// Checkpoints compete with the log for the disk. A late checkpoint only makes the next start replay more of the log. So
 // the interval grows with the time that a checkpoint takes. But bbolt holds all changes of a checkpoint in memory until it is
 // written, so a long interval needs much memory while many instances change.
 const (
@@ -23,7 +23,7 @@ type Checkpoint interface {
 }
 
 // RunCheckpoints saves the state from time to time, and once more when ctx ends. It saves nothing if the machine is not
-// healthy. After an error the process must end, because the content of the disk is unknown.
+// healthy. After an error the process must exit, because the content of the disk is unknown.
 func (m *Machine) RunCheckpoints(ctx context.Context, c Checkpoint) error {
 	saved := m.loaded
 	timer := time.NewTimer(checkpointInterval)

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/operation"
 )
 
-// CommandVersion is the newest version of commands that this program can apply. A change that older programs must not ignore
-// needs a new version, which [Command.MinVersion] returns for the operations that contain it. The leader refuses these
+// CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not ignore
+// needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses these
 // until all nodes support the version. So a cluster can be upgraded node by node.
 //
 // Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API.
@@ -24,35 +24,35 @@ const CommandVersion = 2
 // Command is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
 // the tokens.
 type Command interface {
-	// Keys names what the operation changes. Operations with a common key need different log entries. An operation without
+	// Keys names what the command changes. Commands with a common key need different log entries. A command without
 	// keys needs an entry of its own.
 	Keys() []string
 
-	// MinVersion returns the lowest command version that a node must support to apply the operation.
+	// MinVersion returns the lowest command version that a node must support to apply the command.
 	MinVersion() int
 
-	// Idempotent reports whether the operation may be proposed again after an unknown outcome, and then has the same result.
+	// Idempotent reports whether the command may be proposed again after an unknown outcome, and then has the same result.
 	Idempotent() bool
 
-	// Validate checks the operation without a state. Call it before the operation is proposed. The machine does not call it
+	// Validate checks the command without a state. Call it before the command is proposed. The machine does not call it
 	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk], [readStaged] and
 	// [createToken] are the exceptions.
 	Validate() error
 
-	// Encode encodes the operation for [Machine.EncodeEntry].
+	// Encode encodes the command for [Machine.EncodeEntry].
 	Encode() []byte
 
 	// apply changes the state. A result without an index gets that of the entry.
 	apply(t *txn) (Result, error)
 }
 
-// Propose has the leader apply an operation, and returns its result.
+// Propose has the leader apply a command, and returns its result.
 type Propose func(ctx context.Context, command Command) (Result, error)
 
-// decoders has the decoder for each kind of operation. A decoded operation may share memory with b.
+// decoders has the decoder for each kind of command. A decoded command may share memory with b.
 type decoders map[byte]func(b []byte) (Command, error)
 
-// commandDecoders lists all kinds of operations. The kinds are stored in the log, so they must not change.
+// commandDecoders lists all kinds of commands. The kinds are stored in the log, so they must not change.
 func commandDecoders() decoders {
 	return decoders{
 		kindWrite:         decodeWrite,
@@ -63,10 +63,10 @@ func commandDecoders() decoders {
 	}
 }
 
-// entryCommand is the field of a log entry for each operation. It has the kind in one byte, and the encoded operation.
+// entryCommand is the field of a log entry for each command. It has the kind in one byte, and the encoded command.
 const entryCommand = 3
 
-// encodeCommand returns an encoded operation as a field of a log entry.
+// encodeCommand returns an encoded command as a field of a log entry.
 func encodeCommand(kind byte, encoded []byte) []byte {
 	b := protowire.AppendTag(make([]byte, 0, len(encoded)+binary.MaxVarintLen64), entryCommand, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(1+len(encoded)))
@@ -78,7 +78,7 @@ func encodeCommand(kind byte, encoded []byte) []byte {
 var errUnreadable = errors.New("can't read a log entry")
 
 // logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an unknown
-// number are skipped, but an operation of an unknown kind is an error.
+// number are skipped, but a command of an unknown kind is an error.
 type logEntry struct {
 	index, term uint64
 	version     int
@@ -90,7 +90,7 @@ type logEntry struct {
 
 func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
 
-// header describes the fields before the operations.
+// header describes the fields before the commands.
 func (e *logEntry) header(c *codec.Coder) {
 	codec.Number(c, 1, "proposed_at", &e.proposedAt)
 	codec.String(c, 2, "leader", &e.leader)
@@ -117,7 +117,7 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	if len(b) == 0 || b[0] < 1 || b[0] > CommandVersion {
-		return nil, fmt.Errorf("%w: this program supports command versions up to %d only; start a newer muster on this node",
+		return nil, fmt.Errorf("%w: this binary supports command versions up to %d only; start a newer muster on this node",
 			errUnreadable, CommandVersion)
 	}
 	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0])}
@@ -131,9 +131,9 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 func (d decoders) fields(b []byte, e *logEntry) error {
 	return codec.Decode(b, func(c *codec.Coder) {
 		e.header(c)
-		codec.DecodeEach(c, entryCommand, "operations", func(b []byte) error {
+		codec.DecodeEach(c, entryCommand, "commands", func(b []byte) error {
 			if len(b) == 0 || d[b[0]] == nil {
-				return fmt.Errorf("an operation has the unknown kind %.1q", b)
+				return fmt.Errorf("a command has the unknown kind %.1q", b)
 			}
 			command, err := d[b[0]](b[1:])
 			e.commands = append(e.commands, command)
@@ -147,7 +147,7 @@ func (d decoders) fields(b []byte, e *logEntry) error {
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
 	// The data becomes a part of the entry, where other fields would replace the header that the leader has written.
 	if number, _, size := protowire.ConsumeField(data); number != entryCommand || size != len(data) {
-		return nil, 0, errors.New("a command must consist of exactly one operation")
+		return nil, 0, errors.New("the data must consist of exactly one command")
 	}
 	var e logEntry
 	if err := m.decoders.fields(data, &e); err != nil {
@@ -160,9 +160,9 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 	return command.Keys(), command.MinVersion(), m.CheckCapacity(command)
 }
 
-// Result is the result of an operation that was applied.
+// Result is the result of a command that was applied.
 type Result struct {
-	Index   uint64             // of the log entry at which the operation took effect
+	Index   uint64             // of the log entry at which the command took effect
 	Results []operation.Result // of a write: one for each of its operations, in order
 
 	Restored bool // a restore has replaced the state; all instances have the index

@@ -95,7 +95,8 @@ func TestCheckCommand(t *testing.T) {
 		t.Errorf("an invalid write is refused with %v; want ErrInvalid at position 1", err)
 	}
 	for name, command := range map[string][]byte{
-		"nothing": nil, "two writes": append(write.Encode(), write.Encode()...), "a write and a step": append(write.Encode(), step.Encode()...),
+		"nothing": nil, "two writes": append(write.Encode(), write.Encode()...),
+		"a write and a step": append(write.Encode(), step.Encode()...),
 	} {
 		if _, _, err := m.CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted as a command", name)

@@ -1,8 +1,8 @@
 // Package fsm is the replicated state machine: it applies the Raft log to the registry's state, on every node with the same
 // result.
 //
-//   - command.go: what a log entry contains, the list of operations, and their result
-//   - write.go, restore.go, cluster_events.go, tokens.go: the operations
+//   - command.go: what a log entry contains, the list of commands, and their result
+//   - write.go, restore.go, cluster_events.go, tokens.go: the commands
 //   - capacity.go: what the leader refuses if the registry is full
 //   - machine.go: how entries are applied and published
 //   - idempotency.go, history.go: what the state remembers of past writes

@@ -247,8 +247,7 @@ func apply(t testing.TB, m *Machine, from uint64, steps ...restoreStep) (last re
 	return last
 }
 
-// drawRestores draws a log of writes and restores. Some restores are incomplete or damaged, or have repeated or misplaced
-// steps.
+// drawRestores draws a log of writes and restores. Some restores are incomplete or corrupted, or have repeated or misplaced steps.
 func drawRestores(t *rapid.T) []*raft.Log {
 	source := newMachine()
 	source.ApplyBatch(drawLog(t))
@@ -268,7 +267,7 @@ func drawRestores(t *rapid.T) []*raft.Log {
 	for n := range rapid.IntRange(1, 3).Draw(t, "restores") {
 		bytesToSend := bytes.Clone(snapshot)
 		steps := stepsOf(fmt.Sprintf("restore-%d", n), bytesToSend, rapid.IntRange(40, 400).Draw(t, "chunk"))
-		if rapid.IntRange(0, 4).Draw(t, "damage") == 0 {
+		if rapid.IntRange(0, 4).Draw(t, "corrupt") == 0 {
 			bytesToSend[rapid.IntRange(0, len(bytesToSend)-1).Draw(t, "byte")] ^= 1
 		}
 		if rapid.IntRange(0, 4).Draw(t, "break off") == 0 {
@@ -278,7 +277,7 @@ func drawRestores(t *rapid.T) []*raft.Log {
 			writeSome()
 			log = append(log, stepEntry(next(), s))
 			switch rapid.IntRange(0, 30).Draw(t, "trouble") {
-			case 0: // its answer was lost
+			case 0: // its response was lost
 				log = append(log, stepEntry(next(), s))
 			case 1:
 				s.number++
@@ -315,7 +314,7 @@ func wantConsistent(t interface {
 	var stream bytes.Buffer
 	err := writeSnapshot(&stream, *p)
 	if err == nil {
-		_, _, err = readSnapshot(&stream, p.Loader()) // computes the hash anew
+		_, _, err = readSnapshot(&stream, p.Loader()) // computes the hash again
 	}
 	if hash, _ := m.HashAt(p.Index); err != nil || hash != p.Hash() {
 		t.Fatalf("the hash after the last entry is %s, want %s and a readable snapshot: %v", hash, p.Hash(), err)

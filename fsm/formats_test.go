@@ -22,7 +22,7 @@ import (
 )
 
 // Package server checks that a node reads the files of every version. That proves nothing about a format which they do not contain.
-func TestStoredFilesContainEveryOperationAndTable(t *testing.T) {
+func TestStoredFilesContainEveryCommandAndTable(t *testing.T) {
 	dirs, err := filepath.Glob("../server/testdata/formats/[0-9]*")
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestStoredFilesContainEveryOperationAndTable(t *testing.T) {
 	}
 }
 
-// allParts names all that this program can store. It asks the decoders for their kinds, so a new kind needs no change here.
+// allParts names all that this binary can store. It asks the decoders for their kinds, so a new kind needs no change here.
 func allParts() []string {
 	parts := []string{fmt.Sprint("command version ", CommandVersion)}
 	for kind := range commandDecoders() {
@@ -108,15 +108,15 @@ func entryParts(t *testing.T, log *raft.Log) []string {
 		t.Fatal(err)
 	}
 	parts := []string{fmt.Sprint("command version ", entry.version)}
-	for _, op := range entry.commands {
-		_, _, tagBytes := protowire.ConsumeTag(op.Encode())
-		encoded, _ := protowire.ConsumeBytes(op.Encode()[tagBytes:])
+	for _, command := range entry.commands {
+		_, _, tagBytes := protowire.ConsumeTag(command.Encode())
+		encoded, _ := protowire.ConsumeBytes(command.Encode()[tagBytes:])
 		parts = append(parts, fmt.Sprintf("command %c", encoded[0]))
-		switch op := op.(type) {
+		switch command := command.(type) {
 		case restoreStep:
-			parts = append(parts, fmt.Sprint("restore step ", op.kind))
+			parts = append(parts, fmt.Sprint("restore step ", command.kind))
 		case Write:
-			for _, change := range op.Operations {
+			for _, change := range command.Operations {
 				parts = append(parts, fmt.Sprintf("%T", change))
 			}
 		}

@@ -73,7 +73,7 @@ type scriptRun struct {
 	text             string
 	leader, follower *Machine // the follower is replaced by a snapshot from time to time
 	index            uint64
-	restored         bool // a damaged backup may have been restored, in which an instance and its host disagree
+	restored         bool // a corrupted backup may have been restored, in which an instance and its host disagree
 }
 
 // runScript returns the last state.
@@ -123,7 +123,8 @@ func (r *scriptRun) step() {
 		valid := writeOf(r.operation()).Encode()
 		changed := bytes.Clone(valid)
 		changed[r.choose(len(changed))] = byte(r.choose(256))
-		r.propose(pick(r, changed, append(valid, r.text...), []byte(r.text), encodeCommand(pick[byte](r, 'W', 'R', 'E', 'T'), []byte(r.text))))
+		r.propose(pick(r, changed, append(valid, r.text...), []byte(r.text),
+			encodeCommand(pick[byte](r, 'W', 'R', 'E', 'T'), []byte(r.text))))
 	}
 }
 
@@ -165,7 +166,8 @@ func (r *scriptRun) checkHosts() {
 			hosts[consulhost.Of(i)] = true
 			record := state.HostRecord(consulhost.Of(i))
 			want := consulhost.ApplyRecord(registry.Revision{}, i, record)
-			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && (record != nil || !consulhost.IsNamed(consulhost.Of(i)))
+			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status &&
+				(record != nil || !consulhost.IsNamed(consulhost.Of(i)))
 			if !agrees && !r.restored {
 				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
 			}
@@ -179,7 +181,7 @@ func (r *scriptRun) checkHosts() {
 	}
 }
 
-// operation returns an operation that fits the state, unless the script damages it.
+// operation returns an operation that fits the state, unless the script corrupts it.
 func (r *scriptRun) operation() operation.Operation {
 	i := r.instance()
 	stored, err := r.leader.Catalog().State().Instance(i.Service, i.ID)
@@ -232,7 +234,7 @@ func corrupted[T any](r *scriptRun, value T, n int) T {
 	field := pick(r, fieldsOf(reflect.ValueOf(&value).Elem())...)
 	switch field.Kind() {
 	case reflect.String:
-		field.SetString(r.extremeText())
+		field.SetString(r.extremeString())
 	case reflect.Bool:
 		field.SetBool(!field.Bool())
 	case reflect.Int, reflect.Int64:
@@ -240,7 +242,7 @@ func corrupted[T any](r *scriptRun, value T, n int) T {
 	case reflect.Uint64:
 		field.SetUint(pick(r, 0, 1, r.index, math.MaxUint64))
 	case reflect.Map:
-		field.Set(reflect.ValueOf(map[string]string{pick(r, "key", r.extremeText()): r.extremeText()}))
+		field.Set(reflect.ValueOf(map[string]string{pick(r, "key", r.extremeString()): r.extremeString()}))
 	case reflect.Slice:
 		repeated := reflect.Zero(field.Type())
 		for range pick(r, 0, 2, 9, 17, 513) {
@@ -271,8 +273,8 @@ func fieldsOf(v reflect.Value) (fields []reflect.Value) {
 	return fields
 }
 
-// extremeText returns a text whose length is near a limit.
-func (r *scriptRun) extremeText() string {
+// extremeString returns a string whose length is near a limit.
+func (r *scriptRun) extremeString() string {
 	unit := pick(r, "a", "a", "\x80", "\x80", "€", "<", "\x00", r.text+"a")
 	size := pick(r, 0, 1, 49, 128, 129, 256, 257, 257, 1024, 1025, 4096, 4097)
 	if r.choose(16) == 1 { // rarely, because it is slow

@@ -62,7 +62,7 @@ func TestHistoryOfAnInstance(t *testing.T) {
 		register, // 1
 		reportOp("i1", "http", registry.Healthy, "200 OK"),
 		reportOp("i1", "http", registry.Healthy, "200 fine"), // not a transition
-		register,                         // nor here, but the lease begins anew
+		register,                         // nor here, but the lease begins again
 		maintainOp("i1", true, "deploy"), // 5
 		reportOp("i1", "", registry.Unhealthy, "going down"), // out of sight
 		maintainOp("i1", false, ""),

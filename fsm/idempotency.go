@@ -37,7 +37,7 @@ func (t *txn) remember(w Write, results []operation.Result, err error) {
 	t.machine.records[w.Key] = record
 }
 
-// trimRecords keeps the idempotency records within their budget, which shrinks with the registry.
+// trimRecords keeps the idempotency records within their size limit, which shrinks with the registry.
 func (t *txn) trimRecords() {
 	records, removed := t.state.Idempotency().Trim(t.registry.Len())
 	if len(removed) > 0 { // Set allocates memory.

@@ -24,7 +24,7 @@ func createOp(service, id string) operation.Register {
 	return op
 }
 
-func TestRepeatedWriteGetsTheSameResult(t *testing.T) {
+func TestRetriedWriteGetsTheSameResult(t *testing.T) {
 	m := newMachine()
 	first := mustApply(t, m, entryOf(5, keyed("k1", createOp("orders", "i1"))))[0]
 	again := mustApply(t, m, entryOf(9, keyed("k1", createOp("orders", "i1"))))[0]
@@ -39,7 +39,7 @@ func TestRepeatedWriteGetsTheSameResult(t *testing.T) {
 	}
 }
 
-func TestRepeatedWriteGetsTheSameError(t *testing.T) {
+func TestRetriedWriteGetsTheSameError(t *testing.T) {
 	m := newMachine()
 	remove := operation.Deregister{Service: "orders", ID: "i1"}
 	first := mustApply(t, m, entryOf(1, keyed("k1", remove)))[0]
@@ -56,7 +56,7 @@ func TestRepeatedWriteGetsTheSameError(t *testing.T) {
 	}
 }
 
-func TestRepeatedBatchErrorNamesThePosition(t *testing.T) {
+func TestRetriedBatchErrorNamesThePosition(t *testing.T) {
 	m := newMachine()
 	w := keyed("k1", createOp("orders", "i1"), operation.Deregister{Service: "orders", ID: "missing"})
 	mustApply(t, m, entryOf(1, w))
@@ -79,7 +79,7 @@ func TestIdempotencyKeyOfAnotherWriteIsRefused(t *testing.T) {
 	}
 }
 
-func TestRepeatedWriteInOneEntryAppliesOnce(t *testing.T) {
+func TestRetriedWriteInOneEntryAppliesOnce(t *testing.T) {
 	m := newMachine()
 	w := keyed("k1", createOp("orders", "i1"))
 	both := mustApply(t, m, entryOf(1, w, w))
@@ -88,7 +88,7 @@ func TestRepeatedWriteInOneEntryAppliesOnce(t *testing.T) {
 	}
 }
 
-func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
+func TestRetriedWriteReturnsTheRegisteredDocument(t *testing.T) {
 	m := newMachine()
 	register, report := createOp(
 		"orders",
@@ -123,7 +123,7 @@ func TestRepeatedWriteReturnsTheRegisteredDocument(t *testing.T) {
 		}
 	})
 	if m.Catalog().State().Len() != 0 {
-		t.Error("a late answer brought the instance back")
+		t.Error("a late response brought the instance back")
 	}
 }
 
@@ -172,7 +172,7 @@ func TestRestoreClearsIdempotencyRecords(t *testing.T) {
 	}
 	again := mustApply(t, m, entryOf(state.Index()+1, w))[0]
 	if again.err != nil || again.outcome.Index != state.Index()+1 || m.Catalog().State().Service("orders") == nil {
-		t.Errorf("got %+v; want the write applied anew", again)
+		t.Errorf("got %+v; want the write applied again", again)
 	}
 }
 

@@ -106,7 +106,7 @@ func (m *Machine) Healthy() error {
 	return nil
 }
 
-// Stop stops the machine for good, because its state is corrupted. It applies no more entries, and writes no more snapshots
+// Stop stops the machine permanently, because its state is corrupted. It applies no more entries, and writes no more snapshots
 // and checkpoints. The caller must end the process.
 func (m *Machine) Stop(reason error) {
 	m.mu.Lock()
@@ -114,7 +114,7 @@ func (m *Machine) Stop(reason error) {
 	m.stopped.CompareAndSwap(nil, &reason)
 }
 
-// Failed returns a channel that receives an error if the machine can't follow the log any more. The process must end then.
+// Failed returns a channel that receives an error if the machine can't follow the log any more. The process must exit then.
 func (m *Machine) Failed() <-chan error { return m.failed }
 
 func (m *Machine) fail(err error) {
@@ -129,7 +129,7 @@ func (m *Machine) fail(err error) {
 func (m *Machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
 // ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published by itself. The
-// response to an entry is an []any with a result for each operation: a [Result] or an error.
+// response to an entry is an []any with a result for each command: a [Result] or an error.
 // [fault.IndexOf] returns the index at which the error was decided. The response is nil if the entry was not applied.
 func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
@@ -189,7 +189,7 @@ func (m *Machine) newTxn() *txn {
 	return &txn{machine: m, state: *state, registry: state.Registry.Txn()}
 }
 
-// apply applies the operations of an entry and returns a [Result] or an error for each.
+// apply applies the commands of an entry and returns a [Result] or an error for each.
 func (t *txn) apply(e *logEntry) []any {
 	t.entry = e
 	t.registry.SetIndex(e.index)
@@ -197,8 +197,8 @@ func (t *txn) apply(e *logEntry) []any {
 	t.registry.SetMaintenanceRetention(e.retention)
 	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
 	responses := make([]any, len(e.commands))
-	for n, op := range e.commands {
-		result, err := op.apply(t)
+	for n, command := range e.commands {
+		result, err := command.apply(t)
 		result.Index = cmp.Or(result.Index, e.index)
 		if err != nil {
 			responses[n] = fault.AtIndex(err, result.Index)

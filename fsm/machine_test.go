@@ -135,7 +135,7 @@ func (l *listener) Replaced(state *catalog.State) {
 func (l *listener) want(t *testing.T, when string, notified ...string) {
 	t.Helper()
 	if !slices.Equal(l.notified, notified) {
-		t.Errorf("%s: heard %q, want %q", when, l.notified, notified)
+		t.Errorf("%s: notified of %q, want %q", when, l.notified, notified)
 	}
 	l.notified = nil
 }

@@ -31,7 +31,7 @@ const (
 
 	maxChunkSize = 256 << 10
 
-	// stepTimeout limits one attempt to commit a step, and stepRetryTimeout all attempts. That is enough for a few elections.
+	// stepTimeout limits one try to commit a step, and stepRetryTimeout all tries. That is enough for a few elections.
 	stepTimeout       = 10 * time.Second
 	stepRetryTimeout  = 30 * time.Second
 	stepRetryInterval = 20 * time.Millisecond
@@ -89,8 +89,8 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 	}
 }
 
-// step commits a step. It tries again after a temporary error and after an unknown outcome, because a repeated step has no
-// effect. If it returns an error, unknown reports whether any attempt may have been applied: a later attempt may have failed
+// step commits a step. It tries again after a temporary error and after an unknown outcome, because a retried step has no
+// effect. If it returns an error, unknown reports whether any try may have been applied: a later try may have failed
 // only because another restore had begun.
 func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unknown bool, _ error) {
 	if err := s.Validate(); err != nil {
@@ -183,7 +183,7 @@ func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Prop
 
 const kindRestoreStep = 'R'
 
-// restoreStep is an operation of a restore.
+// restoreStep is a command of a restore.
 type restoreStep struct {
 	id     string // of the restore
 	kind   stepKind
@@ -212,10 +212,10 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this program can store.
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can store.
 func (restoreStep) MinVersion() int { return CommandVersion }
 
-// Idempotent returns false: a repeated step has no effect, but it fails if another restore has begun. [Restore] repeats steps
+// Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries steps
 // itself, so that it knows when the outcome is unknown.
 func (restoreStep) Idempotent() bool { return false }
 
@@ -248,9 +248,9 @@ func decodeRestoreStep(b []byte) (Command, error) {
 	return s, err
 }
 
-// commitsRestore reports whether an operation may replace the state.
-func commitsRestore(op Command) bool {
-	s, ok := op.(restoreStep)
+// commitsRestore reports whether a command may replace the state.
+func commitsRestore(command Command) bool {
+	s, ok := command.(restoreStep)
 	return ok && s.kind == stepCommit
 }
 
@@ -259,7 +259,7 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	switch last := staging.LastResult(); {
 	case s.kind == stepChunk:
 		staging, err = addChunk(staging, s)
-	case s.id == last.ID: // The step was repeated, because its result was lost.
+	case s.id == last.ID: // The step was retried, because its result was lost.
 		return Result{Index: last.Index, Restored: true}, nil
 	case s.id != staging.ID():
 		err = errRestoreEnded(s.id)

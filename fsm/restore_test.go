@@ -44,7 +44,7 @@ type fakeLog struct {
 	index    uint64
 }
 
-func (l *fakeLog) propose(ctx context.Context, op Command) (Result, error) {
+func (l *fakeLog) propose(ctx context.Context, command Command) (Result, error) {
 	waited := time.Duration(0)
 	for ; l.noLeader.Load() && waited < electionLimit && ctx.Err() == nil; waited += time.Millisecond {
 		time.Sleep(time.Millisecond)
@@ -57,7 +57,7 @@ func (l *fakeLog) propose(ctx context.Context, op Command) (Result, error) {
 	}
 	time.Sleep(time.Millisecond)
 	l.index++
-	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{op.Encode()})
+	entry := encodeEntry(CommandVersion, time.Now(), "leader", [][]byte{command.Encode()})
 	result := l.machine.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: entry}).([]any)[0]
 	err, _ := result.(error)
 	applied, _ := result.(Result)
@@ -73,8 +73,8 @@ func restoring(t *testing.T, pass func(log *fakeLog, s restoreStep, carry func()
 		if _, err := log.propose(t.Context(), writeOf(registerOp("old", "i0", "1"))); err != nil {
 			t.Fatal(err)
 		}
-		propose := func(ctx context.Context, op Command) (Result, error) {
-			return pass(log, op.(restoreStep), func() (Result, error) { return log.propose(ctx, op) })
+		propose := func(ctx context.Context, command Command) (Result, error) {
+			return pass(log, command.(restoreStep), func() (Result, error) { return log.propose(ctx, command) })
 		}
 		snapshot := largeBackup(t)
 		restored, err := Restore(t.Context(), propose, RestoreOptions{}, bytes.NewReader(snapshot), sha256.Sum256(snapshot))
@@ -254,7 +254,7 @@ func TestLaterRestoreReplacesEarlierOne(t *testing.T) {
 	})
 }
 
-// The result of the commit is lost, and another restore is finished before the next attempt. The first restore must not
+// The result of the commit is lost, and another restore is finished before the next try. The first restore must not
 // return that nothing was changed.
 func TestRestoreIsUnknownIfAnotherFollowedAtOnce(t *testing.T) {
 	other := stepsOf("other", emptyBackup(t), 100)
@@ -358,7 +358,7 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 	persisted := make(chan error, 1)
 	go func() { persisted <- held.Persist(sink) }()
 	<-sink.begun
-	image := m.State() // which the checkpoint's writer has in its hands
+	image := m.State() // which the checkpoint's writer is still using
 
 	newer := newMachine()
 	for index := uint64(1); index <= 80; index++ {
@@ -596,15 +596,15 @@ func TestInvalidRestoreStepChangesNothing(t *testing.T) {
 		step   restoreStep
 		want   error
 	}{
-		"a chunk too early":                 {steps[:1], steps[2], fault.ErrConflict},
-		"another chunk of the same number":  {steps[:2], restoreStep{id: "r", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
-		"a later chunk without the first":   {nil, steps[1], fault.ErrConflict},
-		"a chunk of another restore":        {steps[:1], restoreStep{id: "s", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
-		"a commit of another restore":       {steps[:1], restoreStep{id: "s", kind: stepCommit, number: 1, data: commit.data}, fault.ErrConflict},
-		"a drop of another restore":         {steps[:1], restoreStep{id: "s", kind: stepAbort}, fault.ErrConflict},
-		"an empty chunk":                    {nil, restoreStep{id: "r", kind: stepChunk}, registry.ErrInvalid},
-		"a chunk too large":                 {nil, restoreStep{id: "r", kind: stepChunk, data: make([]byte, maxChunkSize+1)}, registry.ErrInvalid},
-		"a chunk of a restore that is done": {steps, steps[0], fault.ErrConflict},
+		"a chunk too early":          {steps[:1], steps[2], fault.ErrConflict},
+		"a reused chunk number":      {steps[:2], restoreStep{id: "r", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
+		"a chunk without the first":  {nil, steps[1], fault.ErrConflict},
+		"a chunk of another restore": {steps[:1], restoreStep{id: "s", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
+		"another restore's commit":   {steps[:1], restoreStep{id: "s", kind: stepCommit, number: 1, data: commit.data}, fault.ErrConflict},
+		"a drop of another restore":  {steps[:1], restoreStep{id: "s", kind: stepAbort}, fault.ErrConflict},
+		"an empty chunk":             {nil, restoreStep{id: "r", kind: stepChunk}, registry.ErrInvalid},
+		"a chunk too large":          {nil, restoreStep{id: "r", kind: stepChunk, data: make([]byte, maxChunkSize+1)}, registry.ErrInvalid},
+		"a chunk after the commit":   {steps, steps[0], fault.ErrConflict},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine()
@@ -656,7 +656,7 @@ func TestCommitOfCorruptedSnapshotDiscardsIt(t *testing.T) {
 	}
 }
 
-func TestRepeatedRestoreStepsHaveNoEffect(t *testing.T) {
+func TestRetriedRestoreStepsHaveNoEffect(t *testing.T) {
 	m := newMachine()
 	steps := stepsOf("r", backupOf(t, populated(t, 1, 20)), 600)
 	index := uint64(10)
@@ -671,7 +671,7 @@ func TestRepeatedRestoreStepsHaveNoEffect(t *testing.T) {
 		}
 	}
 	if want := (Result{Index: index - 2, Restored: true}); !cmp.Equal(restored, want) {
-		t.Errorf("the second answer is %+v, the first was %+v", restored, want)
+		t.Errorf("the second response is %+v, the first was %+v", restored, want)
 	}
 	if r := apply(t, m, index, restoreStep{id: "r", kind: stepAbort}); r.err != nil || !cmp.Equal(r.outcome, restored) {
 		t.Errorf("giving it up afterwards says %+v, error %v; it went through", r.outcome, r.err)
@@ -750,7 +750,9 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 	if err != nil || !cmp.Equal(c.commands, []Command{want}, cmp.AllowUnexported(want)) {
 		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
 	}
-	for name, s := range map[string]restoreStep{"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1}} {
+	for name, s := range map[string]restoreStep{
+		"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1},
+	} {
 		if _, err := decodeEntry(stepEntry(7, s).Data); !errors.Is(err, errUnreadable) {
 			t.Errorf("a step %s: error %v; want errUnreadable", name, err)
 		}
@@ -787,10 +789,10 @@ func TestLeaderAbortsARestoreThatHasStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &fakeLog{machine: newMachine()}
 		var proposing sync.Mutex
-		propose := func(ctx context.Context, op Command) (Result, error) {
+		propose := func(ctx context.Context, command Command) (Result, error) {
 			proposing.Lock()
 			defer proposing.Unlock()
-			return log.propose(ctx, op)
+			return log.propose(ctx, command)
 		}
 		defer concurrent.Start(t.Context(), func(ctx context.Context) {
 			log.machine.AbortStalledRestores(ctx, propose, slog.New(slog.DiscardHandler))

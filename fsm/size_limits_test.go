@@ -21,7 +21,7 @@ func liveHeap() int {
 	return int(stats.HeapAlloc)
 }
 
-// The test measures the heap, because an estimate does not notice a short text that keeps a whole registration in memory.
+// The test measures the heap, because an estimate does not notice a short string that keeps a whole registration in memory.
 func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 	for name, form := range map[string]struct{ jobs, services, nameBytes, metadata, maxMiB int }{
 		"long names":                {jobs: 8_000, services: 8_000, nameBytes: registry.MaxNameBytes, maxMiB: 10},
@@ -59,7 +59,7 @@ func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 	}
 }
 
-// The budgets grow and shrink with the registry, also within a batch of entries.
+// The size limits grow and shrink with the registry, also within a batch of entries.
 func TestAllNodesRemoveTheSameRecords(t *testing.T) {
 	const together, batches = 500, 12
 	var entries []*raft.Log
@@ -86,7 +86,7 @@ func TestAllNodesRemoveTheSameRecords(t *testing.T) {
 	late.Apply(entries[len(entries)-1])
 	want, got := single.State(), late.State()
 	if want.History().First() == 0 || want.Idempotency().First() == 0 {
-		t.Fatal("no budget was reached")
+		t.Fatal("no size limit was reached")
 	}
 	if got.History().Hash() != want.History().Hash() || got.Idempotency().Hash() != want.Idempotency().Hash() {
 		t.Errorf("after one batch and a snapshot: %d transitions and %d keys, want the same %d and %d as after single entries",

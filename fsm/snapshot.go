@@ -190,7 +190,7 @@ func (r *snapshotReader) readHeader(body []byte) error {
 		return fmt.Errorf("read the header: %w", err)
 	}
 	if r.header.Format != snapshotFormat {
-		return fmt.Errorf("the snapshot has format %d, but this program reads format %d only: "+
+		return fmt.Errorf("the snapshot has format %d, but this binary reads format %d only: "+
 			"use the muster that wrote the snapshot, or a newer one", r.header.Format, snapshotFormat)
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// An older program must not start on a state that it can not read.
+// An older binary must not start on a state that it can not read.
 func TestStateKeepsNewestCommandVersion(t *testing.T) {
 	const newer = CommandVersion + 1
 	if got := populated(t, 1, 5).State().Commands; got != 1 {
@@ -280,7 +280,7 @@ func requireRefused(t *testing.T, corrupted []byte) {
 	t.Helper()
 	m := newMachine()
 	if err := m.Restore(io.NopCloser(bytes.NewReader(corrupted))); err == nil {
-		t.Fatal("a damaged snapshot was restored")
+		t.Fatal("a corrupted snapshot was restored")
 	}
 	select {
 	case <-m.Failed():

@@ -17,7 +17,7 @@ const (
 // Tokens returns the tokens in the newest state. They change before readers see the entry in the catalog.
 func (m *Machine) Tokens() store.Tokens { return store.Get[store.Tokens](m.current.Load()) }
 
-// CreateToken returns the operation that adds a token. It fails with [fault.ErrConflict] if there are too many.
+// CreateToken returns the command that adds a token. It fails with [fault.ErrConflict] if there are too many.
 func CreateToken(token *auth.Token) Command { return createToken{token} }
 
 type createToken struct{ token *auth.Token }
@@ -51,7 +51,7 @@ func (c createToken) apply(t *txn) (Result, error) {
 	return Result{}, nil
 }
 
-// RevokeToken returns the operation that removes the token with an ID, if it exists.
+// RevokeToken returns the command that removes the token with an ID, if it exists.
 func RevokeToken(id string) Command { return revokeToken(id) }
 
 type revokeToken string

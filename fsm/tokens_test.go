@@ -19,7 +19,9 @@ import (
 )
 
 func numberedToken(n int) *auth.Token {
-	permissions := auth.Permissions{Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0, Operator: n%5 == 0}
+	permissions := auth.Permissions{
+		Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0, Operator: n%5 == 0,
+	}
 	return &auth.Token{Name: "t", Hash: auth.Secret(fmt.Sprint(n)).Hash(), Permissions: permissions, CreatedAt: int64(n)}
 }
 
@@ -29,12 +31,12 @@ func TestTokensSurviveSnapshotsAndCheckpoints(t *testing.T) {
 		for _, n := range rapid.SliceOfN(rapid.IntRange(-8, 8), 1, 30).Draw(t, "created or revoked") {
 			token := numberedToken(max(n, -n))
 			token.ExpiresAt = token.CreatedAt * 2
-			op := CreateToken(token)
+			command := CreateToken(token)
 			if want[token.ID()] = token; n < 0 {
-				op = RevokeToken(token.ID())
+				command = RevokeToken(token.ID())
 				delete(want, token.ID())
 			}
-			if _, err := log.propose(t.Context(), op); err != nil {
+			if _, err := log.propose(t.Context(), command); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -78,7 +80,7 @@ func TestFullTableMakesRoomOnlyByExpiredTokens(t *testing.T) {
 
 func TestInvalidTokenIsNotStored(t *testing.T) {
 	log := &fakeLog{machine: newMachine()}
-	if _, err := log.propose(t.Context(), CreateToken(&auth.Token{Name: "no rights"})); !errors.Is(err, registry.ErrInvalid) {
+	if _, err := log.propose(t.Context(), CreateToken(&auth.Token{Name: "no permissions"})); !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("got %v, want ErrInvalid", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// This file has all that a new table and its operation need, apart from one line in each of the two lists.
+// This file has all that a new table and its command need, apart from one line in each of the two lists.
 
 // words is a table with a sorted set of words.
 type words struct {
@@ -49,7 +49,7 @@ func (w words) Load(key, _ []byte) (words, error) {
 	return w.with(string(key)), addWord(key).Validate()
 }
 
-// addWord is the operation of the table.
+// addWord is the command of the table.
 type addWord string
 
 const kindAddWord = 'w'
@@ -73,13 +73,13 @@ func (a addWord) apply(t *txn) (Result, error) {
 	return Result{}, nil
 }
 
-// withWords returns the log of a machine that has the table and the operation, and has added words.
+// withWords returns the log of a machine that has the table and the command, and has added words.
 func withWords(t *testing.T, toy store.Table, added ...addWord) *fakeLog {
 	t.Helper()
 	log := &fakeLog{machine: NewMachine(store.NewState(toy), func() string { return "toy" })}
 	log.machine.decoders[kindAddWord] = decodeAddWord
-	for _, op := range added {
-		if _, err := log.propose(t.Context(), op); err != nil {
+	for _, command := range added {
+		if _, err := log.propose(t.Context(), command); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -115,7 +115,7 @@ func TestToyTable(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantWords(t, other.State(), "apple", "pear")
-		requireRefused(t, stateBytes(t, m)) // by a program without the table
+		requireRefused(t, stateBytes(t, m)) // by a binary without the table
 	})
 	t.Run("checkpoint", func(t *testing.T) {
 		file, err := checkpoint.Open(filepath.Join(t.TempDir(), "state.db"))
@@ -136,14 +136,14 @@ func TestToyTable(t *testing.T) {
 			}
 		}
 		load()
-		save(populated(t, 1, 3)) // by a program without the table
+		save(populated(t, 1, 3)) // by a binary without the table
 		wantWords(t, load())
 		save(m)
 		wantWords(t, load(), "apple", "pear")
 		save(withWords(t, toy, "pear", "plum").machine)
 		wantWords(t, load(), "pear", "plum")
 		if _, err := file.Load(); !errors.Is(err, checkpoint.ErrCorrupt) {
-			t.Errorf("a program without the table loads the file with %v, want ErrCorrupt", err)
+			t.Errorf("a binary without the table loads the file with %v, want ErrCorrupt", err)
 		}
 	})
 }

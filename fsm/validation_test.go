@@ -36,14 +36,14 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
 		"a restore with a large event":            commit(codec.Client{UserAgent: escaped, Identity: escaped}),
-		"a header after the operation":            codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
-		"a header before the operation":           append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Encode()...),
+		"a header after the command":              codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
+		"a header before the command":             append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Encode()...),
 	} {
 		if _, _, err := newMachine().CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted, want an error", name)
 		}
 	}
-	// These are the longest texts of package node.
+	// These are the longest strings of package node.
 	by := codec.Client{Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Identity: "operator " + escaped[:100]}
 	key := huge[:api.MaxIdempotencyKey] + " of token " + huge[:registry.MaxNameBytes]
 	for _, command := range [][]byte{commit(by), Write{Key: key, By: by, Operations: one}.Encode()} {

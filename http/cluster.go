@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// show returns a handler that answers with the result of a method of the node.
+// show returns a handler that responds with the result of a method of the node.
 func show[T any](method func(context.Context, node.Caller) (T, error)) handlerFunc {
 	return noParams(func(w *response, r *nethttp.Request) error {
 		return w.respond(method(r.Context(), w.caller))
@@ -40,7 +40,7 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 	return w.respond(h.node.Cluster(r.Context(), w.caller))
 }
 
-// clusterEvents returns what happened to the cluster. It answers from the state of this node, also without a leader.
+// clusterEvents returns what happened to the cluster. It reads the state of this node, also without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	since, until := p.period()

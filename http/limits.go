@@ -36,7 +36,7 @@ const (
 	// eventTimeout is how long the client of a watch may take to receive a piece. It may be paused for a moment.
 	eventTimeout = 30 * time.Second
 
-	// smallBody is the size of a body that is decoded without waiting for a turn.
+	// smallBody is the size of a body that is decoded without waiting in a queue.
 	smallBody = 4 << 10
 )
 

@@ -30,7 +30,7 @@ func withMemory(bytes memlimit.Node) func(*node.Config) {
 	return func(c *node.Config) { c.Memory = bytes }
 }
 
-// twoClients returns the headers of two clients of a closed node, which have the same address.
+// twoClients returns the headers of two clients of a secure node, which have the same address.
 func (f *fixture) twoClients() (greedy, other string) {
 	permissions := auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}}
 	return f.token("greedy", permissions).header, f.token("other", permissions).header
@@ -64,7 +64,7 @@ func (f *fixture) wantRefusals(limit string, want int) {
 	}
 }
 
-func (f *fixture) held(limit string) int { return f.metric("muster_client_memory_bytes", limit) }
+func (f *fixture) reserved(limit string) int { return f.metric("muster_client_memory_bytes", limit) }
 
 // registerLarge registers instances of 1 KB.
 func (f *fixture) registerLarge(service string, count int) {
@@ -75,7 +75,7 @@ func (f *fixture) registerLarge(service string, count int) {
 	}
 }
 
-// stall sends requests with a number in the target, and reads no answer.
+// stall sends requests with a number in the target, and reads no response.
 func (n *network) stall(count int, target, header string) (conns []net.Conn) {
 	for number := range count {
 		target := strings.ReplaceAll(target, "NUMBER", strconv.Itoa(number))
@@ -103,8 +103,8 @@ func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 			greedy, other := n.twoClients()
 			n.registerLarge("large", 200)
 			defer closeAll(n.stall(20, target, greedy))
-			if held := n.held("request_memory"); held < 1<<20 || held > 2<<20 {
-				t.Errorf("%s: the client holds %d bytes, want almost half of 4 MiB", target, held)
+			if reserved := n.reserved("request_memory"); reserved < 1<<20 || reserved > 2<<20 {
+				t.Errorf("%s: the client reserves %d bytes, want almost half of 4 MiB", target, reserved)
 			}
 			n.get("/v1/services/large?status=any", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
 			n.get("/v1/watch?service=large", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
@@ -112,8 +112,8 @@ func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 			n.call("POST", api.PathHeartbeats, heartbeatsOf(1000), greedy).wantStatus(200)
 
 			time.Sleep(deadline + time.Second)
-			if held, slow := n.held("request_memory"), n.metric("muster_refusals_total", "slow_client"); held != 0 || slow == 0 {
-				t.Errorf("%s: after the deadline %d bytes are held and %d clients were too slow; want 0 and some", target, held, slow)
+			if left, slow := n.reserved("request_memory"), n.metric("muster_refusals_total", "slow_client"); left != 0 || slow == 0 {
+				t.Errorf("%s: after the deadline %d bytes are reserved and %d clients were too slow; want 0 and some", target, left, slow)
 			}
 		}, secure(), withMemory(16<<20))
 	}
@@ -139,8 +139,8 @@ func TestReadersOfTheSameResponseAreNotRefused(t *testing.T) {
 			runtime.GC()
 			defer closeAll(n.stall(20, target, "A: b"))
 			n.wantRefusals("request_memory", 0)
-			if held := n.held("request_memory"); held > 300<<10 {
-				t.Errorf("%s: 40 readers hold %d bytes, want one answer", target, held)
+			if reserved := n.reserved("request_memory"); reserved > 300<<10 {
+				t.Errorf("%s: 40 readers reserve %d bytes, want one response", target, reserved)
 			}
 		}, withMemory(16<<20))
 	}
@@ -164,7 +164,7 @@ func TestFullRegistryCanBeWatchedAsAWhole(t *testing.T) {
 func TestHeadersOfRequestsWithoutAClientCount(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		defer closeAll(n.stall(1, "/healthz", "Content-Length: 10\r\nA: "+strings.Repeat("b", 10_000)))
-		if n.held("header_memory") == 0 {
+		if n.reserved("header_memory") == 0 {
 			t.Error("the headers do not count while the server waits for the body")
 		}
 		time.Sleep(time.Minute)
@@ -212,18 +212,18 @@ func TestWatchesOfOneClientLeaveRoomForOthers(t *testing.T) {
 		greedy, other := n.twoClients()
 		conns := n.stall(10, target, greedy)
 		n.get(target, greedy).wantProblem(api.CodeRateLimited, "limit watch_memory")
-		before := n.held("watch_memory")
+		before := n.reserved("watch_memory")
 		conns = append(conns, n.stall(1, target, other)...)
-		if n.held("watch_memory") == before {
+		if n.reserved("watch_memory") == before {
 			t.Error("the watch of another client was refused")
 		}
 		closeAll(conns)
-		if n.held("watch_memory") < before/2 {
+		if n.reserved("watch_memory") < before/2 {
 			t.Error("lost watches do not count, although drains remember them")
 		}
 		time.Sleep(drain.Retention + time.Second)
-		if held := n.held("watch_memory") + n.held("request_memory"); held != 0 {
-			t.Errorf("%d bytes are held after the lost watches were forgotten, want 0", held)
+		if reserved := n.reserved("watch_memory") + n.reserved("request_memory"); reserved != 0 {
+			t.Errorf("%d bytes are reserved after the lost watches were forgotten, want 0", reserved)
 		}
 	}, secure(), withMemory(60<<20))
 }

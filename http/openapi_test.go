@@ -79,8 +79,8 @@ func findInAPI(t *testing.T, file, pattern string) (found []string) {
 }
 
 func TestOpenAPIHasTheRoutes(t *testing.T) {
-	describe := func(method, path string, open bool) string {
-		if open {
+	describe := func(method, path string, needsNoToken bool) string {
+		if needsNoToken {
 			path += " without a token"
 		}
 		return strings.ToUpper(method) + " " + path
@@ -146,7 +146,7 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 	wantDocumented(t, "events", events, findInAPI(t, "watch.go", `EventType += "(.+?)"`))
 }
 
-// Real answers show only some of the optional fields. The types have all.
+// Real responses show only some of the optional fields. The types have all.
 func TestOpenAPIHasTheFieldsOfTheTypes(t *testing.T) {
 	c := typeComparison{t: t, schemas: readOpenAPI(t).Components.Schemas, compared: map[string]bool{}}
 	for _, body := range []any{

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// targetGroup is an element of an answer to http_sd; see https://prometheus.io/docs/prometheus/latest/http_sd/.
+// targetGroup is an element of a response to http_sd; see https://prometheus.io/docs/prometheus/latest/http_sd/.
 type targetGroup struct {
 	Targets []string          `json:"targets"`
 	Labels  map[string]string `json:"labels"`
@@ -49,7 +49,7 @@ func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	return err
 }
 
-// encodeTargets counts the answer for the caller while it grows, because it can be larger than the whole state.
+// encodeTargets counts the response for the caller while it grows, because it can be larger than the whole state.
 func encodeTargets(ctx context.Context, caller node.Caller, view node.View, services []string, query registry.Query) ([]byte, error) {
 	body, separator := []byte("["), ""
 	for s := range view.Services() {
@@ -63,7 +63,7 @@ func encodeTargets(ctx context.Context, caller node.Caller, view node.View, serv
 		before := len(body)
 		for _, i := range instances {
 			if i.Port != 0 { // Consul's API allows instances without one.
-				encoded, _ := api.Encode(targetOf(i)) // Texts can't fail.
+				encoded, _ := api.Encode(targetOf(i)) // Strings can't fail.
 				body, separator = append(append(body, separator...), encoded...), ","
 			}
 		}
@@ -87,7 +87,7 @@ func targetOf(i *registry.Instance) targetGroup {
 		prefix + "health":  history.ConditionOf(i).String(),
 	}
 	for key, value := range i.Metadata {
-		// Several keys can have the same label. The choice must not change from one answer to the next.
+		// Several keys can have the same label. The choice must not change from one response to the next.
 		label := prefix + "metadata_" + strings.Map(labelRune, key)
 		labels[label] = max(labels[label], value)
 	}

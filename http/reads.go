@@ -48,19 +48,19 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 
 // getInstance returns one instance with any status.
 func (h *handler) getInstance(w *response, r *nethttp.Request) error {
-	return h.respondAboutInstance(w, r, func(view node.View, service, id string) (any, error) { return view.Instance(service, id) })
+	return h.serveInstanceRead(w, r, func(view node.View, service, id string) (any, error) { return view.Instance(service, id) })
 }
 
 // history returns the transitions of an instance. They are kept for some time after the instance was removed.
 func (h *handler) history(w *response, r *nethttp.Request) error {
-	return h.respondAboutInstance(w, r, func(view node.View, service, id string) (any, error) {
+	return h.serveInstanceRead(w, r, func(view node.View, service, id string) (any, error) {
 		transitions, err := view.History(service, id)
 		return api.History{Transitions: transitions}, err
 	})
 }
 
-// respondAboutInstance answers a read of the instance in the path, whose only parameters are those for the consistency.
-func (h *handler) respondAboutInstance(w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error)) error {
+// serveInstanceRead handles a read of the instance in the path, whose only parameters are those for the consistency.
+func (h *handler) serveInstanceRead(w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error)) error {
 	service, id, err := pathInstance(r)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	list, err := h.node.Calls(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
+	list, err := h.node.Calls(r.Context(), w.caller, service) // waits for other nodes, so it runs outside the limit cpu
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
@@ -101,7 +101,7 @@ func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	series, err := h.node.CallSeries(r.Context(), w.caller, services) // waits for other nodes, so it must not have a turn
+	series, err := h.node.CallSeries(r.Context(), w.caller, services) // waits for other nodes, so it runs outside the limit cpu
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return series, err })
 }
 
@@ -111,7 +111,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	list, err := h.node.Watchers(r.Context(), w.caller, service) // waits for other nodes, so it must not have a turn
+	list, err := h.node.Watchers(r.Context(), w.caller, service) // waits for other nodes, so it runs outside the limit cpu
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 

@@ -31,7 +31,7 @@ func (h *handler) checkOrigin(r *nethttp.Request) error {
 	}
 }
 
-// refuseHealthCheck answers a request that a health check has sent, and reports whether it did. Clients choose the address, method
+// refuseHealthCheck responds to a request that a health check has sent, and reports whether it did. Clients choose the address, method
 // and path of a check, and a node can't know all addresses that lead to the API.
 func (h *handler) refuseHealthCheck(w *response, r *nethttp.Request) bool {
 	if r.Header[api.HeaderCheck] == nil {

@@ -96,8 +96,8 @@ func (w *response) respond(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// computeResponse answers with a result that may be large or take long. It calls result within the limit cpu. The answer counts for the
-// caller until it is sent.
+// computeResponse responds with a result that may be large or take long. It calls result within the limit cpu. The response counts for
+// the caller until it is sent.
 func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
@@ -113,7 +113,7 @@ func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(c
 	return err
 }
 
-// noContent answers without a body if a call has succeeded. It returns the error of the call.
+// noContent responds without a body if a call has succeeded. It returns the error of the call.
 func (w *response) noContent(err error) error {
 	if err == nil {
 		w.WriteHeader(nethttp.StatusNoContent)

@@ -29,7 +29,7 @@ type route struct {
 	handle  handlerFunc
 }
 
-// handlerFunc answers a request. If it returns an error, it must not have written anything.
+// handlerFunc responds to a request. If it returns an error, it must not have written anything.
 type handlerFunc func(w *response, r *nethttp.Request) error
 
 // routeUnmatched is the name of requests that match no route.
@@ -124,7 +124,7 @@ func (h *handler) dashboard(w *response, r *nethttp.Request) error {
 	return nil
 }
 
-// redirectToDashboard answers / and /ui. The location is relative, so a proxy can serve the node under a prefix.
+// redirectToDashboard serves / and /ui. The location is relative, so a proxy can serve the node under a prefix.
 func redirectToDashboard(w *response, _ *nethttp.Request) error {
 	w.Header().Set("Location", "ui/")
 	w.WriteHeader(nethttp.StatusFound)
@@ -167,7 +167,7 @@ func (h *handler) allowedMethods(r *nethttp.Request) (methods []string) {
 }
 
 // openAPI describes the routes. It is written by hand. openapi_test.go compares it with the router and the types of package api,
-// and test/openapi with the answers of real nodes.
+// and test/openapi with the responses of real nodes.
 //
 //go:embed openapi.yaml
 var openAPI []byte

@@ -117,7 +117,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 			t.Skip("see TestWatchSendsStateAndChanges and TestDrainIgnoresEndedWatches")
 		}
 		if name == "create_token" || name == "revoke_token" {
-			t.Skip("an open cluster has no tokens; see TestEveryRouteNeedsItsPermission")
+			t.Skip("an insecure cluster has no tokens; see TestEveryRouteNeedsItsPermission")
 		}
 		f := newFixture(t)
 		f.register("payments", "payments-1")

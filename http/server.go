@@ -31,13 +31,13 @@ const shutdownDelay = 250 * time.Millisecond
 
 // Config is the configuration of a [Server].
 type Config struct {
-	// Node answers the requests. Required.
+	// Node handles the requests. Required.
 	Node *node.Node
 
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
 	TrustedProxies []netip.Prefix
 
-	// DNSAddr is where the node answers DNS, or "". Consul's API tells it to clients.
+	// DNSAddr is where the node serves DNS, or "". Consul's API tells it to clients.
 	DNSAddr string
 
 	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
@@ -91,7 +91,7 @@ func New(c Config) (*Server, error) {
 			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
 			WriteTimeout: responseTimeout,
 
-			// net/http would answer OPTIONS * without our headers.
+			// net/http would respond to OPTIONS * without our headers.
 			DisableGeneralOptionsHandler: true,
 		},
 	}, nil
@@ -112,7 +112,7 @@ func (s *Server) serve(l net.Listener) error {
 }
 
 // Shutdown calls [node.Node.BeginShutdown], accepts requests for another 250 ms, and waits until all are
-// answered. If ctx ends first, Shutdown closes the connections and returns an error.
+// served. If ctx ends first, Shutdown closes the connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
 	concurrent.Sleep(ctx, shutdownDelay)
@@ -122,7 +122,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// handler answers all requests.
+// handler serves all requests.
 type handler struct {
 	node           *node.Node
 	log            *slog.Logger
@@ -134,7 +134,7 @@ type handler struct {
 	metricsHandler nethttp.Handler
 }
 
-// ServeHTTP answers a request.
+// ServeHTTP responds to a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	conn, _ := r.Context().Value(connectionKey{}).(connection)
 	w := &response{ResponseWriter: rw, start: time.Now(), route: routeUnmatched, conn: conn, closeConnection: h.node.ShuttingDown}
@@ -195,7 +195,7 @@ func (h *handler) observe(w *response, r *nethttp.Request) {
 	)
 }
 
-// handlePanic answers a request whose handler has panicked. If the response has begun, it closes the connection, so that the
+// handlePanic responds to a request whose handler has panicked. If the response has begun, it closes the connection, so that the
 // client notices that the response is incomplete.
 func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	cause := recover()

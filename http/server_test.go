@@ -76,7 +76,7 @@ func TestShutdownServesRequestsInProgress(t *testing.T) {
 			t.Errorf("Serve returned %v; want no error", err)
 		}
 		if _, err := n.client.Get("http://node.example/healthz"); err == nil {
-			t.Error("the server still answers; want an error")
+			t.Error("the server still responds; want an error")
 		}
 	})
 }

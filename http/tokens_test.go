@@ -50,7 +50,7 @@ func writes(patterns ...string) auth.Permissions { return auth.Permissions{Write
 
 var operator = auth.Permissions{Operator: true}
 
-// A route that is in none of the tables must refuse every token but an operator's. So a new route fails until it has a right.
+// A route that is in none of the tables must refuse every token but an operator's. So a new route fails until it has a permission.
 func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	const readPayments, writePayments = "read on service payments", "write on service payments"
 	needs := map[string]string{
@@ -64,7 +64,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"services": "any token", "maintenance": "any token", // see TestListsShowOnlyReadableServices
 		"acknowledge": "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
 	}
-	// The least rights that are enough, and all that are not.
+	// The fewest permissions that are enough, and all that are not.
 	others := writes("pay", "payments-*", "orders")
 	permissions := map[string][2]auth.Permissions{
 		readPayments:  {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},
@@ -113,7 +113,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 				r.wantHeader("WWW-Authenticate", `Bearer realm="muster"`)
 			}
 			if permission != "any token" {
-				if p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, permission); p.Needs != permission {
+				p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, permission)
+				if p.Needs != permission {
 					t.Errorf("the refusal says that it needs %q, want %q", p.Needs, permission)
 				}
 			}
@@ -125,7 +126,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 			time.AfterFunc(time.Second, f.node.Node.BeginShutdown) // ends a watch
 			r := f.call(method, path, bodies[name], enough.header)
 			if r.Code >= 300 && r.problem().Code != api.CodeWatchNotFound {
-				t.Errorf("with the right, the status is %d: %s", r.Code, r.Body)
+				t.Errorf("with the permission, the status is %d: %s", r.Code, r.Body)
 			}
 			r.wantCommonHeaders()
 		})
@@ -219,7 +220,7 @@ func TestItemsAreCheckedOneByOne(t *testing.T) {
 	} {
 		p := f.call(c.method, c.path, c.body, shop.header).wantProblem(api.CodeForbidden, "token shop")
 		if p.Needs != c.needs || p.Position == nil || *p.Position != 1 {
-			t.Errorf("%s: got %+v, want position 1 and the right %q", c.path, p, c.needs)
+			t.Errorf("%s: got %+v, want position 1 and the permission %q", c.path, p, c.needs)
 		}
 	}
 	f.get(api.PathWatch+"?all=true&ack=shop", shop.header).wantProblem(api.CodeForbidden, "read on all services")
@@ -298,7 +299,7 @@ func TestReadingDoesNotExtendARevokedWatch(t *testing.T) {
 func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "payments-1")
-		w := n.watch("service=payments&ack=stranger")
+		w := n.watch("service=payments&ack=other")
 		defer w.close()
 		w.want("snapshot 1")
 		n.call("DELETE", instance1+"?drain=5s", "", n.token("payments", writes("payments")).header).

@@ -31,7 +31,7 @@ func (h *handler) startSpan(w *response, r *nethttp.Request, rt route) *nethttp.
 	if !h.node.Traces() || !isTraced(rt.name) || r.Method != rt.method && r.Method != nethttp.MethodHead {
 		return r
 	}
-	changes := isWrite(r) && rt.name != "report_health" // Programs send reports like heartbeats.
+	changes := isWrite(r) && rt.name != "report_health" // Applications send reports like heartbeats.
 	ctx, caller := h.node.StartSpan(r.Context(), w.caller, r.Method+" "+rt.path, r.Header.Get(span.Header), changes,
 		trace.WithTimestamp(w.start))
 	if w.caller = caller; caller.Span == nil {

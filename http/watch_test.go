@@ -541,7 +541,7 @@ func TestWatchResumesBeforeHistory(t *testing.T) {
 	})
 }
 
-// A client that resumes at a node that is a little behind must neither receive old changes again nor start anew.
+// A client that resumes at a node that is a little behind must neither receive old changes again nor start from scratch.
 func TestWatchResumesAheadOfNode(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "p1")
@@ -601,7 +601,7 @@ func TestWatchThatWaitsEndsWhenClientDisconnects(t *testing.T) {
 	})
 }
 
-// The client must look for another node, because this one would stay silent.
+// The client must look for another node, because this one would send no events.
 func TestWatchEndsIfOnlyOtherNodesReceiveWrites(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		c := n.watch("service=payments")

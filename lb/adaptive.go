@@ -137,8 +137,8 @@ func (p *lowestCost) adaptiveCost(e *endpoint, now time.Duration, stream bool) f
 func (p *lowestCost) decayTimes(d time.Duration) float64 { return float64(d) / float64(p.decayTime) }
 
 // failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight,
-// in decay times. Each attempt at a failing endpoint costs a call, so the time grows with consecutive failures. With
-// the maximum, the next attempt follows after 35 decay times at the latest.
+// in decay times. Each try at a failing endpoint costs a call, so the time grows with consecutive failures. With
+// the maximum, the next try follows after 35 decay times at the latest.
 func failureLifetime(consecutiveFailures int32) float64 {
 	switch consecutiveFailures {
 	case 0:

@@ -109,7 +109,7 @@ type loadReport struct {
 
 func (e *endpoint) setReport(now time.Duration, l *Load) {
 	own, _ := e.inFlight.load(false)
-	own++ // The call that has just been answered was in flight, too.
+	own++ // The call that has just completed was in flight, too.
 	remote := float32(max(0, max(1, l.requests())-float64(own)))
 	latency := float32(max(0, l.Latency.Seconds()))
 	e.reportBits.Store(uint64(math.Float32bits(remote))<<32 | uint64(math.Float32bits(latency)))

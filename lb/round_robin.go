@@ -26,10 +26,10 @@ func (se *session) rotation(pool poolKey) *rotation {
 	return r
 }
 
-// roundRobin chooses endpoints in turn, in the order of their IDs. It ignores weights.
+// roundRobin chooses endpoints one after another, in the order of their IDs. It ignores weights.
 type roundRobin struct {
 	position  *atomic.Int64
-	offset    uint32 // added to the turn
+	offset    uint32 // added to the position
 	endpoints []*endpoint
 }
 

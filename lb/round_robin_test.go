@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestRoundRobinUsesEachInstanceOnceInTurn(t *testing.T) {
+func TestRoundRobinUsesEachInstanceOncePerCycle(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		n := rapid.IntRange(1, 50).Draw(r, "instances")
 		s := newService(t, "round-robin", instances(n))

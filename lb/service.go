@@ -45,7 +45,7 @@ type session struct {
 	failed chan struct{} // closed when the source has failed before that
 
 	known     bool                 // whether the instances are known
-	err       error                // the last error of the source, if it has not answered since
+	err       error                // the last error of the source, if it has not responded since
 	next      *registry.Change     // from the last snapshot of a [Snapshotter]
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one

@@ -50,7 +50,7 @@ func (n *Node) Self() api.Self {
 }
 
 // SelfOf is [Node.Self] of the node with a name or Raft ID, or of this node for "". The error is [fault.ErrNodeNotFound], or
-// [fault.ErrTimeout] if the node does not answer.
+// [fault.ErrTimeout] if the node does not respond.
 func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return api.Self{}, err
@@ -81,7 +81,7 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
-// open, and the limit 0 means all events. ClusterEvents answers from the state of this node, also without a leader.
+// open, and the limit 0 means all events. ClusterEvents reads the state of this node, also without a leader.
 func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
 	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
 		return nil, err
@@ -107,8 +107,8 @@ func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Di
 	return n.calls.diagnose.on(ctx, n.raftIDOf(node), struct{}{})
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have heard
-// of another cluster.
+// InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have seen
+// another cluster.
 func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.InitClusterResponse, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.InitClusterResponse{}, err

@@ -36,7 +36,8 @@ func TestRestoreRejectsInvalidSnapshot(t *testing.T) {
 	flipped[len(flipped)/2] ^= 1
 	n := newCluster(t).leader.Node
 	for name, body := range map[string][]byte{
-		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1], "too long": append(bytes.Clone(valid), 0), "text": []byte("no snapshot"),
+		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1], "too long": append(bytes.Clone(valid), 0),
+		"text": []byte("no snapshot"),
 	} {
 		_, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(body))
 		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "not a complete snapshot") {

@@ -46,7 +46,7 @@ type Credentials struct {
 }
 
 // Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes a request.
-// It passes whether the request only reads, because anonymous callers may do nothing else. An open cluster ignores credentials.
+// It passes whether the request only reads, because anonymous callers may do nothing else. An insecure cluster ignores credentials.
 //
 // The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
 func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, readOnly bool) (_ Caller, err error) {
@@ -75,7 +75,7 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 }
 
 var (
-	errNoCredentials = fmt.Errorf("%w: this cluster is closed: send a token in the header Authorization: Bearer, or with --token-file",
+	errNoCredentials = fmt.Errorf("%w: this cluster is secure: send a token in the header Authorization: Bearer, or with --token-file",
 		api.ErrUnauthorized)
 	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
 )
@@ -116,7 +116,7 @@ const (
 )
 
 // catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share the round
-// at its end. So a flood of wrong tokens neither loads the leader, nor takes the turn of a new token.
+// at its end. So a flood of wrong tokens neither loads the leader, nor delays a new token.
 func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.log.FollowError(); err != nil {
 		return err
@@ -196,7 +196,7 @@ func (c Caller) client() codec.Client {
 // maxText is how many bytes of a user agent or of an operator's name are kept. Every write in the log has them.
 const maxText = 100
 
-// printable returns the start of a text from outside, without characters that can't be shown.
+// printable returns the start of a string from outside, without characters that can't be shown.
 func printable(text string) string {
 	return strings.Map(func(c rune) rune {
 		if unicode.IsGraphic(c) {
@@ -206,7 +206,7 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text[:min(len(text), maxText)], ""))
 }
 
-// application returns the name of the program in the user agent, such as "curl" for "curl/8.5.0".
+// application returns the name of the application in the user agent, such as "curl" for "curl/8.5.0".
 func (c Caller) application() string {
 	name, _, _ := strings.Cut(c.UserAgent, " ")
 	name, _, _ = strings.Cut(name, "/")

@@ -26,8 +26,8 @@ import (
 func newSecureCluster(t *testing.T, ofFollower ...func(*node.Config)) cluster {
 	log := memlog.New("c1")
 	t.Cleanup(log.Close)
-	closed := func(c *node.Config) { c.Access = &node.Access{} }
-	return cluster{log, log.Join("n1", "", closed), log.Join("n2", "", append(ofFollower, closed)...)}
+	secure := func(c *node.Config) { c.Access = &node.Access{} }
+	return cluster{log, log.Join("n1", "", secure), log.Join("n2", "", append(ofFollower, secure)...)}
 }
 
 // newToken creates a token for the service web.

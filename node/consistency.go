@@ -48,7 +48,7 @@ func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, er
 }
 
 // CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node without a
-// cluster refuses too: it may join another one before it answers.
+// cluster refuses too: it may join another one before it responds.
 func (n *Node) CheckCluster(expected string) error {
 	switch ours := n.ClusterID(); {
 	case expected == "" || expected == ours:
@@ -150,7 +150,7 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 		return err
 	}
 	if n.log.FollowError() != nil {
-		// There is a leader, but its writes do not reach this node. If that lasts, another node can answer sooner.
+		// There is a leader, but its writes do not reach this node. If that lasts, another node can respond sooner.
 		if err := n.waitForIndex(ctx, index, leaderContactWait, n.log.FollowError); err != nil {
 			return err
 		}

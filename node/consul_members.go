@@ -63,7 +63,7 @@ func (n *Node) readMembers() *memberList {
 			list.own = m.Address
 		}
 	}
-	encoded, _ := json.Marshal(list.all) // Texts and numbers can't fail.
+	encoded, _ := json.Marshal(list.all) // Strings and numbers can't fail.
 	list.version = xxhash.Sum64(encoded)
 	n.memberCache.Store(list)
 	return list

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// maxEditTries limits how often an edit begins again. An attempt fails only if another write to one of its instances succeeds.
+// maxEditTries limits how often an edit begins again. A try fails only if another write to one of its instances succeeds.
 const maxEditTries = 2 * registry.MaxChecks
 
 // Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs that only the
@@ -99,9 +99,9 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 	return nil
 }
 
-// affectsOtherHost reports whether a change could harm programs that register on another host than the caller's. It then needs the
-// right for all hosts. The checks of a host apply to its later instances. On a machine, a stranger's instance is harmful too: it
-// takes an ID, and the programs there lack the right to change their host.
+// affectsOtherHost reports whether a change could harm applications that register on another host than the caller's. It then needs the
+// permission for all hosts. The checks of a host apply to its later instances. On a machine, another tenant's instance is harmful too: it
+// takes an ID, and the applications there lack the permission to change their host.
 func (e *Edit) affectsOtherHost(d *draft, own string) bool {
 	i := cmp.Or(d.next, d.old)
 	isMachine := !consulhost.IsNamed(consulhost.Of(i)) || e.Hosts.members.find(consulhost.Of(i)) != nil
@@ -201,7 +201,8 @@ func (e *Edit) SetMaintenance(i *registry.Instance, m registry.Maintenance) {
 // Instance returns the instance with one of Consul's IDs on a host as this edit has it, or nil.
 func (e *Edit) Instance(host Host, id string) *registry.Instance {
 	for _, d := range e.drafts {
-		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService && consulhost.Of(i) == host.Key && i.Consul.ID == id {
+		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService &&
+			consulhost.Of(i) == host.Key && i.Consul.ID == id {
 			return i
 		}
 	}

@@ -1,5 +1,5 @@
 // Package node is what a node does for a caller. Front ends, such as package http, only translate their protocol to the methods
-// of [Node]. So rights, validation, consistency and time limits are the same for all of them.
+// of [Node]. So permissions, validation, consistency and time limits are the same for all of them.
 //
 //   - [Node.Authenticate] tells who a caller is.
 //   - [Node.Read] returns the state with the required consistency, and [Node.Wait] does so after a change.

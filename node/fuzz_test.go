@@ -25,7 +25,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the answer to its own calls with this
+// FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the response to its own calls with this
 // name. Nothing may panic or hang, and the state must stay valid. The clock, the network and the health checks are simulated.
 func FuzzPeerCall(f *testing.F) {
 	seeds := map[string][]string{
@@ -109,7 +109,7 @@ func exchange(t *testing.T, call string, message []byte) {
 	}
 }
 
-// fixedResponse answers all calls with one name in place of the other nodes.
+// fixedResponse handles all calls with one name in place of the other nodes.
 type fixedResponse struct {
 	node.Peers
 	call     string
@@ -118,7 +118,7 @@ type fixedResponse struct {
 
 func (p fixedResponse) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	if name == p.call {
-		time.Sleep(time.Millisecond) // Callers may repeat the call until their time is up.
+		time.Sleep(time.Millisecond) // Callers may retry the call until their time is up.
 		return p.response, nil
 	}
 	return p.Peers.Call(ctx, raftID, name, request)

@@ -17,7 +17,7 @@ import (
 )
 
 // Heartbeat renews leases through the leader, and stores the call reports of the request. After an error some leases may have been
-// renewed. Repeating the request is harmless. If the caller may not write one of the services, nothing is renewed, and the error is
+// renewed. Retrying the request is harmless. If the caller may not write one of the services, nothing is renewed, and the error is
 // an [operation.Error] with the position of that heartbeat.
 func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
 	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
@@ -28,7 +28,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	if err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	// The caller may repeat a failed request, so its reports must not count.
+	// The caller may retry a failed request, so its reports must not count.
 	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool { return !n.mayReport(caller, report) })
 	n.traffic.Report(reports, n.state().Len())
 	if len(r.Calls) > 0 {
@@ -37,7 +37,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	return response, nil
 }
 
-// authorizeHeartbeats checks the right for each heartbeat, and the credentials once: a request can have 10,000 heartbeats.
+// authorizeHeartbeats checks the permission for each heartbeat, and the credentials once: a request can have 10,000 heartbeats.
 func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
 	for position, h := range heartbeats {
 		if !n.allows(caller, auth.Write, h.Service) {

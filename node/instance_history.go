@@ -65,7 +65,7 @@ func apiTransitions(transitions []*history.Transition) []api.Transition {
 	return list
 }
 
-// evidence describes a cause in one text, such as "http: connection refused" or "port 8080 → 8081, checks".
+// evidence describes a cause in one string, such as "http: connection refused" or "port 8080 → 8081, checks".
 func evidence(c *history.Cause) string {
 	var parts []string
 	for _, change := range c.Changes {

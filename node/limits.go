@@ -21,7 +21,7 @@ import (
 
 // docs/reference/limits.md describes these limits for operators.
 const (
-	// maxFilterTime is how long a filter may run for one answer.
+	// maxFilterTime is how long a filter may run for one response.
 	maxFilterTime = 5 * time.Second
 
 	// smallRequest is the memory of a request that its connection includes.
@@ -30,7 +30,7 @@ const (
 	// reportMemory is the memory of a request that collects reports from all nodes.
 	reportMemory = 1 << 20
 
-	// decodedSize is how many bytes of memory a received byte takes: it is decoded, copied, and encoded for the log and the answer.
+	// decodedSize is how many bytes of memory a received byte takes: it is decoded, copied, and encoded for the log and the response.
 	decodedSize = 4
 
 	// writeBytes is the memory of the writes that one client may have in the queue of the log. It fits the largest batch, or more
@@ -40,7 +40,7 @@ const (
 	// heartbeatCount is how many heartbeats one client may have on their way to the leader.
 	heartbeatCount = 2 * api.MaxHeartbeats
 
-	// busyClients is how many clients can use their whole share of writes or heartbeats at the same time.
+	// busyClients is how many clients can use their whole quota of writes or heartbeats at the same time.
 	busyClients = 4
 )
 
@@ -50,17 +50,17 @@ type limits struct {
 
 	headers, watches *quota.Memory
 	connections      *quota.Connections
-	minCPUWeight     int // the least weight of a turn at the processors
+	minCPUWeight     int // the least weight of work in the concurrency limits for the CPUs
 
 	slowFilters, slowClients atomic.Uint64
 }
 
 // requestLimits are the limits of one kind of request.
 type requestLimits struct {
-	memory  *quota.Memory           // bodies and answers
-	cpu     *quota.ConcurrencyLimit // A turn has the weight of its temporary memory.
+	memory  *quota.Memory           // bodies and responses
+	cpu     *quota.ConcurrencyLimit // The weight of work is its temporary memory.
 	leader  *quota.ConcurrencyLimit // for what is on its way to the leader
-	maxWait time.Duration           // at a gate
+	maxWait time.Duration           // in the queue of a concurrency limit
 }
 
 // toLeader calls send when the caller may have this much more on its way to the leader.
@@ -110,8 +110,8 @@ func (l *limits) metrics() []prometheus.Collector {
 	}
 	for _, memory := range []*quota.Memory{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
 		metrics = append(metrics, metric.Refusals(memory.Name, memory.Refusals),
-			metric.Gauge("muster_client_memory_bytes", "Memory that clients hold on this node.", prometheus.Labels{"limit": memory.Name},
-				func() float64 { return float64(memory.Used()) }))
+			metric.Gauge("muster_client_memory_bytes", "Memory that clients have reserved on this node.",
+				prometheus.Labels{"limit": memory.Name}, func() float64 { return float64(memory.Used()) }))
 	}
 	return metrics
 }
@@ -124,7 +124,7 @@ func (n *Node) LimitConnections(l net.Listener) net.Listener { return n.limits.c
 func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 
 // Admit begins a request of an authenticated caller. The bytes are those that the front end has received or will receive. Heartbeats
-// have limits of their own. The front end must call [Caller.Release] after it has sent the answer, also after an error.
+// have limits of their own. The front end must call [Caller.Release] after it has sent the response, also after an error.
 //
 // The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All methods with a
 // caller can return these errors.
@@ -139,7 +139,7 @@ func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Reserve counts memory until the request ends, for example an answer before it is sent. If other requests may hold the same memory,
+// Reserve counts memory until the request ends, for example a response before it is sent. If other requests may reserve the same memory,
 // shared is a pointer that identifies it. Otherwise it is nil. A caller that was not admitted has no limit.
 func (c Caller) Reserve(shared any, bytes int) error {
 	if c.memory == nil {
@@ -148,14 +148,14 @@ func (c Caller) Reserve(shared any, bytes int) error {
 	return c.memory.AddShared(shared, bytes)
 }
 
-// Release frees all that the caller holds.
+// Release frees all that the caller has reserved.
 func (c Caller) Release() {
 	if c.memory != nil {
 		c.memory.Release()
 	}
 }
 
-// Compute waits for the caller's turn at the processors and calls work. Use it for work whose cost the caller chooses, such as a
+// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost the caller chooses, such as a
 // large body or a filter. The work must not wait for the caller. It must pass its context to filters: the context ends with the
 // request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {

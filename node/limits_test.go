@@ -50,7 +50,7 @@ func TestSlowFiltersDelayOnlyTheirClient(t *testing.T) {
 		} {
 			start := time.Now()
 			if _, err := n.CompileFilter(t.Context(), c.caller, "port == 80"); err != nil || time.Since(start) != c.wait {
-				t.Errorf("%s: %v after %s, want a turn after %s", c.name, err, time.Since(start), c.wait)
+				t.Errorf("%s: %v after %s, want success after %s", c.name, err, time.Since(start), c.wait)
 			}
 		}
 	})

@@ -139,7 +139,7 @@ func (n *Node) waitForEntries(ctx context.Context, condition func() bool) error 
 //
 // A wrong result does no harm: the client starts again with a full snapshot.
 func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
-	logReached := false // The log of the leader had reached the index in the previous round.
+	logReached := false // The log of the leader had reached the index in the previous iteration.
 	for n.Applied() < index {
 		maxCommit, err := query(ctx, n.log.MaxCommitIndex)
 		if err == nil && maxCommit < index {

@@ -26,7 +26,7 @@ import (
 // Config has the parts of a [Node].
 type Config struct {
 	Name       string // of the node
-	Version    string // of the program
+	Version    string // of the binary
 	Datacenter string // "" means dc1
 
 	Machine *fsm.Machine
@@ -43,7 +43,7 @@ type Config struct {
 	// SaveUpload keeps a copy of an uploaded snapshot until the copy is closed; see [Node.Restore].
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 
-	// Memory is the memory limit of the node. The state and the clients each get a share of it.
+	// Memory is the memory limit of the node. The state and the clients each get a quota.
 	Memory memlimit.Node
 
 	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
@@ -56,10 +56,10 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Node answers the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are meant
+// Node serves the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are meant
 // for the caller. A front end logs other errors, and does not show them.
 //
-// Each method with a [Caller] checks the caller's rights. It may return [api.ErrUnauthorized] and [api.ErrForbidden] besides the
+// Each method with a [Caller] checks the caller's permissions. It may return [api.ErrUnauthorized] and [api.ErrForbidden] besides the
 // errors that it names.
 type Node struct {
 	config  Config
@@ -161,12 +161,12 @@ func invalid(field, format string, args ...any) error {
 // Log is the replicated log as one node sees it. It applies committed entries to the node's state machine. All methods must be
 // safe for concurrent use.
 type Log interface {
-	// Propose commits a valid operation through the leader. After an error the operation was not applied, unless
+	// Propose commits a valid command through the leader. After an error the command was not applied, unless
 	// [fault.IsUnknown] reports true.
-	Propose(ctx context.Context, op fsm.Command) (fsm.Result, error)
+	Propose(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
 	// ProposeAsLeader is like Propose, but returns [fault.ErrNotLeader] if this node is not the leader.
-	ProposeAsLeader(ctx context.Context, op fsm.Command) (fsm.Result, error)
+	ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
 	// ReadIndex returns an index that includes every write that was acknowledged before the call. A quorum has confirmed it.
 	ReadIndex(ctx context.Context) (uint64, error)
@@ -216,7 +216,7 @@ type Peers interface {
 	// Removed returns an error if this node was removed from the cluster.
 	Removed() error
 
-	// Handle sets the handler of a call, and HandleStream that of a call with a long answer.
+	// Handle sets the handler of a call, and HandleStream that of a call with a long response.
 	Handle(name string, h func(ctx context.Context, request []byte) ([]byte, error))
 	HandleStream(name string, h func(ctx context.Context, request []byte, response io.Writer) error)
 
@@ -224,6 +224,6 @@ type Peers interface {
 	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
 	Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error)
 
-	// CallLeaderIdempotent calls a handler of the leader. It tries again until the leader has answered, so the handler may run again.
+	// CallLeaderIdempotent calls a handler of the leader. It tries again until the leader has responded, so the handler may run again.
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
 }

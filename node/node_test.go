@@ -115,7 +115,8 @@ func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 			t.Errorf("%s: got %v, want an invalid request", name, err)
 		}
 	}
-	if _, err := c.leader.Node.Decide(t.Context(), 1, []operation.Operation{operation.ExpireLease{}}); !errors.Is(err, registry.ErrInvalid) {
+	invalidOps := []operation.Operation{operation.ExpireLease{}}
+	if _, err := c.leader.Node.Decide(t.Context(), 1, invalidOps); !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("a decision without an instance: got %v, want an invalid request", err)
 	}
 	if index := c.leader.Node.Applied(); index != 0 {
@@ -125,7 +126,7 @@ func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 
 func TestWriteNamesTheFirstInvalidOperation(t *testing.T) {
 	c := newCluster(t)
-	c.leader.Machine.Stop(node.ErrShuttingDown) // The caller must not repeat an invalid write on another node.
+	c.leader.Machine.Stop(node.ErrShuttingDown) // The caller must not retry an invalid write on another node.
 	request := node.WriteRequest{Operations: []operation.Operation{operation.Register{}, operation.Register{}}}
 	_, err := c.leader.Node.Write(t.Context(), node.Caller{}, request)
 	if failed, ok := errors.AsType[*operation.Error](err); !ok || failed.Position != 0 {
@@ -158,7 +159,8 @@ func TestLeaseLastsWhileHeartbeatsArriveAtAnyLeader(t *testing.T) {
 func TestDrainWaitsForAWatchOnAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		w, err := c.follower.Node.Watch(t.Context(), node.Caller{}, node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "gateway"})
+		w, err := c.follower.Node.Watch(t.Context(), node.Caller{},
+			node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "gateway"})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,7 @@ type Access struct {
 	Identify func(chains [][]*x509.Certificate, role auth.Role) (auth.Identity, error)
 }
 
-// allows reports whether a caller has a right. It does not check that the caller's credentials are still valid.
+// allows reports whether a caller has a permission. It does not check that the caller's credentials are still valid.
 func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
 	return access == nil || c.chains != nil ||
@@ -41,8 +41,8 @@ func (n *Node) mayList(c Caller, service string) bool {
 	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 
-// authorize returns nil if a caller has a right. The service is "" for rights without one. Otherwise the error names the right. It
-// is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid credentials.
+// authorize returns nil if a caller has a permission. The service is "" for permissions without one. Otherwise the error names the
+// permission. It is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid credentials.
 func (n *Node) authorize(c Caller, permission auth.Permission, service string) error {
 	if err := n.checkCredentials(c); err != nil {
 		return n.refuse(c, err)
@@ -54,15 +54,15 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 		return nil
 	}
 	needs := permission.On(printable(service)) // The name has not been validated yet.
-	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the right: %s", c.identity(), needs))
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), needs))
 	if c.isAnonymous() {
-		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the right: "+needs)
+		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+needs)
 	}
 	refusal.Needs = needs
 	return n.refuse(c, refusal)
 }
 
-// authorizeFilter is [Node.authorize] for a list that may be limited to one service. The list of all services, "", needs no right.
+// authorizeFilter is [Node.authorize] for a list that may be limited to one service. The full list, "", needs no permission.
 func (n *Node) authorizeFilter(c Caller, service string) error {
 	if service == "" {
 		return nil
@@ -116,7 +116,7 @@ func (n *Node) refuse(c Caller, err error) error {
 	return err
 }
 
-// Me tells a caller its name and what it may do, including what other rights imply. In an open cluster, every caller may do
+// Me tells a caller its name and what it may do, including what other permissions imply. In an insecure cluster, every caller may do
 // everything.
 func (n *Node) Me(_ context.Context, c Caller) (api.Me, error) {
 	if err := n.authorizeAny(c); err != nil {

@@ -14,7 +14,7 @@ import (
 // wait for the vote.
 func (n *Node) Ready() error { return n.ready(n.log.FollowError()) }
 
-// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader. It still answers reads then.
+// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader. It still serves reads then.
 func (n *Node) ReadyWithoutLeader() error {
 	if _, caughtUp := n.log.Age(); !caughtUp {
 		return n.Ready()

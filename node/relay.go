@@ -11,42 +11,42 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// nodeCall is a call that only one node can answer, such as the acknowledgement of a watch. A load balancer may send it to any
-// node, so the call names its node, and the others forward it.
+// nodeCall is a call that only one node can handle, such as the acknowledgement of a watch. A load balancer may send it to any
+// node, so the call names its node, and the others relay it.
 type nodeCall[Request, Response any] struct {
-	peers    Peers
-	name     string
-	timeout  time.Duration // shorter than that of clients, so that they learn which node is silent
-	response func(context.Context, Request) (Response, error)
+	peers   Peers
+	name    string
+	timeout time.Duration // shorter than that of clients, so that they learn which node is unresponsive
+	handler func(context.Context, Request) (Response, error)
 }
 
-// newNodeCall returns a call that this node answers with a function, also to other nodes.
+// newNodeCall returns a call that this node handles with a function, also for other nodes.
 func newNodeCall[Request, Response any](
-	peers Peers, name string, timeout time.Duration, response func(context.Context, Request) (Response, error),
+	peers Peers, name string, timeout time.Duration, handler func(context.Context, Request) (Response, error),
 ) nodeCall[Request, Response] {
 	peers.Handle(name, func(ctx context.Context, encoded []byte) ([]byte, error) {
 		var request Request
 		if err := json.Unmarshal(encoded, &request); err != nil {
 			return nil, err
 		}
-		result, err := response(ctx, request)
+		result, err := handler(ctx, request)
 		if err != nil {
 			return nil, err
 		}
 		return json.Marshal(result)
 	})
-	return nodeCall[Request, Response]{peers, name, timeout, response}
+	return nodeCall[Request, Response]{peers, name, timeout, handler}
 }
 
-// on returns the answer of the node with a Raft ID. The error is that of the answer, [fault.ErrNodeNotFound] if the node is not a
-// member, or [fault.ErrTimeout] if it does not answer.
+// on returns the response of the node with a Raft ID. The error is that of its handler, [fault.ErrNodeNotFound] if the node is not a
+// member, or [fault.ErrTimeout] if it does not respond.
 func (c nodeCall[Request, Response]) on(ctx context.Context, raftID string, request Request) (response Response, err error) {
 	if raftID == c.peers.RaftID() {
-		return c.response(ctx, request)
+		return c.handler(ctx, request)
 	}
 	node, isMember := c.peers.NodeNames()[raftID]
 	if !isMember {
-		return response, fmt.Errorf("%w: %q is not a member of the cluster of the node that answers", fault.ErrNodeNotFound, raftID)
+		return response, fmt.Errorf("%w: %q is not a member of the cluster of the node that responds", fault.ErrNodeNotFound, raftID)
 	}
 	encoded, err := json.Marshal(request)
 	if err != nil {
@@ -59,15 +59,15 @@ func (c nodeCall[Request, Response]) on(ctx context.Context, raftID string, requ
 	case err == nil:
 		err = json.Unmarshal(encoded, &response)
 	case errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
-		// These are the only errors of answers.
+		// These are the only errors that the handlers return.
 	default:
 		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.
-		err = fault.Unknown(fmt.Errorf("%w: the call was forwarded to %s, which does not answer: %s", fault.ErrTimeout, node, reason))
+		err = fault.Unknown(fmt.Errorf("%w: the call was relayed to %s, which does not respond: %s", fault.ErrTimeout, node, reason))
 	}
 	return response, err
 }
 
-// nodeCalls are all calls that name the node which must answer them.
+// nodeCalls are all calls that name the node which must handle them.
 type nodeCalls struct {
 	self     nodeCall[struct{}, api.Self]
 	diagnose nodeCall[struct{}, api.Diagnosis]

@@ -22,13 +22,13 @@ import (
 const maxTokenLifetime = 100 * 365 * 24 * time.Hour
 
 // CreateToken creates a token, and returns it with its secret. The cluster stores only the hash of the secret. The errors are those
-// of [Node.Write], and [fault.ErrConflict] in an open cluster.
+// of [Node.Write], and [fault.ErrConflict] in an insecure cluster.
 func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateTokenRequest) (api.CreatedToken, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.CreatedToken{}, err
 	}
-	if n.config.Access == nil { // An attacker could create a token now, and use it after the cluster is closed.
-		return api.CreatedToken{}, fmt.Errorf("%w: an open cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
+	if n.config.Access == nil { // An attacker could create a token now, and use it after TLS and tokens are enabled.
+		return api.CreatedToken{}, fmt.Errorf("%w: an insecure cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
 	}
 	secret, now := auth.NewSecret(), time.Now()
 	token := &auth.Token{Name: r.Name, Hash: secret.Hash(), Permissions: r.Permissions, CreatedAt: now.UnixNano()}
@@ -65,19 +65,19 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	return apiToken(token), nil
 }
 
-// changeTokens commits an operation, and waits briefly until this node has applied it.
-func (n *Node) changeTokens(ctx context.Context, op fsm.Command) error {
-	if err := cmp.Or(op.Validate(), n.usable()); err != nil {
+// changeTokens commits a command, and waits briefly until this node has applied it.
+func (n *Node) changeTokens(ctx context.Context, command fsm.Command) error {
+	if err := cmp.Or(command.Validate(), n.usable()); err != nil {
 		return err
 	}
-	result, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, op) })
+	result, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, command) })
 	if err == nil {
 		n.awaitOwnWrite(ctx, result.Index)
 	}
 	return err
 }
 
-// Tokens lists the tokens by name and age, including expired ones. Without a leader, it answers from the state of this node. The
+// Tokens lists the tokens by name and age, including expired ones. Without a leader, it reads the state of this node. The
 // errors are those of [Node.Read].
 func (n *Node) Tokens(ctx context.Context, caller Caller) (api.TokenList, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {

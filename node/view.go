@@ -65,7 +65,7 @@ func (v View) InAnyCase(name string) (services []*catalog.Service, index uint64,
 }
 
 // Discover returns the instances of a service that match a query, as a line of JSON in the form of [api.DiscoverResponse]. The
-// caller holds the bytes until its request ends, and must not change them.
+// caller reserves the bytes until its request ends, and must not change them.
 func (v View) Discover(ctx context.Context, name string, query registry.Query) ([]byte, error) {
 	service, err := v.Service(name)
 	if err != nil {
@@ -80,7 +80,7 @@ func (v View) Discover(ctx context.Context, name string, query registry.Query) (
 	}
 	var response *catalog.Encoding
 	if query.IsZero() {
-		response, err = service.Encoded(encode) // Most discoveries find it, and need no turn.
+		response, err = service.Encoded(encode) // Most discoveries find it, and need not wait in the queue.
 	} else {
 		response, err = encode()
 	}

@@ -28,7 +28,7 @@ const (
 	// maxWatchedServices is how many services one watch may name.
 	maxWatchedServices = 1000
 
-	// bookmarkInterval is how long a watch is silent at most. Bookmarks come 1 to 3 s earlier, at random.
+	// bookmarkInterval is the longest time between two events of a watch. Bookmarks come 1 to 3 s earlier, at random.
 	bookmarkInterval = 15 * time.Second
 
 	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without a notification.
@@ -53,7 +53,7 @@ type WatchRequest struct {
 	Index  uint64 // after which to resume
 
 	Ack         string // the name of an acknowledging watch, which drains wait for; "" for other watches. See [Node.Watch].
-	Application string // for [Node.Watchers]; the default is Ack, or else the program in the user agent
+	Application string // for [Node.Watchers]; the default is Ack, or else the application in the user agent
 }
 
 func (r WatchRequest) validate() error {
@@ -92,8 +92,8 @@ type Watch struct {
 	node      *Node
 	caller    Caller
 	request   WatchRequest
-	memory    quota.Reservation  // of the watch itself; the caller holds only the events that are being sent
-	ackMemory *quota.Reservation // is held as long as drains remember the watch
+	memory    quota.Reservation  // of the watch itself; the caller reserves memory only for the events that are being sent
+	ackMemory *quota.Reservation // is kept as long as drains remember the watch
 	changes   *catalog.Subscription
 	cursor    *watch.Cursor
 	ack       *drain.Watch // nil if the watch does not acknowledge
@@ -103,7 +103,7 @@ type Watch struct {
 // Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the caller may not
 // read a service that it names, the error is an [operation.Error] with the position of that service.
 //
-// In a closed cluster, the watch of an anonymous caller does not acknowledge: strangers must not delay drains.
+// In a secure cluster, the watch of an anonymous caller does not acknowledge: it must not delay drains.
 func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch, error) {
 	if n.config.Access != nil && caller.isAnonymous() {
 		r.Ack = ""
@@ -143,8 +143,8 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 
 // reserve takes the memory of the watch in place of that of its request, and registers an acknowledging watch.
 func (w *Watch) reserve() (err error) {
-	pool, client, r := w.node.limits.watches, w.caller.account(), w.request
-	w.memory, w.ackMemory = pool.NewReservation(client), new(pool.NewReservation(client))
+	memory, client, r := w.node.limits.watches, w.caller.account(), w.request
+	w.memory, w.ackMemory = memory.NewReservation(client), new(memory.NewReservation(client))
 	w.caller.Release()
 	if err := w.memory.Add(w.caller.requestMemory + r.size()); err != nil || r.Ack == "" {
 		return err
@@ -213,7 +213,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 			}
 		case <-ticker.C:
 			if err := w.node.MissesWrites(); err != nil {
-				return err // The watch would stay silent, and its caller would not look for another node.
+				return err // The watch would send nothing, and its caller would not look for another node.
 			}
 			ticks++
 			bookmark = ticks%refreshesPerBookmark == 0
@@ -266,7 +266,7 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 	return send(events...)
 }
 
-// computeEvents waits for the caller's turn. A watch has no queue, so it can wait as long as that takes.
+// computeEvents waits in the caller's queue for the CPUs. A watch buffers no events, so it can wait as long as that takes.
 func (w *Watch) computeEvents(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
 	w.caller.Release()
 	err = w.node.compute(ctx, w.caller, 0, func(ctx context.Context) (err error) {
@@ -318,7 +318,7 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 
 // Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error
 // is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and [fault.ErrTimeout] if the
-// node of the watch does not answer. Only the owner of the watch may do this.
+// node of the watch does not respond. Only the owner of the watch may do this.
 func (n *Node) Acknowledge(ctx context.Context, caller Caller, watchID string, index uint64) error {
 	return n.updateWatch(ctx, caller, watchID, watchUpdate{Index: index})
 }
@@ -361,7 +361,7 @@ func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, 
 	return struct{}{}, n.watchers.Acknowledge(update.Owner, update.ID, update.Index)
 }
 
-// Watchers returns the open watches of a service on all nodes. The service may have no instances. A program is usually named after
+// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is usually named after
 // its service, so the list has only names that the caller may read.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
 	if err := cmp.Or(n.authorize(caller, auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {

@@ -34,7 +34,7 @@ type WriteRequest struct {
 	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
 	Drain time.Duration
 
-	// fromEdit allows changes to the records of hosts. The node also chooses the key, so it can repeat the write after an election.
+	// fromEdit allows changes to the records of hosts. The node also chooses the key, so it can retry the write after an election.
 	fromEdit bool
 }
 
@@ -91,10 +91,10 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	return result, nil
 }
 
-// operationBytes is the memory of an operation in progress, without its texts.
+// operationBytes is the memory of an operation in progress, without its strings.
 const operationBytes = 1 << 10
 
-// commit waits for the caller's turn in the queue of the log, and proposes a write. The memory for the result is taken before, because
+// commit waits in the caller's queue for the log, and proposes a write. The memory for the result is reserved first, because
 // a write can't be refused afterwards.
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
@@ -113,15 +113,15 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	return result, err
 }
 
-// propose commits an operation that may make the state larger. The leader checks the capacity for the operations of other nodes in
+// propose commits a command that may make the state larger. The leader checks the capacity for the commands of other nodes in
 // [fsm.Machine.CheckCommand], and for its own here.
-func (n *Node) propose(ctx context.Context, op fsm.Command) (fsm.Result, error) {
+func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, error) {
 	if n.log.ReadyTerm() != 0 {
-		if err := n.machine.CheckCapacity(op); err != nil {
+		if err := n.machine.CheckCapacity(command); err != nil {
 			return fsm.Result{}, err
 		}
 	}
-	return n.log.Propose(ctx, op)
+	return n.log.Propose(ctx, command)
 }
 
 func (n *Node) authorizeWrite(caller Caller, ops []operation.Operation) error {
@@ -187,7 +187,7 @@ func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T,
 }
 
 // LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides nothing,
-// although handing the leadership over may take some seconds.
+// although a leadership transfer may take some seconds.
 func (n *Node) LeaderTerm() uint64 {
 	if n.machine.Healthy() != nil {
 		return 0

@@ -1,4 +1,4 @@
-// Package proxy gives programs in any language the mesh. A [Proxy] accepts HTTP requests and TCP connections, and passes them
+// Package proxy gives applications in any language the mesh. A [Proxy] accepts HTTP requests and TCP connections, and passes them
 // to instances of services.
 //
 // Package client/mesh chooses the instances, retries, breaks circuits and takes part in drains. This package only translates

@@ -17,16 +17,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Why the proxy does not forward a request.
+// Why the proxy does not pass on a request.
 var (
 	errNoService   = errors.New("the request names no service")
 	errLoop        = errors.New("the request has passed too many proxies")
-	errUnsupported = errors.New("the proxy can't forward this request")
+	errUnsupported = errors.New("the proxy can't pass on this request")
 	errRequestBody = errors.New("the body of the request can't be read")
 )
 
-// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy answers. The status is always 502, 503 or 504,
-// also where the RFC suggests another: a caller must not take it for an answer of the service, such as 404.
+// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The status is always 502, 503 or 504,
+// also where the RFC suggests another: a caller must not take it for a response from the service, such as 404.
 type proxyError struct {
 	name   string
 	status int
@@ -53,7 +53,7 @@ func classify(err error) proxyError {
 	if host, ok := errors.AsType[*hostError](err); ok {
 		return classifyTry(host.err)
 	}
-	// No instance was called: none is healthy, all circuit breakers are open, or the registry does not answer.
+	// No instance was called: none is healthy, all circuit breakers are open, or the registry does not respond.
 	return proxyError{"destination_unavailable", http.StatusServiceUnavailable}
 }
 
@@ -105,7 +105,7 @@ func (p *Proxy) recordError(ctx context.Context, service, host string, err error
 // maxDetails limits the cause in a header, in bytes. Some clients refuse long headers.
 const maxDetails = 500
 
-// writeError answers with an error of the proxy. The cause is in the body and in the header Proxy-Status.
+// writeError responds with an error of the proxy. The cause is in the body and in the header Proxy-Status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	e, details := classify(err), printable(err.Error())
 	details = details[:min(len(details), maxDetails)]

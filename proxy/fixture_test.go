@@ -132,7 +132,7 @@ func (f *fixture) request(method, target string, body io.Reader) *http.Request {
 	return r
 }
 
-// open sends a request as a program does whose http_proxy is set. The test closes the response.
+// open sends a request like an application whose http_proxy is set. The test closes the response.
 func (f *fixture) open(r *http.Request) *http.Response {
 	f.Helper()
 	return f.openWith(&http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: f.address}), DisableCompression: true}, r)

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 )
 
-// wantMetrics checks that the metrics have lines that begin with the given texts.
+// wantMetrics checks that the metrics have lines that begin with the given strings.
 func (f *fixture) wantMetrics(lines ...string) {
 	f.Helper()
 	metrics := f.getDirectly("", "/metrics").body
@@ -40,7 +40,7 @@ func TestMetrics(t *testing.T) {
 	page := f.openWith(new(http.Transport), f.request(http.MethodGet, "http://"+port.Addr().String()+"/metrics", nil))
 	problems, err := promlint.New(page.Body).Lint()
 	if page.StatusCode != http.StatusOK || err != nil || len(problems) > 0 {
-		t.Errorf("the port for metrics has answered %s with the problems %v and the error %v, want none", page.Status, problems, err)
+		t.Errorf("the port for metrics has returned %s with the problems %v and the error %v, want none", page.Status, problems, err)
 	}
 }
 

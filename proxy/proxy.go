@@ -28,7 +28,7 @@ const (
 	connectTimeout = 10 * time.Second
 
 	// headerTimeout limits how long a caller on another machine may take to send the headers of a request. Idle connections have no
-	// limit: if the proxy closed one, a request that is on its way would fail.
+	// limit: if the proxy closed one, a request in flight would fail.
 	headerTimeout = time.Minute
 )
 
@@ -150,7 +150,7 @@ func (p *Proxy) recordEvent(e lb.Event) {
 	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
 }
 
-// Close refuses new connections, and waits until all requests are answered and all tunnels are closed. When ctx ends, it closes
+// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it closes
 // those that are left, and returns an error with their number. It must be called only once.
 func (p *Proxy) Close(ctx context.Context) error {
 	for _, l := range p.listeners {

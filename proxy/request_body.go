@@ -31,7 +31,7 @@ func prepareBody(r *http.Request) (err error) {
 		head = make([]byte, r.ContentLength)
 		_, err = io.ReadFull(r.Body, head)
 	case r.ContentLength < 0 && r.Header.Get("Expect") == "" && r.Trailer == nil:
-		// A read would answer Expect in place of the instance. It would also write the trailers while the transport reads them.
+		// A read would respond to Expect in place of the instance. It would also write the trailers while the transport reads them.
 		head, rest, err = readAvailable(r.Body)
 	default:
 		rest = r.Body

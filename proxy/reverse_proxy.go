@@ -32,7 +32,7 @@ const (
 	idleTimeoutHTTP2 = 90 * time.Second
 )
 
-// reverseProxy forwards the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
+// reverseProxy proxies the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
 // without the proxy.
 type reverseProxy struct {
 	proxy     *Proxy

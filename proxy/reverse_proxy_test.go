@@ -73,14 +73,15 @@ func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
 func TestStrategyAndZone(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Strategy, c.Zone = "round-robin", "near" })
 	for id, zone := range map[string]string{"a": "near", "b": "near", "c": "far"} {
-		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: serve(t, respondWith(id))})
+		port := serve(t, respondWith(id))
+		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: port})
 	}
 	var order strings.Builder
 	for range 12 {
 		order.WriteString(f.get("http://payments/").body)
 	}
 	if !strings.Contains(order.String(), strings.Repeat("ab", 5)) {
-		t.Errorf("the calls went to %s, want a and b in turn", order.String())
+		t.Errorf("the calls went to %s, want a and b to alternate", order.String())
 	}
 }
 
@@ -243,7 +244,7 @@ func TestDrainWaitsForTheProxy(t *testing.T) {
 	port := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		close(began)
 		<-finish
-		fmt.Fprint(w, "stopped before the answer: ", stopped.Load())
+		fmt.Fprint(w, "stopped before the response: ", stopped.Load())
 	})
 	sdk := f.registry.Client()
 	registration, err := sdk.Register(t.Context(), registry.Instance{Service: "payments", ID: "old", Address: "127.0.0.1", Port: port})
@@ -264,7 +265,7 @@ func TestDrainWaitsForTheProxy(t *testing.T) {
 	_, err = sdk.DiscoverWith(t.Context(), "payments", client.Linearizable()) // A drain that does not wait ends meanwhile.
 	must(t, err)
 	close(finish)
-	f.read(slow.response()).want("stopped before the answer: false")
+	f.read(slow.response()).want("stopped before the response: false")
 	must(t, <-drained)
 	f.get("http://payments/").want("new")
 }
@@ -293,7 +294,7 @@ func TestCallAndItsTriesContinueTheTraceOfTheCaller(t *testing.T) {
 	got.want(fmt.Sprintf("00-%s-%s-01", traceparent[3:35], retry.SpanID()))
 }
 
-// failOnce answers the first request with 503, after it has read the body.
+// failOnce responds to the first request with 503, after it has read the body.
 func failOnce(next http.HandlerFunc) http.HandlerFunc {
 	var failed atomic.Bool
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -88,7 +88,7 @@ func join(ctx context.Context, a, b duplexConn) {
 	back.Wait()
 }
 
-// connect answers a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
+// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
 // WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
 // Other tunnels lead to one instance or host.
 func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {

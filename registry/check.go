@@ -72,8 +72,8 @@ type Check struct {
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
-	// Preserved means that no checking node gets an answer, but self-preservation keeps the check at [Warning]: too many
-	// instances of the service stopped answering at the same time.
+	// Preserved means that no checking node gets a response, but self-preservation keeps the check at [Warning]: too many
+	// instances of the service stopped responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is when Status or Preserved last changed, or when the check began.
@@ -97,7 +97,7 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 // AwaitsDeregistration reports whether the time of DeregisterAfter is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// PartlyReachable begins the output of a check that only some nodes of a cluster get an answer to.
+// PartlyReachable begins the output of a check that only some nodes of a cluster get a response to.
 const PartlyReachable = "partly reachable: "
 
 // Warns reports whether the check has a warning about the instance. Other warnings are about the network.

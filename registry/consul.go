@@ -16,14 +16,14 @@ const (
 	maxConsulTagBytes  = 4_096
 	maxConsulTextBytes = 16 << 10 // of notes and details
 
-	// maxConsulBytes limits the long texts of an instance together. Calls add checks one by one, so the size of a request does not
+	// maxConsulBytes limits the long strings of an instance together. Calls add checks one by one, so the size of a request does not
 	// limit it, and it must fit into a record of a snapshot.
 	maxConsulBytes = 128 << 10
 
 	maxConsulTTL = 100 * 365 * 24 * time.Hour
 )
 
-// Consul is what a Muster server keeps about an instance that was registered through Consul's API. Other programs do not need it.
+// Consul is what a Muster server keeps about an instance that was registered through Consul's API. Other applications do not need it.
 //
 // Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a list, a registration can set the
 // first result of a check, a check keeps its result as long as it keeps its name, and a deregistration ends the maintenance.

@@ -32,7 +32,7 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// RegistrationID is a random text that identifies the process which has registered the instance. It is optional. A
+	// RegistrationID is a random string that identifies the process which has registered the instance. It is optional. A
 	// registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded]. The Go SDK
 	// sets it by itself.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`

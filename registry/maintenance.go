@@ -3,7 +3,7 @@ package registry
 import "time"
 
 // DefaultMaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
-// instance is registered again in time, so that the restart of a program does not undo the decision of an operator.
+// instance is registered again in time, so that the restart of an application does not undo the decision of an operator.
 const DefaultMaintenanceRetention = 24 * time.Hour
 
 // maxRetained limits the maintenances that a [Registry] retains. Beyond it, the oldest one ends.
@@ -15,7 +15,7 @@ type Maintenance struct {
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 }
 
-// Validate returns an [InvalidError] unless the reason is a printable text of at most [MaxReasonBytes].
+// Validate returns an [InvalidError] unless the reason is a printable string of at most [MaxReasonBytes].
 func (m Maintenance) Validate() error { return validateText("reason", m.Reason, 0, MaxReasonBytes) }
 
 // retainedMaintenances holds the maintenances of the instances that were deregistered from a [Registry].

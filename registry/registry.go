@@ -118,7 +118,7 @@ func (r *Registry) Deregister(service, id string) error {
 // change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 //
 // An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever its
-// checks say. A report about a check holds until the results of the check contradict it.
+// checks say. A report about a check applies until the results of the check contradict it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	report = report.Normalize()
 	if err := cmp.Or(ValidateNames(service, id), report.Validate(check)); err != nil {

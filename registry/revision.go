@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Revision is the index and the time of a change. Programs that only use a registry do not need it. A [Registry] and the
+// Revision is the index and the time of a change. Applications that only use a registry do not need it. A [Registry] and the
 // Muster server both change instances with its methods, so that they follow the same rules.
 //
 // Each method returns the next version of an instance, or old itself if nothing changes. It neither modifies old nor

@@ -96,10 +96,10 @@ func (r Report) Validate(check string) error {
 	return validateLength("output", r.Output, MaxOutputBytes)
 }
 
-// truncate shortens a text without cutting a character into pieces.
+// truncate shortens a string without cutting a character into pieces.
 func truncate(text string, maxBytes int) string {
 	if len(text) <= maxBytes {
 		return text
 	}
-	return strings.Clone(strings.ToValidUTF8(text[:maxBytes], "")) // A slice would keep the whole text in memory.
+	return strings.Clone(strings.ToValidUTF8(text[:maxBytes], "")) // A slice would keep the whole string in memory.
 }

@@ -36,7 +36,7 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 	default:
 		i.RegistrationID, i.Superseded = cmp.Or(i.RegistrationID, old.RegistrationID), old.Superseded
 	}
-	// A decoded text shares its memory with the whole registration, which later versions must not keep alive.
+	// A decoded string shares its memory with the whole registration, which later versions must not keep alive.
 	i.RegistrationID = strings.Clone(i.RegistrationID)
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, texts and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
+// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
 const (
 	MaxNameBytes          = 128   // of a service, and of an instance ID
 	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
@@ -205,7 +205,7 @@ func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// validateText checks a text that is shown in terminals, logs and web pages. It rejects control characters, format
+// validateText checks a string that is shown in terminals, logs and web pages. It rejects control characters, format
 // characters such as those for the text direction, and all others that are not visible: they could manipulate the
 // output around them.
 func validateText(field, s string, minBytes, maxBytes int) error {
@@ -225,7 +225,7 @@ func validateText(field, s string, minBytes, maxBytes int) error {
 	return nil
 }
 
-// validateLength checks a text that is only shown as JSON, so it may have line breaks.
+// validateLength checks a string that is only shown as JSON, so it may have line breaks.
 func validateLength(field, s string, maxBytes int) error {
 	switch {
 	case len(s) > maxBytes:

@@ -4,10 +4,10 @@
 #   scripts/cluster.sh [DIR]
 #
 # Node n1 stores its data in DIR/n1, its log in DIR/n1.log and its process id in DIR/n1.pid, and the others likewise. Without
-# DIR, the script uses a temporary folder and deletes it at the end. If a node exits, the script prints the command that
+# DIR, the script uses a temporary directory and deletes it at the end. If a node exits, the script prints the command that
 # restarts it. Ctrl-C stops all nodes.
 #
-# MUSTER is the path of the program, if it should not be built. MUSTER_PORT is the first port, by default 7300.
+# MUSTER is the path of the binary, if it should not be built. MUSTER_PORT is the first port, by default 7300.
 set -euo pipefail
 
 if (($# > 1)) || [[ ${1:-} == -* ]]; then

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs the missing programs of test/interop and test/deploy, and downloads the Go modules of test/interop.
+# Installs the missing tools of test/interop and test/deploy, and downloads the Go modules of test/interop.
 #
-#   install-interop.sh FOLDER PROGRAM...
+#   install-interop.sh DIR TOOL...
 #
-# micromamba installs those in the table conda from conda-forge below FOLDER, and FOLDER/bin must be on PATH. apt installs the rest.
-# promtool is unpacked from Debian's package into FOLDER/bin: conda-forge does not have it, and the package would start a Prometheus.
+# micromamba installs those in the table conda from conda-forge below DIR, and DIR/bin must be on PATH. apt installs the rest.
+# promtool is unpacked from Debian's package into DIR/bin: conda-forge does not have it, and the package would start a Prometheus.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-folder=$1
+dir=$1
 
 declare -A conda=(
 	[traefik]=traefik=3.7 [prometheus]=prometheus=2.34 [nomad]=nomad=1.11
@@ -24,31 +24,31 @@ present() {
 }
 
 packages=()
-conda_programs=()
+conda_tools=()
 conda_packages=()
 unpack_promtool=false
-for program in ip "${@:2}"; do
-	if present "$program"; then
+for tool in ip "${@:2}"; do
+	if present "$tool"; then
 		continue
-	elif [[ $program == promtool ]]; then
+	elif [[ $tool == promtool ]]; then
 		unpack_promtool=true
-	elif [[ -z ${conda[$program]:-} ]]; then
-		packages+=("${debian[$program]:-$program}")
+	elif [[ -z ${conda[$tool]:-} ]]; then
+		packages+=("${debian[$tool]:-$tool}")
 	elif command -v micromamba >/dev/null; then
-		conda_programs+=("$program")
-		conda_packages+=("${conda[$program]}")
+		conda_tools+=("$tool")
+		conda_packages+=("${conda[$tool]}")
 	else
-		echo "$program is missing: put it or micromamba on PATH" >&2
+		echo "$tool is missing: put it or micromamba on PATH" >&2
 		exit 1
 	fi
 done
 
-if ((${#conda_programs[@]})); then
+if ((${#conda_tools[@]})); then
 	action=create
-	[[ ! -d $folder/conda/conda-meta ]] || action=install
-	micromamba "$action" -q -y -p "$folder/conda" --override-channels -c conda-forge "${conda_packages[@]}"
-	mkdir -p "$folder/bin"
-	ln -sf "${conda_programs[@]/#/../conda/bin/}" "$folder/bin/"
+	[[ ! -d $dir/conda/conda-meta ]] || action=install
+	micromamba "$action" -q -y -p "$dir/conda" --override-channels -c conda-forge "${conda_packages[@]}"
+	mkdir -p "$dir/bin"
+	ln -sf "${conda_tools[@]/#/../conda/bin/}" "$dir/bin/"
 fi
 
 if ((${#packages[@]})) || $unpack_promtool; then
@@ -61,9 +61,9 @@ fi
 if $unpack_promtool; then
 	package=promtool # Older releases of Debian have it in the package prometheus.
 	apt-cache show "$package" 2>/dev/null | grep '^Filename:' >/dev/null || package=prometheus
-	mkdir -p "$folder/promtool" "$folder/bin"
-	(cd "$folder/promtool" && apt-get -qq download "$package" && dpkg -x ./*.deb . && rm ./*.deb)
-	ln -sf ../promtool/usr/bin/promtool "$folder/bin/"
+	mkdir -p "$dir/promtool" "$dir/bin"
+	(cd "$dir/promtool" && apt-get -qq download "$package" && dpkg -x ./*.deb . && rm ./*.deb)
+	ln -sf ../promtool/usr/bin/promtool "$dir/bin/"
 fi
 
 # The tests build muster and the tests of Consul's client without a network.

@@ -8,18 +8,18 @@ export LC_ALL=C
 licence='(LICEN[CS]E|COPYING)(-[a-z0-9]+)?(\.md|\.txt)?'
 notice='(NOTICE|PATENTS|COPYRIGHT)(\.md|\.txt)?'
 
-# component NAME SOURCE FOLDER DEPTH prints the licences and notices in FOLDER, down to DEPTH levels.
+# component NAME SOURCE DIR DEPTH prints the licences and notices in DIR, down to DEPTH levels.
 component() {
-	local name=$1 source=$2 folder=$3 depth=$4 files file
-	files=$(cd "$folder" && find . -maxdepth "$depth" -type f ! -path '*/testdata/*' | grep -iE "/($licence|$notice)\$" | sort) || true
+	local name=$1 source=$2 dir=$3 depth=$4 files file
+	files=$(cd "$dir" && find . -maxdepth "$depth" -type f ! -path '*/testdata/*' | grep -iE "/($licence|$notice)\$" | sort) || true
 	if ! grep -qiE "^\./$licence\$" <<<"$files"; then
-		echo "$name has no licence file in $folder: it must not be distributed without one" >&2
+		echo "$name has no licence file in $dir: it must not be distributed without one" >&2
 		exit 1
 	fi
 	printf '\n================================================================================\n%s\nSource: %s\n' "$name" "$source"
 	while read -r file; do
 		printf '\n----- %s\n\n' "${file#./}"
-		cat "$folder/$file"
+		cat "$dir/$file"
 	done <<<"$files"
 }
 
@@ -39,6 +39,6 @@ goroot=$(go env GOROOT)
 [[ -f $goroot/LICENSE || $goroot != */libexec ]] || goroot=${goroot%/libexec} # Homebrew moves the licence.
 component "The runtime and the standard library of $(go env GOVERSION)" https://go.dev/dl/ "$goroot" 1
 
-while read -r path version folder; do
-	component "$path $version" "https://pkg.go.dev/$path@$version" "$folder" 99
+while read -r path version dir; do
+	component "$path $version" "https://pkg.go.dev/$path@$version" "$dir" 99
 done <<<"$modules"

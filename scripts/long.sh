@@ -31,7 +31,7 @@ Measurements, which need an idle machine:
   reconnect       measure how clients return after the whole registry was unavailable: CLIENTS=10000
   balancing       compare the load balancing strategies with 40 processes: BALANCING=25 seconds in each scenario
   peers           compare lb and breaker with other libraries: COUNT=6 runs, UNIT=cpu-ns/op (or ns/op)
-  closed          compare a closed cluster with an open one: ROUNDS=3, ROWS='^(register|discover)'
+  secure          compare a secure cluster with an insecure one: ROUNDS=3, ROWS='^(register|discover)'
   consul          compare the CPU time of Consul's API and of DNS with the consul in PATH: ROUNDS=2, ROWS=.
 END
 }
@@ -110,8 +110,8 @@ peers)
 	awk -v unit="${UNIT:-cpu-ns/op}" -f scripts/bench-rows.awk bin/balancers.txt
 	awk -f scripts/bench-rows.awk bin/breakers.txt
 	;;
-closed)
-	compare_clusters -systems 'closed|muster' -rows "${ROWS:-^(register|discover)}" -rounds "${ROUNDS:-3}"
+secure)
+	compare_clusters -systems 'secure|muster' -rows "${ROWS:-^(register|discover)}" -rounds "${ROUNDS:-3}"
 	;;
 consul)
 	compare_clusters -consul-api -rows "${ROWS:-.}" -rounds "${ROUNDS:-2}"

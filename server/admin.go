@@ -59,10 +59,10 @@ func (s *Server) writes() api.Writes {
 	return api.Writes{Available: true, Reason: s.member.LeaderFault()}
 }
 
-// healthTimeout limits how long the leader may take to answer which nodes are healthy.
+// healthTimeout limits how long the leader may take to report which nodes are healthy.
 const healthTimeout = 500 * time.Millisecond
 
-// health asks the leader for the health of the cluster. Without an answer, it returns nil.
+// health asks the leader for the health of the cluster. Without a response, it returns nil.
 func (s *Server) health(ctx context.Context) *cluster.Health {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
@@ -82,7 +82,7 @@ func (s *Server) leaderSince(events store.ClusterEvents) time.Time {
 }
 
 // nodeHealth returns the health of a node as the leader sees it, and since when the node is stopped or unreachable. Without a
-// leader, health is nil, and the health depends on whether the node answers this one.
+// leader, health is nil, and the health depends on whether the node responds to this one.
 func nodeHealth(node api.Node, health *cluster.Health, events store.ClusterEvents) (string, time.Time) {
 	responses := node.State != api.StateUnknown
 	if health == nil && responses || health != nil && slices.Contains(health.Healthy, node.RaftID) {

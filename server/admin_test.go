@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-// awaitEvent waits until a node has an event that begins with a text: type, node and cause.
+// awaitEvent waits until a node has an event that begins with a prefix: type, node and cause.
 func awaitEvent(t *testing.T, n *testNode, want string) {
 	t.Helper()
 	testutil.Eventually(t, testTimeout, func() error {
@@ -141,7 +141,7 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 }
 
 func (n *testNode) events() []api.ClusterEvent {
-	events, _ := n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0) // The node is open.
+	events, _ := n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0) // The node is insecure.
 	return events
 }
 

@@ -33,19 +33,19 @@ type Config struct {
 	AdvertisePeer   string
 	AdvertiseGossip string
 
-	// TLSDir closes the node: it is the folder with its certificates and gossip keys. The node then has HTTPS, mutual TLS between
+	// TLSDir makes the node secure: it is the directory with its certificates and gossip keys. The node then has HTTPS, mutual TLS between
 	// nodes, encrypted gossip and tokens. Without it, the node must listen on the loopback interface, unless Insecure is set.
 	TLSDir   string
 	Insecure bool
-	Public   auth.Patterns // the services that callers without a token may read on a closed node
+	Public   auth.Patterns // the services that callers without a token may read on a secure node
 
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
 	TrustedProxies []netip.Prefix
 
-	// DNSTTL is how long resolvers may keep an answer, in whole seconds.
+	// DNSTTL is how long resolvers may keep a DNS answer, in whole seconds.
 	DNSTTL time.Duration
 
-	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that answers there
+	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that responds there
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never
 	NonVoter        bool     // join as a read replica
 
@@ -69,10 +69,10 @@ type Config struct {
 	RaftMultiplier int
 
 	// DiskReserve is the free disk space in bytes below which the node rejects writes. 0 means 5% of the file system, at most
-	// 256 MiB. If the reserve is too small, a full disk ends the process before it rejects a write.
+	// 256 MiB. If the reserve is too small, a full disk crashes the process before it rejects a write.
 	DiskReserve uint64
 
-	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a share of it.
+	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a quota.
 	MemoryLimit memlimit.Node
 
 	// SnapshotThreshold and TrailingLogs are settings of Raft; see [cluster.Config]. 0 means the default.
@@ -81,7 +81,7 @@ type Config struct {
 	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of [probe.Guard].
 	// CheckDeny wins. If loopback or link-local addresses are allowed, clients that register instances can reach services
 	// there, for example the metadata service of a cloud. Checks with expect_body work only in CheckAllow, and let these
-	// clients read the answers of all HTTP servers there.
+	// clients read the responses of all HTTP servers there.
 	CheckAllow, CheckDeny []netip.Prefix
 
 	Zone       string

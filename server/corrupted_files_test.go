@@ -82,7 +82,7 @@ func (n *testNode) newestSnapshotIndex() int {
 }
 
 // wantStartError checks that the node does not start, and that the error explains in one line what to do.
-func (n *testNode) wantStartError(texts ...string) {
+func (n *testNode) wantStartError(parts ...string) {
 	n.t.Helper()
 	err := n.tryStart()
 	if err == nil {
@@ -91,14 +91,14 @@ func (n *testNode) wantStartError(texts ...string) {
 	if strings.Contains(err.Error(), "\n") {
 		n.t.Errorf("%q has more than one line", err)
 	}
-	for _, text := range texts {
+	for _, text := range parts {
 		if !strings.Contains(err.Error(), text) {
 			n.t.Errorf("%q does not contain %q", err, text)
 		}
 	}
 }
 
-// wantQuarantine checks that a file with this text in its name is in quarantine. If the text is empty, there must be none.
+// wantQuarantine checks that a file with this string in its name is in quarantine. If the string is empty, there must be none.
 func (n *testNode) wantQuarantine(text string) {
 	n.t.Helper()
 	entries, err := os.ReadDir(n.path("quarantine"))
@@ -174,7 +174,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 	other, _ := newUsedNode(t, 1, 0)
 	const (
 		checkpointMissing   = "the checkpoint is missing"
-		checkpointCorrupted = "the checkpoint is damaged"
+		checkpointCorrupted = "the checkpoint is corrupted"
 		snapshotCorrupted   = "snapshot is corrupted"
 		joinAgain           = "let it join again"
 	)
@@ -184,11 +184,11 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		corrupt    func(t *testing.T, n *testNode)
-		startError []string // texts in the error, or nil if the node must start
-		log        string   // text that must be in the log once
+		startError []string // strings in the error, or nil if the node must start
+		log        string   // string that must be in the log once
 		quarantine string
 	}{
-		{name: "no damage", corrupt: func(*testing.T, *testNode) {}},
+		{name: "no corruption", corrupt: func(*testing.T, *testNode) {}},
 		{name: "unfinished files", log: "unfinished snapshot", corrupt: func(t *testing.T, n *testNode) {
 			for _, name := range []string{"node.json.new", "state.db.new", "raft/snapshots/9-99-9.tmp/state.bin"} {
 				path := n.path(name)
@@ -209,7 +209,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), flipBitInData) }},
 		{name: "checkpoint of zeros", log: checkpointCorrupted, quarantine: "state.db-",
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("state.db"), zero) }},
-		{name: "checkpoint and newest snapshot damaged", log: snapshotCorrupted, quarantine: "state.db-",
+		{name: "checkpoint and newest snapshot corrupted", log: snapshotCorrupted, quarantine: "state.db-",
 			corrupt: func(t *testing.T, n *testNode) {
 				edit(t, n.path("state.db"), flipBitInData)
 				edit(t, n.snapshots()[1]+"/state.bin", flipBit)
@@ -257,9 +257,9 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 
 		{name: "identity missing", startError: []string{"node.json", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("node.json")) }},
-		{name: "identity with a flipped bit", startError: []string{"node.json is damaged", joinAgain},
+		{name: "identity with a flipped bit", startError: []string{"node.json is corrupted", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), flipBit) }},
-		{name: "identity truncated", startError: []string{"node.json is damaged", joinAgain},
+		{name: "identity truncated", startError: []string{"node.json is corrupted", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), truncate) }},
 		{name: "identity of another node", startError: []string{"of another node", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("node.json"), other.path("node.json")) }},
@@ -400,7 +400,7 @@ func (n *testNode) startCorrupted(c testutil.Corruption, check func() error) (re
 		return "refused"
 	}
 	log := n.log.String()[logged:]
-	for _, text := range []string{"is damaged", "is corrupted", "is missing"} {
+	for _, text := range []string{"is corrupted", "is missing"} {
 		if strings.Contains(log, text) {
 			return "repaired"
 		}

@@ -35,7 +35,7 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 	return dir, nil
 }
 
-// openCheckpoint opens and loads the checkpoint. It replaces a damaged one with an empty one, because Raft's snapshot and
+// openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one, because Raft's snapshot and
 // log have the same data.
 func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, store.State, error) {
 	path := filepath.Join(c.DataDir, checkpointName)
@@ -47,7 +47,7 @@ func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, stor
 	if moveErr != nil {
 		return nil, store.State{}, errors.Join(err, moveErr)
 	}
-	c.Logger.Warn("the checkpoint is damaged and was set aside", "error", err, "now_at", moved)
+	c.Logger.Warn("the checkpoint is corrupted and was set aside", "error", err, "now_at", moved)
 	return loadCheckpoint(path, stalls)
 }
 
@@ -81,7 +81,7 @@ func (s *Server) checkClusterID(checkpoint string) error {
 }
 
 // saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears when
-// it is closed or the process ends.
+// it is closed or the process exits.
 func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {

@@ -155,7 +155,7 @@ func (n *testNode) stop() {
 	n.Server = nil
 }
 
-// submit repeats a write until it is successful.
+// submit retries a write until it is successful.
 func (n *testNode) submit(op operation.Operation) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {

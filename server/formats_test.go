@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// formatsDir has a folder for each version, with files that all later versions must read; see docs/decisions/0028-fixed-formats.md.
-// If a test in this file fails, change the program and not the files.
+// formatsDir has a directory for each version, with files that all later versions must read; see docs/decisions/0028-fixed-formats.md.
+// If a test in this file fails, change the code and not the files.
 const formatsDir = "testdata/formats"
 
 // storedSecret belongs to an operator's token in the files of every version.
@@ -32,7 +32,7 @@ type storedContent struct {
 	Index     uint64    `json:"index"`
 	StateHash string    `json:"state_hash"`
 
-	// What the node has answered to GET requests, by path. A later version may add fields.
+	// The node's responses to GET requests, by path. A later version may add fields.
 	InBackup    map[string]any `json:"in_backup"`
 	NotInBackup map[string]any `json:"not_in_backup"`
 }
@@ -58,7 +58,7 @@ func forEachVersion(t *testing.T, test func(t *testing.T, n *testNode, dir strin
 	}
 }
 
-// newFormatsNode returns a stopped, closed node. It takes no Raft snapshot, and its health checks reach nothing.
+// newFormatsNode returns a stopped, secure node. It takes no Raft snapshot, and its health checks reach nothing.
 func (w *testNetwork) newFormatsNode() *testNode {
 	n := w.newNode("n1")
 	n.conf.TLSDir = filepath.Join(testutil.NewPKI(w.t), "n1")
@@ -135,7 +135,7 @@ func (n *testNode) writeWithKey() {
 		"Idempotency-Key", "stored", "If-None-Match", "*")
 }
 
-// wantResponses compares the answers of the node with those in content.json, except for some fields.
+// wantResponses compares the responses of the node with those in content.json, except for some fields.
 func (n *testNode) wantResponses(want map[string]any, except ...string) {
 	n.t.Helper()
 	ignored := cmp.FilterPath(func(p cmp.Path) bool {
@@ -147,11 +147,11 @@ func (n *testNode) wantResponses(want map[string]any, except ...string) {
 		return !stored.IsValid() || slices.Contains(except, entry.Key().String())
 	}, cmp.Ignore())
 	if diff := cmp.Diff(want, n.responses(slices.Collect(maps.Keys(want))...), ignored); diff != "" || len(want) == 0 {
-		n.t.Errorf("the answers differ from the %d stored ones (-stored +got):\n%s", len(want), diff)
+		n.t.Errorf("the responses differ from the %d stored ones (-stored +got):\n%s", len(want), diff)
 	}
 }
 
-// responses returns the answers to GET requests by their paths. It omits the index of an answer, which grows with each start.
+// responses returns the responses to GET requests by their paths. It omits the index of a response, which grows with each start.
 func (n *testNode) responses(paths ...string) map[string]any {
 	n.t.Helper()
 	responses := map[string]any{}

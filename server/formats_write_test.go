@@ -107,8 +107,8 @@ func (n *testNode) stopAndDescribe() storedContent {
 	return content
 }
 
-// changeEverything causes every kind of operation, and leaves records in every table. Fields have different values, so that a test
-// notices if two are swapped.
+// changeEverything causes every kind of command and operation, and leaves records in every table. Fields have different values,
+// so that a test notices if two are swapped.
 func (n *testNode) changeEverything(service string) {
 	backup := n.request(200, "GET /v1/cluster/snapshot", "")
 	n.request(201, "POST /v1/services/undone/instances", `{"address": "127.0.0.13", "port": 16}`)

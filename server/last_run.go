@@ -28,7 +28,7 @@ type runRecord struct {
 	StoppedAt time.Time `json:"stopped_at,omitzero"` // of an orderly stop
 }
 
-// newRun describes this process and the last run of the node. A missing or damaged record is no reason not to start.
+// newRun describes this process and the last run of the node. A missing or corrupted record is no reason not to start.
 func newRun(dir, version string) cluster.Run {
 	run := cluster.Run{StartedAt: time.Now().UTC(), Version: version}
 	path := filepath.Join(dir, runName)

@@ -20,8 +20,8 @@ func (l RaftLog) ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.
 	return resultOf(l.Member.ProposeAsLeader(ctx, encodeCommand(command)))
 }
 
-func encodeCommand(command fsm.Command) cluster.EncodedCommand {
-	return cluster.EncodedCommand{Data: command.Encode(), Keys: command.Keys(), Version: command.MinVersion(), Idempotent: command.Idempotent()}
+func encodeCommand(c fsm.Command) cluster.EncodedCommand {
+	return cluster.EncodedCommand{Data: c.Encode(), Keys: c.Keys(), Version: c.MinVersion(), Idempotent: c.Idempotent()}
 }
 
 func resultOf(response any, err error) (fsm.Result, error) {

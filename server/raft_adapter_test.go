@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The answer to a batch has all instances that were changed, so it can be much larger than the request.
+// The response to a batch has all instances that were changed, so it can be much larger than the request.
 func TestFollowerReturnsLargeResults(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {

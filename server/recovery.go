@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
-// Recovery turns a stopped node into a new cluster, after the old cluster has lost its majority for good. The data directory
+// Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its majority. The data directory
 // is locked until [Recovery.Close]. It is not safe for concurrent use.
 type Recovery struct {
 	*cluster.Recovery
@@ -39,8 +39,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	return &Recovery{recovery, dir, lock}, nil
 }
 
-// Recover makes the node the only voter of a new cluster, and returns the ID of that cluster. After a failure it can be
-// repeated.
+// Recover makes the node the only voter of a new cluster, and returns the ID of that cluster. After a failure it can be retried.
 func (r *Recovery) Recover() (clusterID string, err error) {
 	path := filepath.Join(r.dir, checkpointName)
 	applied, err := checkpointIndex(path)
@@ -63,7 +62,7 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 	return clusterID, nil
 }
 
-// checkpointIndex returns the index of a checkpoint, or 0 if it is missing or damaged.
+// checkpointIndex returns the index of a checkpoint, or 0 if it is missing or corrupted.
 func checkpointIndex(path string) (uint64, error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return 0, nil

@@ -36,7 +36,7 @@ type Server struct {
 	run    cluster.Run // this process
 
 	// The parts, in the order in which they start.
-	tls          *auth.NodeDir // nil if the node is open
+	tls          *auth.NodeDir // nil if the node is insecure
 	dataDir      *datadir.Dir
 	disk         *diskspace.Monitor
 	stalls       *diskstall.Monitor
@@ -128,7 +128,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 
-	// The parts that answer other nodes and follow the state. They must be ready before Raft starts.
+	// The parts that respond to other nodes and follow the state. They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
 	s.member.Handle(callStateHash, s.stateChecker.handleHashRequest)
 	s.createChecker()
@@ -191,9 +191,9 @@ func maxConnections() int {
 	return int(min(files.Cur, math.MaxInt32) / 4 * 3)
 }
 
-// Close hands leadership over, answers the requests that are running, writes the state and closes the files. The node stays a
+// Close transfers leadership, finishes the requests that are running, writes the state and closes the files. The node stays a
 // member of its cluster. The context limits the waiting for others. Only the first call has an effect. If the disk hangs, Close
-// gives up with a [diskstall.ErrStalled], and the process must end.
+// gives up with a [diskstall.ErrStalled], and the process must exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.member.RecordStop(ctx)
@@ -204,11 +204,11 @@ func (s *Server) Close(ctx context.Context) error {
 }
 
 func (s *Server) closeUnlessStalled(ctx context.Context) error {
-	secure := make(chan error, 1)
-	go func() { secure <- s.close(ctx) }()
+	closed := make(chan error, 1)
+	go func() { closed <- s.close(ctx) }()
 	for {
 		select {
-		case err := <-secure:
+		case err := <-closed:
 			return err
 		case <-time.After(time.Second):
 			if err := s.stalls.Err(); err != nil {
@@ -255,7 +255,7 @@ func (s *Server) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Node returns the node that answers callers.
+// Node returns the node that serves callers.
 func (s *Server) Node() *node.Node { return s.node }
 
 // Ready returns nil if the node is ready; see [node.Node.Ready].
@@ -264,7 +264,7 @@ func (s *Server) Ready() error { return s.node.Ready() }
 // HTTPAddr returns the address of the API for clients.
 func (s *Server) HTTPAddr() string { return cmp.Or(s.config.AdvertiseHTTP, s.listener.Addr().String()) }
 
-// DNSAddr returns the address on which the node answers DNS, or "".
+// DNSAddr returns the address on which the node serves DNS, or "".
 func (s *Server) DNSAddr() string {
 	if s.dnsPorts == nil {
 		return ""
@@ -299,7 +299,7 @@ func (s *Server) watchFailures(ctx context.Context) {
 		s.fail("apply the Raft log", err)
 	case err := <-s.member.Failed():
 		if errors.Is(err, diskstall.ErrStalled) {
-			s.closeClientPorts() // A thread that waits for the disk can keep the process from ending.
+			s.closeClientPorts() // A thread that waits for the disk can keep the process from exiting.
 		}
 		s.fail("take part in the cluster", err)
 	case <-ctx.Done():

@@ -106,7 +106,7 @@ func TestClusterSurvivesTheReplacementOfAllNodes(t *testing.T) {
 			})
 			for _, err := range []error{n.Ready(), n.node.ReadyWithoutLeader()} {
 				if err == nil || !strings.Contains(err.Error(), "has no vote yet") {
-					t.Errorf("when %s answers its first read, it says %v, want that it has no vote yet", n.conf.ID, err)
+					t.Errorf("when %s serves its first read, it says %v, want that it has no vote yet", n.conf.ID, err)
 				}
 			}
 			testutil.Eventually(t, testTimeout, n.Ready)

@@ -27,7 +27,7 @@ const (
 	// firstStateCheck is the time from the start to the first state check, because the loaded state may be corrupted.
 	firstStateCheck = time.Second
 
-	stateHashTimeout = 2 * time.Second // for the answers of the other voters
+	stateHashTimeout = 2 * time.Second // for the responses of the other voters
 	stateHashWait    = time.Second     // for this node to apply the index that another node asks about
 )
 
@@ -101,7 +101,7 @@ func (c *stateChecker) ask(ctx context.Context, id string, index uint64) (hash c
 	return codec.Hash(response[1:]), nil
 }
 
-// handleHashRequest answers [callStateHash]. The answer is empty if this node does not know the hash.
+// handleHashRequest handles the call [callStateHash]. The response is empty if this node does not know the hash.
 func (c *stateChecker) handleHashRequest(ctx context.Context, request []byte) ([]byte, error) {
 	if len(request) != 8 {
 		return nil, errors.New("a request for a state hash must contain an index")
@@ -127,7 +127,7 @@ func (c *stateChecker) report(check *stateCheck) {
 	case disagreeing > 0 && before == 0:
 		log.Error("nodes have different states at the same index, and no majority of the voters agrees against this node")
 	case disagreeing == 0 && before > 0:
-		log.Info("all nodes that answer have the same state again")
+		log.Info("all nodes that respond have the same state again")
 	}
 }
 
@@ -136,7 +136,7 @@ type stateCheck struct {
 	index  uint64
 	time   time.Time
 	own    codec.Hash
-	voters int                     // all voters, including those that did not answer
+	voters int                     // all voters, including those that did not respond
 	nodes  map[codec.Hash][]string // the voters that have each hash
 }
 

@@ -46,7 +46,7 @@ type corruption struct {
 }
 
 // checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a mark
-// for the next start, hands leadership over, and returns the error with which the node must stop.
+// for the next start, transfers leadership, and returns the error with which the node must stop.
 func (s *Server) checkState(ctx context.Context) error {
 	check := s.stateChecker.run(ctx)
 	if check == nil {
@@ -63,7 +63,7 @@ func (s *Server) checkState(ctx context.Context) error {
 		ErrStateCorrupted, check.index, check.own, check.others()), err)
 }
 
-// awaitTransfer waits until this node does not lead any more. The cluster hands leadership over, because [Server.checkCanLead]
+// awaitTransfer waits until this node does not lead any more. The cluster transfers leadership, because [Server.checkCanLead]
 // returns an error.
 func (s *Server) awaitTransfer(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
@@ -159,7 +159,7 @@ func readCorruption(dir, name string) (*corruption, error) {
 		err = errors.New("the cluster ID is missing")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged (%w): empty the data directory and let the node join its cluster again", path, err)
+		return nil, fmt.Errorf("%s is corrupted (%w): empty the data directory and let the node join its cluster again", path, err)
 	}
 	return mark, nil
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// validateAccess returns an error unless the node is closed, listens only on the loopback interface, or is open on purpose.
+// validateAccess returns an error unless the node is secure, listens only on the loopback interface, or is insecure on purpose.
 func (c Config) validateAccess() error {
 	switch {
 	case c.TLSDir != "" && c.Insecure:
-		return errors.New("--tls-dir and --insecure exclude each other: a node is either closed or open")
+		return errors.New("--tls-dir and --insecure exclude each other: a node is either secure or insecure")
 	case c.TLSDir != "":
 		return c.Public.Validate("--public")
 	case len(c.Public) > 0:
@@ -28,12 +28,12 @@ func (c Config) validateAccess() error {
 	for _, b := range [][2]string{{"--http-addr", c.HTTPAddr}, {"--peer-addr", c.PeerAddr}, {"--gossip-addr", c.GossipAddr}} {
 		if !c.Insecure && !IsLoopback(b[1]) {
 			return fmt.Errorf("%s %s is not a loopback address, so everybody who reaches it could change the registry: "+
-				"close the node with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
+				"enable TLS and tokens with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
 		}
 	}
 	if c.DNSAddr != "" && !c.Insecure && !IsLoopback(c.DNSAddr) {
 		return fmt.Errorf("--dns-addr %s is not a loopback address, so everybody who reaches it could read the registry: "+
-			"close the node with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
+			"enable TLS and tokens with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
 	}
 	return nil
 }
@@ -45,7 +45,7 @@ func IsLoopback(address string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// openTLS reads the folder of a closed node.
+// openTLS reads the TLS directory of a secure node.
 func (s *Server) openTLS() (err error) {
 	if s.config.Insecure {
 		s.config.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")
@@ -59,7 +59,7 @@ func (s *Server) openTLS() (err error) {
 	return nil
 }
 
-// access returns nil for an open node.
+// access returns nil for an insecure node.
 func (s *Server) access() *node.Access {
 	if s.tls == nil {
 		return nil
@@ -67,7 +67,7 @@ func (s *Server) access() *node.Access {
 	return &node.Access{Public: s.config.Public, Identify: s.tls.Identify}
 }
 
-// serveAPI serves HTTPS if the node is closed, and otherwise HTTP.
+// serveAPI serves HTTPS if the node is secure, and otherwise HTTP.
 func (s *Server) serveAPI() error {
 	if s.tls == nil {
 		return s.http.Serve(s.listener)
@@ -83,7 +83,7 @@ func (s *Server) URL() string {
 	return "https://" + s.HTTPAddr()
 }
 
-// reloadTLS follows the files of a closed node until ctx ends.
+// reloadTLS follows the files of a secure node until ctx ends.
 func (s *Server) reloadTLS(ctx context.Context) {
 	for s.tls != nil && concurrent.Sleep(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {

@@ -41,18 +41,18 @@ func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
 	}
 }
 
-// secureNode is a closed cluster of one node with real sockets, and the folders of those who may try its ports.
+// secureNode is a secure cluster of one node with real sockets, and the TLS directories of those who may try its ports.
 type secureNode struct {
 	*testNode
 	pki      string
-	subjects map[string]string // folders by description
+	subjects map[string]string // directories by description
 }
 
 func startSecureNode(t *testing.T) secureNode {
 	pki, foreign := testutil.NewPKI(t), testutil.NewPKI(t)
 	n := secureNode{newTestNode(t, "n1"), pki, map[string]string{
 		"no certificate": "", "node": filepath.Join(pki, "n2"), "operator": filepath.Join(pki, "operator"),
-		"node of another authority": filepath.Join(foreign, "n1"), "operator of another authority": filepath.Join(foreign, "operator"),
+		"node of another CA": filepath.Join(foreign, "n1"), "operator of another CA": filepath.Join(foreign, "operator"),
 		"node of another cluster":     testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
 		"operator of another cluster": testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s2"}),
 	}}
@@ -61,7 +61,7 @@ func startSecureNode(t *testing.T) secureNode {
 	return n
 }
 
-// as returns the configuration of a client that sends the certificate in a folder, and accepts any server.
+// as returns the configuration of a client that sends the certificate in a directory, and accepts any server.
 func as(t *testing.T, dir string, maxVersion uint16) *tls.Config {
 	config := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: maxVersion}
 	if dir != "" {
@@ -102,7 +102,7 @@ func connect(t *testing.T, address string, config *tls.Config) net.Conn {
 
 const (
 	listTokens   = "GET /v1/tokens HTTP/1.1\r\nHost: n1\r\n\r\n"
-	startOfHTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" // The peer port answers with its settings.
+	startOfHTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" // The peer port responds with its settings.
 )
 
 func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
@@ -112,7 +112,7 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 		want := "HTTP/1.1 401"
 		if subject == "operator" {
 			want = "HTTP/1.1 200"
-		} else if strings.HasSuffix(subject, "another authority") {
+		} else if strings.HasSuffix(subject, "another CA") {
 			want = "error"
 		}
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -121,7 +121,8 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 			}
 		}
 	}
-	if got := rawRequest(connect(t, n.HTTPAddr(), as(t, n.subjects["operator"], tls.VersionTLS11)), listTokens); !strings.HasPrefix(got, "error") {
+	oldTLS := as(t, n.subjects["operator"], tls.VersionTLS11)
+	if got := rawRequest(connect(t, n.HTTPAddr(), oldTLS), listTokens); !strings.HasPrefix(got, "error") {
 		t.Errorf("TLS 1.1: got %q, want an error", got)
 	}
 	if got := rawRequest(connect(t, n.HTTPAddr(), nil), "GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
@@ -233,7 +234,7 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 		first.mustStart()
 		testutil.Concatenate(t, pki+"/n2/gossip.keys", foreign+"/gossip.keys")
 		for dir, want := range map[string]string{
-			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "authority in ca.crt?", "": "with --tls-dir or both without?", pki + "/n3": "",
+			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "CA in ca.crt?", "": "with --tls-dir or both without?", pki + "/n3": "",
 		} {
 			n := network.newNode(fmt.Sprint("new", network.hosts))
 			n.conf.TLSDir, n.conf.Join = dir, []string{first.conf.GossipAddr}
@@ -242,7 +243,7 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 			if err := n.Ready(); (err == nil) != (want == "") || !strings.Contains(n.log.String(), want) {
-				t.Errorf("with the folder %q, the node is ready: %v; want %q in its log", dir, err, want)
+				t.Errorf("with the directory %q, the node is ready: %v; want %q in its log", dir, err, want)
 			}
 		}
 	})
@@ -253,7 +254,7 @@ func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
 	t.Parallel()
 	n := startSecureNode(t)
 	if got := rawRequest(connect(t, n.GossipAddr(), nil), "\x00\x00\x00\x00\x00"); !strings.HasPrefix(got, "error") {
-		t.Errorf("a stranger gets the answer %q, which it could change and send back", got)
+		t.Errorf("an unauthenticated client gets the response %q, which it could change and send back", got)
 	}
 
 	block, _ := aes.NewCipher(n.tls.GossipKeys()[0])

@@ -24,7 +24,7 @@ const (
 	LeaderElected   = "leader_elected"   // Cause, Reason, PreviousLeader
 	NodeStarted     = "node_started"     // Version, StartedAt, Cause; PreviousVersion and LastSeen of the previous run
 	NodeStopped     = "node_stopped"     // Version, StartedAt
-	NodeUnreachable = "node_unreachable" // LastSeen, if the node has answered the same leader before
+	NodeUnreachable = "node_unreachable" // LastSeen, if the node has responded to the same leader before
 	NodeReachable   = "node_reachable"
 	NodeJoined      = "node_joined" // Cause
 	BecameVoter     = "became_voter"

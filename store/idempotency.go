@@ -40,7 +40,7 @@ func (r IdempotencyRecords) Add(added *IdempotencyRecord) IdempotencyRecords {
 	return r
 }
 
-// Trim removes the oldest records that exceed the budget of a registry with a number of instances, and returns them.
+// Trim removes the oldest records that exceed the size limit of a registry with a number of instances, and returns them.
 func (r IdempotencyRecords) Trim(instances int) (_ IdempotencyRecords, removed []*IdempotencyRecord) {
 	for r.bytes > memlimit.Idempotency.Bytes(instances) && r.Len() > 1 {
 		first := r.First()
@@ -76,7 +76,7 @@ func idempotencyHash(number uint64, r *IdempotencyRecord) codec.Hash {
 }
 
 // IdempotencyRecord has the result of a write with an idempotency key, so that the same write can get the same result again.
-// It has codes instead of texts, because two versions of this program may use different texts, and the hash of the state
+// It has codes instead of error messages, because two versions of Muster may use different messages, and the hash of the state
 // covers the record.
 type IdempotencyRecord struct {
 	Key     string

@@ -44,7 +44,7 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 		t.Fatalf("removed %d records, left are %d to %d; want the oldest removed", len(removed), next.First(), next.Next())
 	}
 	if free := memlimit.Idempotency.Bytes(0) - next.bytes; free < 0 || free >= removed[len(removed)-1].size() {
-		t.Errorf("%d bytes of the budget are free, want less than one record", free)
+		t.Errorf("%d bytes of the size limit are free, want less than one record", free)
 	}
 	var want codec.Hash
 	for number, record := range next.Since(0) {

@@ -99,7 +99,7 @@ func chunkKey(number int, id string) string { return fmt.Sprintf("staged/%04d/%s
 func (s RestoreStaging) Segments() iter.Seq[table.Segment] {
 	var segments []table.Segment
 	if s.last != (RestoreResult{}) {
-		last, _ := json.Marshal(s.last) // can't fail for texts and numbers
+		last, _ := json.Marshal(s.last) // can't fail for strings and numbers
 		segments = append(segments, table.Segment{Records: table.OneRecord(lastResultKey, last)})
 	}
 	for n, chunk := range s.chunks {

@@ -149,7 +149,7 @@ func (c *cluster) awaitReady(ctx context.Context, host string) error {
 	})
 }
 
-// awaitService waits until every node shows a service with so many instances.
+// awaitService waits until every node shows a service with this many instances.
 func (c *cluster) awaitService(ctx context.Context, service string, want int) error {
 	return await(ctx, func(ctx context.Context) (err error) {
 		for _, host := range c.hosts {
@@ -217,7 +217,7 @@ func (c *cluster) memory() (float64, error) {
 	return float64(largest*os.Getpagesize()) / (1 << 20), nil
 }
 
-// await repeats try until it succeeds. If that takes too long, it returns the last error.
+// await calls try until it succeeds. If that takes too long, it returns the last error.
 func await(ctx context.Context, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()

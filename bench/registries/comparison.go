@@ -14,8 +14,8 @@ import (
 type comparison struct {
 	systems []*system
 	rows    []row
-	results map[cell][]result // one for each turn, in the same order for all systems
-	failed  map[cell]failures // of all turns
+	results map[cell][]result // one for each sample, in the same order for all systems
+	failed  map[cell]failures // of all samples
 }
 
 // cell has the names of a row and a system.
@@ -47,7 +47,7 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 	return c, nil
 }
 
-// measure lets the clusters take turns, in a random order. The speed of a shared machine can double within a minute, so only
+// measure samples the clusters one at a time, in a random order. The speed of a shared machine can double within a minute, so only
 // results that are close in time can be compared.
 func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) error {
 	began := time.Now()
@@ -76,7 +76,7 @@ func (c *comparison) record(at cell, r result) {
 	c.failed[at] = r.failures
 }
 
-// values returns a figure of all turns that have it.
+// values resamples a figure of all samples that have it.
 func (c *comparison) values(at cell, f figure) (values []float64) {
 	for _, r := range c.results[at] {
 		if v := f.of(r); v > 0 {
@@ -94,7 +94,7 @@ func (c *comparison) median(at cell, f figure) float64 {
 	return 0
 }
 
-// ratios divides a figure of one system by that of another, for each turn in which both have it.
+// ratios divides a figure of one system by that of another, for each sample in which both have it.
 func (c *comparison) ratios(row, dividend, divisor string, f figure) (ratios []float64) {
 	a, b := c.results[cell{row, dividend}], c.results[cell{row, divisor}]
 	for sample := range min(len(a), len(b)) {
@@ -105,7 +105,7 @@ func (c *comparison) ratios(row, dividend, divisor string, f figure) (ratios []f
 	return ratios
 }
 
-// p99 is taken over the operations of all turns, because one turn may have too few. It is 0 if there are none.
+// p99 is taken over the operations of all samples, because one sample may have too few. It is 0 if there are none.
 func (c *comparison) p99(at cell) float64 {
 	var latencies []float64
 	for _, r := range c.results[at] {

@@ -79,9 +79,9 @@ func (c consulConnection) discover(ctx context.Context, service string, q query)
 	return c.count(ctx, consulPath(service, q), `"ServicePort":8080`)
 }
 
-// watch uses blocking queries. Each answer has the whole service.
+// watch uses blocking queries. Each response has the whole service.
 func (c consulConnection) watch(ctx context.Context, service string) (func() ([]byte, error), error) {
-	_, header, err := c.call(ctx, http.MethodGet, consulPath(service, filtered), "") // a short answer, for its index
+	_, header, err := c.call(ctx, http.MethodGet, consulPath(service, filtered), "") // a short response, for its index
 	return func() (response []byte, err error) {
 		response, header, err = c.call(ctx, http.MethodGet, consulPath(service, local)+"&index="+header.Get("X-Consul-Index"), "")
 		return response, err

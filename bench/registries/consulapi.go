@@ -58,7 +58,7 @@ func withConsulAPI(s *system, dnsFlags func(host string) []string) *system {
 	return s
 }
 
-// consulAPIGroups returns the rows. A load runs for d in each turn.
+// consulAPIGroups returns the rows. A load runs for d in each sample.
 func consulAPIGroups(d time.Duration) []group {
 	return []group{{rows: []row{
 		{"health/service, 10 instances", state, cpu, loadSamples, atAllNodes(smallService.health(defaultMode), d)},
@@ -71,7 +71,7 @@ func consulAPIGroups(d time.Duration) []group {
 	}}}
 }
 
-// atAllNodes sends the operations of 16 clients to the nodes in turn, so that a faster node does not get more of them.
+// atAllNodes sends the operations of 16 clients to the nodes round robin, so that a faster node does not get more of them.
 func atAllNodes(do operation, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		const clients = 16
@@ -90,7 +90,7 @@ func atAllNodes(do operation, d time.Duration) measurement {
 	}
 }
 
-// blockingQueries changes one of 10 instances. The CPU time of a change includes all answers, and the new queries until they wait.
+// blockingQueries changes one of 10 instances. The CPU time of a change includes all responses, and the new queries until they wait.
 func blockingQueries(queries int, mode string, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		s := agentService{c.newService(), 10}
@@ -167,8 +167,8 @@ func (s agentService) health(mode string) operation {
 	}
 }
 
-// reader returns a function that calls health/service and checks the answer. With an index above 0, the call is a blocking query.
-// The function is safe for concurrent use. It decodes equal answers only once, because the clients share the processor with the nodes.
+// reader returns a function that calls health/service and checks the response. With an index above 0, the call is a blocking query.
+// The function is safe for concurrent use. It decodes equal responses only once, because the clients share the CPUs with the nodes.
 func (s agentService) reader(mode string) func(ctx context.Context, node connection, index uint64) ([]byte, uint64, error) {
 	var mu sync.Mutex
 	correct := map[string]bool{}
@@ -183,7 +183,7 @@ func (s agentService) reader(mode string) func(ctx context.Context, node connect
 		}
 		next, _ := strconv.ParseUint(header.Get("X-Consul-Index"), 10, 64)
 		if next <= index {
-			return nil, 0, fmt.Errorf("GET %s: the answer has the index %d, want more than %d", path, next, index)
+			return nil, 0, fmt.Errorf("GET %s: the response has the index %d, want more than %d", path, next, index)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -197,7 +197,7 @@ func (s agentService) reader(mode string) func(ctx context.Context, node connect
 	}
 }
 
-// checkHealth returns an error unless the answer has exactly the instances, each with its node, its fields and its passing check.
+// checkHealth returns an error unless the response has exactly the instances, each with its node, its fields and its passing check.
 func (s agentService) checkHealth(response []byte) error {
 	type check struct{ ServiceID, Status string }
 	var entries []struct {
@@ -225,7 +225,7 @@ func (s agentService) checkHealth(response []byte) error {
 	return s.checkAddresses(addresses)
 }
 
-// lookUp asks for the A records over UDP, with EDNS. The answer must have no other records, so that both systems send the same ones.
+// lookUp asks for the A records over UDP, with EDNS. The response must have no other records, so that both systems send the same ones.
 func (s agentService) lookUp(_ context.Context, node connection, _ int) (err error) {
 	c := node.(*agentConnection)
 	if c.udp == nil {
@@ -246,18 +246,18 @@ func (s agentService) lookUp(_ context.Context, node connection, _ int) (err err
 	}
 	records := len(response.Answer) + len(response.Ns) + len(response.Extra)
 	if response.Rcode != dns.RcodeSuccess || response.Truncated || response.IsEdns0() == nil || records != len(addresses)+1 {
-		return fmt.Errorf("want a complete answer with only A records and OPT, got:\n%v", response)
+		return fmt.Errorf("want a complete response with only A records and OPT, got:\n%v", response)
 	}
 	return s.checkAddresses(addresses)
 }
 
 func (s agentService) checkAddresses(addresses []string) error {
 	if len(addresses) != s.size {
-		return fmt.Errorf("the answer has %d instances, want %d", len(addresses), s.size)
+		return fmt.Errorf("the response has %d instances, want %d", len(addresses), s.size)
 	}
 	for n := range s.size {
 		if want := (instance{number: s.first.number + n}).address(); !slices.Contains(addresses, want) {
-			return fmt.Errorf("the answer lacks the address %s", want)
+			return fmt.Errorf("the response lacks the address %s", want)
 		}
 	}
 	return nil

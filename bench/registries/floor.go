@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// floorSystem is the program in the folder floor.
+// floorSystem is built from the directory floor.
 func floorSystem(binary string) *system {
 	const reason = "it only writes at the leader"
 	return &system{

@@ -95,7 +95,7 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 	return g, err
 }
 
-// fillWithBatches counts and repeats a batch that fails, so that an election appears in the results and does not end the run.
+// fillWithBatches counts and retries a batch that fails, so that an election appears in the results and does not end the run.
 func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
 	const batchSize = 500
 	var mu sync.Mutex
@@ -223,7 +223,7 @@ func term(ctx context.Context, c *cluster) (int, error) {
 	}
 	var status struct{ Term int }
 	if err := json.Unmarshal(response, &status); err != nil || status.Term == 0 {
-		return 0, fmt.Errorf("the answer has no term: %.300s", response)
+		return 0, fmt.Errorf("the response has no term: %.300s", response)
 	}
 	return status.Term, nil
 }

@@ -42,7 +42,7 @@ func (c *httpConnection) open(ctx context.Context, method, path, body string) (*
 	return response, nil
 }
 
-// call returns the body of the answer, which is valid until the next call.
+// call returns the body of the response, which is valid until the next call.
 func (c *httpConnection) call(ctx context.Context, method, path, body string) ([]byte, http.Header, error) {
 	response, err := c.open(ctx, method, path, body)
 	if err != nil {
@@ -54,16 +54,16 @@ func (c *httpConnection) call(ctx context.Context, method, path, body string) ([
 	return c.response.Bytes(), response.Header, err
 }
 
-// expect returns an error unless the answer contains want.
+// expect returns an error unless the response contains want.
 func (c *httpConnection) expect(ctx context.Context, method, path, body, want string) error {
 	response, _, err := c.call(ctx, method, path, body)
 	if err == nil && !bytes.Contains(response, []byte(want)) {
-		return fmt.Errorf("%s %s: the answer lacks %s: %.300s", method, path, want, response)
+		return fmt.Errorf("%s %s: the response lacks %s: %.300s", method, path, want, response)
 	}
 	return err
 }
 
-// count returns how often the answer to a GET contains text.
+// count returns how often the response to a GET contains text.
 func (c *httpConnection) count(ctx context.Context, path, text string) (int, error) {
 	response, _, err := c.call(ctx, http.MethodGet, path, "")
 	return bytes.Count(response, []byte(text)), err

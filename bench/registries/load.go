@@ -21,7 +21,7 @@ type result struct {
 	latencies []float64 // of successful operations, in ms
 }
 
-// failures counts failed operations and wrong answers.
+// failures counts failed operations and wrong responses.
 type failures struct {
 	count int
 	first error

@@ -2,7 +2,7 @@
 // Muster's costs grow with the number of instances and of read replicas. With -consul-api, Muster and Consul get the same calls of
 // Consul's API and DNS. It needs Linux, and runs in the root of the repository.
 //
-// make bench-registries, make bench-growth and scripts/long.sh consul build the programs and run it. The two templates describe
+// make bench-registries, make bench-growth and scripts/long.sh consul build the binaries and run it. The two templates describe
 // the methods.
 package main
 
@@ -37,17 +37,17 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.bin, "bin", "bin", "folder with the programs muster, etcd and floor")
-	flag.StringVar(&o.baseline, "baseline", "", "another muster program, for a further column")
+	flag.StringVar(&o.bin, "bin", "bin", "directory with the binaries muster, etcd and floor")
+	flag.StringVar(&o.baseline, "baseline", "", "another muster binary, for one more column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
 	flag.StringVar(&o.systems, "systems", "",
-		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and closed, which is not a default")
+		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and secure, which is not a default")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
-	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each turn")
+	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each sample")
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
 	flag.BoolVar(&o.consulAPI, "consul-api", false, "compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
-	flag.StringVar(&o.docs, "docs", "", "folder for the page; by default docs/explanation, unless a flag limits or changes the measurements")
+	flag.StringVar(&o.docs, "docs", "", "output directory; by default docs/explanation, unless a flag limits or changes the measurements")
 	flag.Parse()
 	complete := true
 	flag.Visit(func(f *flag.Flag) {
@@ -59,7 +59,7 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	signal.Ignore(syscall.SIGPIPE) // A closed output pipe must not end the program before it removes its data.
+	signal.Ignore(syscall.SIGPIPE) // A closed output pipe must not kill the process before it removes its data.
 	log.SetFlags(log.Ltime)
 	if err := run(ctx, o); err != nil {
 		log.Fatal(err)
@@ -69,7 +69,7 @@ func main() {
 func run(ctx context.Context, o options) error {
 	var disk unix.Statfs_t
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
-		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk", os.TempDir())
+		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a directory on a disk", os.TempDir())
 	}
 	if o.growth {
 		return runGrowth(ctx, o)
@@ -158,7 +158,7 @@ func choose(o options) ([]*system, []group, error) {
 	}, groups(o.duration)
 	if o.consulAPI {
 		if consul == "" {
-			return nil, nil, errors.New("the program consul was not found: add its folder to PATH")
+			return nil, nil, errors.New("the consul binary was not found: add its directory to PATH")
 		}
 		systems, all = consulAPISystems(filepath.Join(o.bin, "muster"), consul), consulAPIGroups(o.duration)
 	}

@@ -30,7 +30,7 @@ func TestSummaryShowsMediansRatiosAndErrors(t *testing.T) {
 	for _, r := range []result{{rate: 9000}, {rate: 1000}, {rate: 3000}} {
 		c.record(cell{"write", "Muster"}, r)
 	}
-	// A turn without a figure must not lower the median, and the ratios must be those of the same turns: 2 and 1.
+	// A sample without a figure must not lower the median, and the ratios must be those of the same samples: 2 and 1.
 	for _, r := range []result{{failures: failures{2, errors.New("refused")}}, {rate: 500}, {rate: 3000}} {
 		c.record(cell{"write", "etcd"}, r)
 	}

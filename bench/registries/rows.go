@@ -21,7 +21,7 @@ type row struct {
 	measure measurement
 }
 
-// measurement is one turn. It counts failed operations in the result. An error ends the whole run.
+// measurement is one sample. It counts failed operations in the result. An error ends the whole run.
 type measurement func(context.Context, *cluster) (result, error)
 
 // group is a list of rows that use the same clusters, one after the other.
@@ -36,13 +36,13 @@ const (
 	follower
 )
 
-// The turns of a system in a round.
+// The samples of a system in a round.
 const (
 	killSamples = 2
 	loadSamples = 6
 )
 
-// groups returns all rows. A load runs for d in each turn.
+// groups returns all rows. A load runs for d in each sample.
 func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{

@@ -19,7 +19,7 @@ func secureSystem(binary string) *system {
 		config *tls.Config
 		token  struct{ Secret string }
 	)
-	s := musterSystem("closed", binary)
+	s := musterSystem("secure", binary)
 	s.lacks = map[feature]string{sdk: "it only shows what TLS and tokens cost"}
 	s.beforeStart = func(c *cluster) error {
 		pki = filepath.Join(c.dir, "pki")
@@ -34,9 +34,9 @@ func secureSystem(binary string) *system {
 		config = &tls.Config{RootCAs: caPool.Get()}
 		return err
 	}
-	open := s.arguments
+	insecure := s.arguments
 	s.arguments = func(dir, host string, hosts []string) []string {
-		return append(open(dir, host, hosts), "--tls-dir", filepath.Join(pki, host))
+		return append(insecure(dir, host, hosts), "--tls-dir", filepath.Join(pki, host))
 	}
 	s.afterStart = func(ctx context.Context, c *cluster) error {
 		return await(ctx, func(ctx context.Context) error {

@@ -32,7 +32,7 @@ type system struct {
 	// connectSDK returns the system's own client for all nodes. It starts with the first, if it can.
 	connectSDK func(hosts []string) (writer, error)
 
-	// tryTimeout limits a try to write after the leader was killed. Some systems don't answer such a write for seconds.
+	// tryTimeout limits a try to write after the leader was killed. Some systems don't respond to such a write for seconds.
 	tryTimeout time.Duration
 
 	// sharesConnection makes all clients of a load use one connection, which must be safe for concurrent use.
@@ -56,7 +56,7 @@ const (
 )
 
 type writer interface {
-	// register returns nil if the answer acknowledges the instance.
+	// register returns nil if the response acknowledges the instance.
 	register(ctx context.Context, i instance) error
 	close()
 }
@@ -68,7 +68,7 @@ type connection interface {
 	// isLeader fails until the node is ready.
 	isLeader(ctx context.Context) (bool, error)
 
-	// discover returns the number of instances in the answer. It decodes no JSON, because the clients share the processor
+	// discover returns the number of instances in the response. It decodes no JSON, because the clients share the CPUs
 	// with the servers.
 	discover(ctx context.Context, service string, q query) (int, error)
 

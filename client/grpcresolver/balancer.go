@@ -157,7 +157,7 @@ func (b *clientBalancer) publish() {
 		b.picker.final.Store(false)
 	}
 	if b.lb != nil {
-		b.updateMembers()
+		b.updateInstances()
 	}
 	s := b.state.State // Unless it is ready, its picker lets calls wait or fail.
 	switch {
@@ -190,9 +190,9 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 	})
 }
 
-// updateMembers passes the instances to the [lb.Balancer] if they or their connections have changed. The caller must
+// updateInstances passes the instances to the [lb.Balancer] if they or their connections have changed. The caller must
 // hold b.mu.
-func (b *clientBalancer) updateMembers() {
+func (b *clientBalancer) updateInstances() {
 	instanceConns := make([]instanceConn, 0, len(b.state.children))
 	for _, c := range b.state.children {
 		instanceConns = append(instanceConns, instanceConn{instanceOf(c.Endpoint), c.State.ConnectivityState == connectivity.Ready})

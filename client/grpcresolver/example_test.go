@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// A program that calls a service by its name. Client and server are traced by otelgrpc's handlers: one span a call, and the
+// An application that calls a service by its name. Client and server are traced by otelgrpc's handlers: one span a call, and the
 // trace goes on in the server.
 func Example() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")

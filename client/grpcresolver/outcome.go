@@ -48,7 +48,7 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 		return lb.Expired
 	case codes.Internal, codes.DataLoss,
 		codes.Unknown,       // for example, the server panicked
-		codes.Unimplemented: // Another program uses the address, or only newer instances have the method.
+		codes.Unimplemented: // Another process uses the address, or only newer instances have the method.
 		return lb.ServerError
 	default: // The code is OK, or says something about the request, for example NotFound.
 		return lb.Success

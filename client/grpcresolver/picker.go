@@ -147,7 +147,7 @@ func (s *streamMethods) has(method string) bool {
 	name := strings.Replace(strings.TrimPrefix(method, "/"), "/", ".", 1)
 	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	m, ok := d.(protoreflect.MethodDescriptor)
-	if !ok { // Do not cache the name: a proxy may forward any number of them.
+	if !ok { // Do not cache the name: a proxy may pass on any number of them.
 		return false
 	}
 	stream := m.IsStreamingClient() || m.IsStreamingServer()

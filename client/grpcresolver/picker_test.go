@@ -160,7 +160,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 	}
 }
 
-// TestConnSourceUpdate makes two instances ready in turn. Each change must be in use when update returns.
+// TestConnSourceUpdate makes two instances ready, one at a time. Each change must be in use when update returns.
 func TestConnSourceUpdate(t *testing.T) {
 	source := newConnSource()
 	b, err := lb.New("round-robin", source)

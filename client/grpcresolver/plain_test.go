@@ -49,7 +49,7 @@ func (brokenCredentials) GetRequestMetadata(context.Context, ...string) (map[str
 	return nil, status.Error(codes.Unavailable, "no token")
 }
 
-// call makes one call of the burst and returns its answer.
+// call makes one call of the burst and returns its response.
 func (b burst) call(conn *grpc.ClientConn, id string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
@@ -110,7 +110,7 @@ func serveMethods(methods map[string]method, repeated *atomic.Int64) grpc.Stream
 	}
 }
 
-// responses runs the callers at the same time. It returns the answers by call. It omits the calls that fail at every
+// responses runs the callers at the same time. It returns the responses by call. It omits the calls that fail at every
 // instance, because an open circuit breaker may reject them.
 func responses(conn *grpc.ClientConn, callers [][]burst) map[string]string {
 	var mu sync.Mutex

@@ -17,7 +17,7 @@ import (
 
 // BenchmarkCall compares the CPU time of calls through the mesh with that of net/http alone, with the default options and
 // without an SDK of OpenTelemetry. Both call three instances over loopback. The instances run in this process, so their time is
-// included. The two clients take turns, so that other work on the machine affects both alike.
+// included. The two clients alternate, so that other work on the machine affects both alike.
 func BenchmarkCall(b *testing.B) {
 	s := newTestService(b)
 	var urls []string
@@ -47,7 +47,7 @@ func BenchmarkCall(b *testing.B) {
 	}
 }
 
-// batch is the number of calls in one turn.
+// batch is the number of calls in one sample.
 const batch = 3200
 
 // measureCalls returns the CPU time of the process for a batch of calls with a deadline.

@@ -274,7 +274,7 @@ func TestDeprecatedDialFunctions(t *testing.T) {
 		dials.Add(1)
 		return net.Dial(network, address)
 	}
-	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) //nolint:staticcheck // programs still use them
+	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) //nolint:staticcheck // applications still use them
 	for _, scheme := range []string{"http", "https"} {
 		r, err := s.client(base).Get(scheme + "://payments/")
 		checkResponse(t, r, err, 200, "200 ")
@@ -339,7 +339,7 @@ func TestUpgradedConnectionCanBeHalfClosed(t *testing.T) {
 		readRequest(c)
 		_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
 		_, _ = io.Copy(io.Discard, c)
-		_, _ = io.WriteString(c, "answer")
+		_, _ = io.WriteString(c, "response")
 	})
 	wrapping := &http.Transport{DialContext: func(_ context.Context, network, address string) (net.Conn, error) {
 		c, err := net.Dial(network, address)
@@ -352,6 +352,6 @@ func TestUpgradedConnectionCanBeHalfClosed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkResponse(t, r, closeWrite(r.Body.(io.Writer)), 101, "answer")
+		checkResponse(t, r, closeWrite(r.Body.(io.Writer)), 101, "response")
 	}
 }

@@ -117,7 +117,7 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 	}
 }
 
-// TestDialerLeavesTimeForAnotherInstance: one of two instances does not answer. Its breaker opens.
+// TestDialerLeavesTimeForAnotherInstance: one of two instances does not respond. Its breaker opens.
 func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 	first, second := listen(t), listen(t)
 	defer first.Close()

@@ -10,7 +10,7 @@
 //
 // # Guarantees
 //
-//   - With the default options, a call that net/http alone would complete against a working instance gets the same answer. The
+//   - With the default options, a call that net/http alone would complete against a working instance gets the same response. The
 //     exception is the open circuit breaker of an instance that fails every call.
 //   - A request that an instance may have received is sent again only if its method is idempotent or the caller allows it. A
 //     request that was not sent can go to another instance, whatever its method.

@@ -39,7 +39,7 @@ const maxDrainTime = 5 * time.Second
 
 // Watch passes on the snapshots of the source. It confirms the removal of an instance to the source only when no
 // request to the instance waits for a response. Otherwise a server that shuts down after the confirmation could close a
-// connection that looks idle, although a request is on its way.
+// connection that looks idle, although a request is in flight.
 //
 // A watch confirms a snapshot when it asks for the next one, and all watches of a consumer must confirm. So after a
 // removal, Watch continues with a new watch and keeps the old one open, without asking for more, until the requests are

@@ -80,20 +80,20 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 	return limit
 }
 
-// tryGroup is a try together with the tries that overlap it because it is slow. A slow try always continues, because every
+// tryGroup is a try together with the hedged tries that start because it is slow. A slow try always continues, because every
 // instance may take as long.
 //
-// A try needs a turn to send its request, and takes it when it gets a connection. An attempt begins with one turn. So of
-// several tries that wait for a connection, only one is sent. A try that overlaps a slow response adds a turn.
+// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So of
+// several tries that wait for a connection, only one is sent. A hedged try for a slow response adds a permit.
 type tryGroup struct {
 	call               *call
 	first              result         // valid after firstDone
 	firstDone, decided sync.WaitGroup // unlike channels, these need no allocation
 
 	mu          sync.Mutex
-	free, taken int64 // turns
+	free, taken int64 // permits
 
-	// Only overlap changes these.
+	// Only the hedge method changes these.
 	best    result
 	results chan result
 	running []*try
@@ -104,50 +104,50 @@ type tryGroup struct {
 
 // tryWithHedges makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
 func (c *call) tryWithHedges() result {
-	a := &tryGroup{call: c, free: 1}
-	first, err := c.startTry(a, c.pick)
+	g := &tryGroup{call: c, free: 1}
+	first, err := c.startTry(g, c.pick)
 	if err != nil {
 		return result{err: err}
 	}
-	a.latest = first
-	delay := min(a.connectDelay(), a.responseDelay(), a.hedgeDelay())
+	g.latest = first
+	delay := min(g.connectDelay(), g.responseDelay(), g.hedgeDelay())
 	if delay == never {
 		return first.send()
 	}
-	a.firstDone.Add(1)
-	a.decided.Add(1)
-	timer := time.AfterFunc(delay, a.hedge)
-	a.first = first.send()
+	g.firstDone.Add(1)
+	g.decided.Add(1)
+	timer := time.AfterFunc(delay, g.hedge)
+	g.first = first.send()
 	if timer.Stop() {
-		return a.first
+		return g.first
 	}
-	a.firstDone.Done()
-	a.decided.Wait()
-	return a.best
+	g.firstDone.Done()
+	g.decided.Wait()
+	return g.best
 }
 
-// takePermit gives a try the next turn, if one is free.
-func (a *tryGroup) takePermit(t *try) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.free <= 0 {
+// takePermit gives a try the next permit, if one is free.
+func (g *tryGroup) takePermit(t *try) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.free <= 0 {
 		return false
 	}
-	a.free, a.taken = a.free-1, a.taken+1
-	t.permit.Store(a.taken)
+	g.free, g.taken = g.free-1, g.taken+1
+	t.permit.Store(g.taken)
 	return true
 }
 
-func (a *tryGroup) addPermits(n int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.free += n
+func (g *tryGroup) addPermits(n int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.free += n
 }
 
-func (a *tryGroup) hasFreePermit() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.free > 0
+func (g *tryGroup) hasFreePermit() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.free > 0
 }
 
 // canHedge reports whether a request may be sent to several instances at once. The caller sets the values of a trailer while
@@ -156,58 +156,58 @@ func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c
 
 // The three delays count from the start of the latest try. They return never if the call allows no such try.
 
-func (a *tryGroup) connectDelay() time.Duration {
-	if c := a.call; c.maxRetries > 0 && c.req.Trailer == nil {
-		return slowAfter(c.ctx, a.latest.start, slowConnection)
+func (g *tryGroup) connectDelay() time.Duration {
+	if c := g.call; c.maxRetries > 0 && c.req.Trailer == nil {
+		return slowAfter(c.ctx, g.latest.start, slowConnection)
 	}
 	return never
 }
 
-func (a *tryGroup) responseDelay() time.Duration {
-	c := a.call
+func (g *tryGroup) responseDelay() time.Duration {
+	c := g.call
 	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
-	delay := slowAfter(c.ctx, a.latest.start, slowResponse)
+	delay := slowAfter(c.ctx, g.latest.start, slowResponse)
 	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canHedge() && !c.isStream() {
 		return delay
 	}
 	return never
 }
 
-func (a *tryGroup) hedgeDelay() time.Duration {
-	if c := a.call; c.hedging != nil && a.hedges < cmp.Or(c.hedging.Max, 1) && c.canHedge() {
+func (g *tryGroup) hedgeDelay() time.Duration {
+	if c := g.call; c.hedging != nil && g.hedges < cmp.Or(c.hedging.Max, 1) && c.canHedge() {
 		return c.hedging.delay(c.service.latencies)
 	}
 	return never
 }
 
-// hedge starts tries until the result of the attempt is known, and then cancels those that still run.
-func (a *tryGroup) hedge() {
-	defer a.decided.Done()
-	a.results, a.running = make(chan result), []*try{a.latest}
+// hedge starts tries until the result of the group is known, and then cancels those that still run.
+func (g *tryGroup) hedge() {
+	defer g.decided.Done()
+	g.results, g.running = make(chan result), []*try{g.latest}
 	go func() {
-		a.firstDone.Wait()
-		a.results <- a.first
+		g.firstDone.Wait()
+		g.results <- g.first
 	}()
 	for {
 		var due <-chan time.Time
-		if wait := a.startIfDue(); wait != never {
+		if wait := g.startIfDue(); wait != never {
 			due = time.After(wait)
 		}
 		select {
 		case <-due:
-		case r := <-a.results:
-			a.running = slices.DeleteFunc(a.running, func(t *try) bool { return t == r.try })
-			if isGood(r) || a.best.try == nil || r.try.permit.Load() < a.best.try.permit.Load() { // Of equal results, the earlier one counts.
-				a.best = better(r, a.best)
+		case r := <-g.results:
+			g.running = slices.DeleteFunc(g.running, func(t *try) bool { return t == r.try })
+			if isGood(r) || g.best.try == nil || r.try.permit.Load() < g.best.try.permit.Load() { // In a tie, the earlier result counts.
+				g.best = better(r, g.best)
 			} else {
-				a.best = better(a.best, r)
+				g.best = better(g.best, r)
 			}
-			if a.decides(a.best) {
-				a.cancelOthers(a.best)
+			if g.decides(g.best) {
+				g.cancelOthers(g.best)
 				return
 			}
 			if r.response != nil {
-				a.full = true // The service fails rather than being slow. Retries handle that.
+				g.full = true // The service fails rather than being slow. Retries handle that.
 				prefetch(r.response)
 			}
 		}
@@ -216,14 +216,14 @@ func (a *tryGroup) hedge() {
 
 func isGood(r result) bool { return r.response != nil && r.response.StatusCode < http.StatusBadRequest }
 
-// decides reports whether the best result so far is that of the attempt. An error status waits for earlier tries, because
+// decides reports whether the best result so far is that of the group. An error status waits for earlier tries, because
 // it can be their effect: for example, they have deleted the resource, or hold its idempotency key.
-func (a *tryGroup) decides(best result) bool {
+func (g *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
 	}
-	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), a.hasFreePermit()
-	return !slices.ContainsFunc(a.running, func(t *try) bool {
+	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), g.hasFreePermit()
+	return !slices.ContainsFunc(g.running, func(t *try) bool {
 		permit := t.permit.Load()
 		if final {
 			return permit > 0 && permit < best.try.permit.Load()
@@ -233,32 +233,32 @@ func (a *tryGroup) decides(best result) bool {
 }
 
 // startIfDue starts another try if the latest one is slow or has failed to connect. It returns the time until the next check.
-func (a *tryGroup) startIfDue() time.Duration {
-	c := a.call
-	if a.full || c.ended() != nil {
+func (g *tryGroup) startIfDue() time.Duration {
+	c := g.call
+	if g.full || c.ended() != nil {
 		return never
 	}
-	free, hedge := a.hasFreePermit(), a.hedgeDelay()
-	slow := a.responseDelay()
+	free, hedge := g.hasFreePermit(), g.hedgeDelay()
+	slow := g.responseDelay()
 	if free {
-		slow = a.connectDelay()
+		slow = g.connectDelay()
 	}
-	switch waited, delay := time.Since(a.latest.start), min(slow, hedge); {
+	switch waited, delay := time.Since(g.latest.start), min(slow, hedge); {
 	case delay == never:
 		return never
-	case free && !slices.Contains(a.running, a.latest):
-		a.start()
+	case free && !slices.Contains(g.running, g.latest):
+		g.start()
 	case waited < delay:
 		return delay - waited
 	case waited < slow:
-		a.hedges++
-		a.startWithPermit()
+		g.hedges++
+		g.startWithPermit()
 	case free:
-		a.latest.slow = true
-		a.start()
+		g.latest.slow = true
+		g.start()
 	default:
-		a.latest.slow = true
-		if a.startWithPermit() {
+		g.latest.slow = true
+		if g.startWithPermit() {
 			c.retries.Add(1)
 		}
 	}
@@ -266,45 +266,45 @@ func (a *tryGroup) startIfDue() time.Duration {
 }
 
 // start starts a try at an instance that the call has not tried.
-func (a *tryGroup) start() bool {
-	t, err := a.call.startTry(a, a.call.pickUntried)
+func (g *tryGroup) start() bool {
+	t, err := g.call.startTry(g, g.call.pickUntried)
 	if err != nil {
-		a.full = true
+		g.full = true
 		return false
 	}
-	a.latest, a.running = t, append(a.running, t)
-	go func() { a.results <- t.send() }()
+	g.latest, g.running = t, append(g.running, t)
+	go func() { g.results <- t.send() }()
 	return true
 }
 
 // startWithPermit starts a try that is sent in addition to the earlier ones, if the budget allows that.
-func (a *tryGroup) startWithPermit() bool {
-	if !a.call.spendBudget() {
-		a.full = true
+func (g *tryGroup) startWithPermit() bool {
+	if !g.call.spendBudget() {
+		g.full = true
 		return false
 	}
-	a.addPermits(1)
-	if !a.start() {
-		a.addPermits(-1)
-		a.call.service.budget.refund()
+	g.addPermits(1)
+	if !g.start() {
+		g.addPermits(-1)
+		g.call.service.budget.refund()
 		return false
 	}
 	return true
 }
 
 // cancelOthers cancels the tries that have lost. A try counts against its instance only if it was slow and the winner was not.
-func (a *tryGroup) cancelOthers(winner result) {
-	for _, t := range a.running {
+func (g *tryGroup) cancelOthers(winner result) {
+	for _, t := range g.running {
 		if t.slow && winner.response != nil && !winner.try.slow {
 			t.cancel(errTryTimeout)
 		} else {
 			t.cancel(errLost)
 		}
 	}
-	if running := len(a.running); running > 0 {
+	if running := len(g.running); running > 0 {
 		go func() {
 			for range running {
-				if r := <-a.results; r.response != nil {
+				if r := <-g.results; r.response != nil {
 					r.response.Body.Close()
 				}
 			}

@@ -124,7 +124,7 @@ func (s *testService) serveConns(serve func(net.Conn)) {
 	s.register(l.Addr().String())
 }
 
-// transport returns a transport that uses the instances in turn.
+// transport returns a transport that picks the instances round robin.
 func (s *testService) transport(opts ...Option) *Transport {
 	s.t.Helper()
 	opts = append([]Option{WithStrategy("round-robin"), WithBudget(Budget{Floor: 1000})}, opts...)

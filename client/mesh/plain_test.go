@@ -122,16 +122,16 @@ func (a *application) serve(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// stubResponse is what a caller gets.
-type stubResponse struct {
+// callerResponse is what a caller gets.
+type callerResponse struct {
 	status int
 	text   string
 	err    error
 }
 
-// run returns the answers by call.
-func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (responses map[string]stubResponse, app *application) {
-	responses, app = map[string]stubResponse{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
+// run returns the responses by call.
+func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (responses map[string]callerResponse, app *application) {
+	responses, app = map[string]callerResponse{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestService(t)
 		var handlers []http.HandlerFunc
@@ -196,9 +196,9 @@ func (st step) repeat(call func(int)) {
 	}
 }
 
-func (st step) call(ctx context.Context, client *http.Client, id string) stubResponse {
+func (st step) call(ctx context.Context, client *http.Client, id string) callerResponse {
 	if st.Timeout == 0 && (st.Mistake == "length" || st.Path == "/panic") {
-		// Such a call always fails. net/http repeats it as long as it gets connections from earlier dials, which may never end.
+		// Such a call always fails. net/http retries it as long as it gets connections from earlier dials, which may never end.
 		st.Timeout = time.Minute
 	}
 	if st.Timeout > 0 {
@@ -224,9 +224,9 @@ func (st step) call(ctx context.Context, client *http.Client, id string) stubRes
 	}
 	r, err := client.Do(req)
 	if err != nil {
-		return stubResponse{err: err}
+		return callerResponse{err: err}
 	}
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	return stubResponse{r.StatusCode, r.Header.Get("Call") + " " + string(text), err}
+	return callerResponse{r.StatusCode, r.Header.Get("Call") + " " + string(text), err}
 }

@@ -135,7 +135,7 @@ func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 					if serverCloses && r.ContentLength != 0 {
 						panic(http.ErrAbortHandler)
 					}
-					// A client ends TLS before it closes its socket. If the handler returned, the client could still receive 200.
+					// A client shuts down TLS before it closes its socket. If the handler returned, the client could still receive 200.
 					if _, err := io.Copy(io.Discard, r.Body); err != nil {
 						panic(http.ErrAbortHandler)
 					}

@@ -32,7 +32,7 @@ type call struct {
 	maxRetries int
 	hedging    *Hedging // can be nil
 
-	tried         lb.Tried     // instances that were tried in this round
+	tried         lb.Tried     // instances that were tried; reset before they are tried a second time
 	noRepeat      bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
@@ -189,7 +189,7 @@ func (c *call) spendBudget() bool {
 	return ok
 }
 
-// pick chooses an instance that the call has not tried. If all were tried, a second round begins after a pause.
+// pick chooses an instance that the call has not tried. If all were tried, each may be tried once more after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
 	if c.noRepeat || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {

@@ -66,7 +66,7 @@ func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator, visibleQuery: o.visibleQuery, onChange: o.onChange,
 		clientSpan:          []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
 		picks:               counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
-		rejected:            counter("breaker.rejected", "{pick}", "Attempts that found only open circuit breakers."),
+		rejected:            counter("breaker.rejected", "{pick}", "Picks that found only open circuit breakers."),
 		exhausted:           counter("retry.budget.exhausted", "{try}", "Retries and hedges that the budget did not allow."),
 		throttles:           counter("throttle.rejected", "{try}", "Tries not sent because of too many rejections."),
 		ejections:           counter("lb.ejections", "{ejection}", "Instances ejected as outliers."),
@@ -108,7 +108,7 @@ func increment(ctx context.Context, c metric.Int64Counter, service string, attrs
 	}
 }
 
-// picked records an attempt to choose an instance.
+// picked records the result of choosing an instance.
 func (t *telemetry) picked(ctx context.Context, service string, err error) {
 	if err == nil {
 		increment(ctx, t.picks, service)
@@ -144,7 +144,7 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 	}
 }
 
-// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the program has set none.
+// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the application has set none.
 type defaultPropagator struct{ w3c propagation.TextMapPropagator }
 
 func (p defaultPropagator) current() propagation.TextMapPropagator {

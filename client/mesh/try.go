@@ -40,7 +40,7 @@ type try struct {
 	cancel   context.CancelCauseFunc
 	timer    tryTimer
 	permit   atomic.Int64 // 0 until the try has one
-	slow     bool         // only the attempt uses this
+	slow     bool         // only the group uses this
 	sending  sending
 	once     sync.Once
 
@@ -48,12 +48,12 @@ type try struct {
 }
 
 // startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
-func (c *call) startTry(a *tryGroup, pick func() (lb.Call, error)) (_ *try, err error) {
+func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err error) {
 	if !c.service.throttle.admit() {
 		increment(c.ctx, c.transport.telemetry.throttles, c.service.name)
 		return nil, c.service.throttle.err()
 	}
-	t := &try{call: c, group: a}
+	t := &try{call: c, group: g}
 	for t.pool == nil { // It is nil if the instance was removed after it was chosen.
 		if t.picked, err = pick(); err != nil {
 			c.service.throttle.count(lb.Outcome{})
@@ -151,7 +151,7 @@ func (t *try) end(err error, r lb.Result) {
 //
 // net/http can send a request again by itself, to the same instance:
 //
-//   - Over HTTP/1, if a connection that was used before breaks. It repeats that for each idle connection. It does so with a
+//   - Over HTTP/1, if a connection that was used before breaks. It retries on each idle connection. It does so with a
 //     request that is not idempotent only if nothing of it was written.
 //   - Over HTTP/2, if the instance has refused the request, for example because it shuts down.
 //

@@ -251,7 +251,7 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 					}
 					return c.fail(stream)
 				})
-				// The calls have neither a deadline nor a timeout. So only the answer of the server can end a try.
+				// The calls have neither a deadline nor a timeout. So only the server's response can end a try.
 				client := s.client(WithBase(&http.Transport{TLSClientConfig: insecureTLS()}), WithTryTimeout(0))
 				ctx, cancel := context.WithCancel(t.Context())
 				defer time.AfterFunc(30*time.Second, cancel).Stop()
@@ -278,7 +278,7 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 					t.Error("a request that may have been handled was sent again")
 				}
 				if ctx.Err() != nil {
-					t.Error("a call waited until the test canceled it, want the server's answer to end it")
+					t.Error("a call waited until the test canceled it, want the server's response to end it")
 				}
 			})
 		}

@@ -51,7 +51,7 @@ type Voters interface {
 // StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats while its main loop waits for the
 // disk. So such a leader would stay the leader, and no write would succeed (hashicorp/raft 503).
 //
-// The node ends only if the others can form a majority without it. Otherwise nothing is gained, and it can still serve reads.
+// The node exits only if the others can form a majority without it. Otherwise nothing is gained, and it can still serve reads.
 type StallGuard struct {
 	Cluster Voters
 	Disk    *diskstall.Monitor
@@ -70,7 +70,8 @@ func (g *StallGuard) Run(ctx context.Context) error {
 		}
 		confirmations++
 		if err := g.Disk.Err(); err != nil && confirmations >= stallConfirmations {
-			return fmt.Errorf("%w; the other nodes can continue without this one, so it ends: check the disk, and start the node again", err)
+			return fmt.Errorf("%w; the other nodes can continue without this one, so it exits: "+
+				"check the disk, and start the node again", err)
 		}
 	}
 	return nil

@@ -106,7 +106,8 @@ func (w testNetwork) startWith(disk testDisk, address string, change ...func(*ra
 	n.transport = NewTransport(Config{Stream: stream, Logger: config.Logger, Spool: spoolInMemory})
 	_ = raft.BootstrapCluster(config, disk, disk, disk.snapshots, n.transport, voters(n1, n2, n3)) // fails after a restart
 	var err error
-	if n.Raft, err = raft.NewRaft(config, NewMachine(n.machine, disk, disk.snapshots), disk, disk, disk.snapshots, n.transport); err != nil {
+	n.Raft, err = raft.NewRaft(config, NewMachine(n.machine, disk, disk.snapshots), disk, disk, disk.snapshots, n.transport)
+	if err != nil {
 		w.t.Fatal(err)
 	}
 	n.transport.Start(n.Raft)

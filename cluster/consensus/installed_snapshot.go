@@ -38,7 +38,7 @@ func (m *Machine) Restore(content io.ReadCloser) error {
 }
 
 // DeleteReplacedLog deletes the entries that a snapshot from the leader has replaced. Call it before Raft starts, because the last
-// process may have ended before [Machine.Restore] had finished, or before the next entry had arrived.
+// process may have exited before [Machine.Restore] had finished, or before the next entry had arrived.
 func DeleteReplacedLog(log raft.LogStore, snapshots raft.SnapshotStore) error {
 	first, end, contradicts, err := findReplaced(log, snapshots)
 	if contradicts {

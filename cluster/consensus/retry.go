@@ -12,7 +12,7 @@ import (
 // retryInterval is the pause between two tries to send entries.
 const retryInterval = 100 * time.Millisecond
 
-// AppendEntries implements [raft.Transport]. It repeats a failed request as long as Raft would want to send it.
+// AppendEntries implements [raft.Transport]. It retries a failed request as long as Raft would want to send it.
 //
 // After each failure that Raft sees, it doubles its pause, up to 10 s. A node that returns would wait that long for entries,
 // although writes may depend on it. hashicorp/raft 494 has limited the pause only for heartbeats.
@@ -31,7 +31,7 @@ func (t *Transport) AppendEntries(
 }
 
 // InstallSnapshot implements [raft.Transport]. The content can be read only once. So after a failure, it waits until the node
-// responds again, and lets Raft repeat the request. Raft then counts one failure, however long the node was away.
+// responds again, and lets Raft retry the request. Raft then counts one failure, however long the node was away.
 func (t *Transport) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest, response *raft.InstallSnapshotResponse,
 	content io.Reader,

@@ -17,7 +17,7 @@ func TestNodeThatReturnsCatchesUpAtOnce(t *testing.T) {
 				away.stop()
 				leader.mustApply(t, "second")
 				if needsSnapshot {
-					// The node refuses the entries for a moment, so that the leader turns to the snapshot. Then it is gone again.
+					// The node refuses the entries for a moment, so that the leader falls back to the snapshot. Then it is gone again.
 					config := leader.ReloadableConfig()
 					config.TrailingLogs = 0
 					if err := errors.Join(leader.ReloadConfig(config), leader.Snapshot().Error()); err != nil {
@@ -67,7 +67,7 @@ func TestRetriesEndWhenRaftNoLongerWantsThem(t *testing.T) {
 					t.Fatal(err)
 				}
 				if time.Sleep(2 * LeaderLeaseTimeout); len(ended) == 0 {
-					t.Error("the request is still repeated")
+					t.Error("the request is still retried")
 				}
 			})
 		})

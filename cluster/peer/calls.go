@@ -23,11 +23,11 @@ var (
 	// ErrRefused means that the other node takes no calls from this process. Nothing was done.
 	ErrRefused = errors.New("refuses this node")
 
-	// ErrNoResponse means that a call was sent and no complete answer came. The other node may have handled the call.
-	ErrNoResponse = errors.New("no answer")
+	// ErrNoResponse means that a call was sent and no complete response came. The other node may have handled the call.
+	ErrNoResponse = errors.New("no response")
 )
 
-// Call sends a request of up to 4 MiB to a node, and returns the answer of its [Handler]. After [fault.ErrNotLeader],
+// Call sends a request of up to 4 MiB to a node, and returns the response of its [Handler]. After [fault.ErrNotLeader],
 // [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call. Any other
 // error is that of the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
@@ -46,7 +46,7 @@ func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]by
 	return nil, fmt.Errorf("no such call between nodes: %s", name)
 }
 
-// Stream is like [Port.Call], for the answer of a [StreamHandler], which has any length. The caller must close it.
+// Stream is like [Port.Call], for the response of a [StreamHandler], which has any length. The caller must close it.
 func (p *Port) Stream(ctx context.Context, to Address, name string, request []byte) (io.ReadCloser, error) {
 	if len(request) > maxRequest {
 		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
@@ -103,7 +103,7 @@ const (
 	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
 	maxRequest = 4 << 20
 
-	// maxResponse limits the size of an answer. The answer to a batch has all instances that the batch has changed: up to
+	// maxResponse limits the size of a response. The response to a batch has all instances that the batch has changed: up to
 	// 512, each with up to 64 KiB and the output of its checks.
 	maxResponse = 64 << 20
 
@@ -116,26 +116,26 @@ const (
 	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small ones.
 	smallRequest = 256 << 10
 
-	// An answer of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
-	// gets no deadline, because setting one costs processor time in each linearizable read.
+	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
+	// gets no deadline, because setting one costs CPU time in each linearizable read.
 	smallResponse = 2 << 10
 
 	// requestTimeout is how long a caller may take to send its request.
 	requestTimeout = 10 * time.Second
 
-	// streamStallTimeout is how long a caller may take to read an answer, or the next part of a stream.
+	// streamStallTimeout is how long a caller may take to read a response, or the next part of a stream.
 	streamStallTimeout = 10 * time.Second
 
 	// stopTimeout is how long running handlers may delay a stop.
 	stopTimeout = time.Second
 )
 
-// A Handler answers the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
-// up. The caller gets an equivalent error: with the same text, and the same result of [errors.Is] for [fault.ErrNotLeader] and the
+// A Handler handles the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
+// up. The caller gets an equivalent error: with the same message, and the same result of [errors.Is] for [fault.ErrNotLeader] and the
 // errors of packages fault and registry, and of [fault.IsUnknown].
 type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
-// A StreamHandler answers the calls of other nodes with any number of bytes. It may run on many goroutines at once. The
+// A StreamHandler responds to the calls of other nodes with any number of bytes. It may run on many goroutines at once. The
 // context ends when the caller gives up. If the handler returns an error, the caller can't read the stream to its end.
 type StreamHandler = func(ctx context.Context, request []byte, to io.Writer) error
 
@@ -156,7 +156,7 @@ func JSONHandler[T any](h func(context.Context, T) ([]byte, error)) Handler {
 	}
 }
 
-// Serve answers calls until [Port.StopServing], and returns nil then.
+// Serve handles calls until [Port.StopServing], and returns nil then.
 func (p *Port) Serve() error {
 	if err := p.server.Serve(p.calls); !errors.Is(err, http.ErrServerClosed) {
 		return err
@@ -194,7 +194,7 @@ func (p *Port) startHandler() bool {
 	return !p.closed
 }
 
-// serveCall answers one call: a POST with the name of the call in the path and the request in the body. The status 421
+// serveCall handles one call: a POST with the name of the call in the path and the request in the body. The status 421
 // (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
 func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	from := parseProcess(r.Header.Get(headerFrom))
@@ -257,7 +257,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 // limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
 //
 // If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process can be ended
-// until its answer is sent, by closing the connection. A refusal would not free its memory if the caller does not read.
+// until its response is sent, by closing the connection. A refusal would not free its memory if the caller does not read.
 func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
 	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
 	size, keepUpTo := maxRequest, p.CallMemory.capacity
@@ -329,7 +329,7 @@ func (w *streamWriter) Write(b []byte) (int, error) {
 type EncodedError struct {
 	Text     string   `json:"text"`
 	Code     api.Code `json:"code"`
-	Position *int     `json:"position,omitempty"` // of a [operation.Error]
+	Position *int     `json:"position,omitempty"` // of an [operation.Error]
 	Index    uint64   `json:"index,omitempty"`    // see [fault.IndexOf]
 	Unknown  bool     `json:"unknown,omitempty"`  // see [fault.IsUnknown]
 }
@@ -348,7 +348,7 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
 }
 
-// writeWrongNode answers a call that was meant for another node. It ends the connection after the running calls, so that the
+// writeWrongNode responds to a call that was meant for another node. It ends the connection after the running calls, so that the
 // caller resolves the name of that node again.
 func writeWrongNode(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Connection", "close")
@@ -384,7 +384,7 @@ func (e *EncodedError) Decode() error {
 	return remote
 }
 
-// remoteError is an error of another node: its text, and an error of the same kind.
+// remoteError is an error of another node: its message, and an error of the same kind.
 type remoteError struct {
 	text string
 	kind error

@@ -34,10 +34,10 @@ func TestCallReturnsTheResponseOrTheError(t *testing.T) {
 			t.Errorf("got %q, %v, want abab", response, err)
 		}
 		if response, err := k.call(t, "double", nil); err != nil || len(response) != 0 {
-			t.Errorf("an empty request: %q, %v, want an empty answer", response, err)
+			t.Errorf("an empty request: %q, %v, want an empty response", response, err)
 		}
 		if response, err := k.call(t, "large", nil); err != nil || len(response) != 2*maxRequest {
-			t.Errorf("a large answer: %d bytes, %v, want %d", len(response), err, 2*maxRequest)
+			t.Errorf("a large response: %d bytes, %v, want %d", len(response), err, 2*maxRequest)
 		}
 		if _, err := k.call(t, "lead", nil); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node that is not the leader: %v", err)
@@ -79,7 +79,7 @@ func TestCallWithoutAConnectionIsUnreachable(t *testing.T) {
 	t.Parallel()
 	for name, network := range map[string]Network{
 		"refused":        newPipeNetwork(),
-		"no answer":      unresponsiveNetwork{newPipeNetwork()},
+		"no response":    unresponsiveNetwork{newPipeNetwork()},
 		"no certificate": failingNetwork{newPipeNetwork(), errors.New("no certificate")},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestInterruptedCallMayHaveBeenHandled(t *testing.T) {
 		}})
 		_, err := k.call(t, "cut", nil)
 		if err == nil || errors.Is(err, ErrUnreachable) || errors.Is(err, fault.ErrNotLeader) {
-			t.Errorf("got %v, want an error that leaves the outcome open", err)
+			t.Errorf("got %v, want an error with an unknown outcome", err)
 		}
 		k.end(t)
 	})
@@ -189,7 +189,7 @@ func TestCallLocalNeedsNoConnection(t *testing.T) {
 	defer p.Close()
 	p.Handle("echo", JSONHandler(func(_ context.Context, text string) ([]byte, error) { return []byte(text), nil }))
 	if response, err := p.CallLocal(t.Context(), "echo", []byte(`"hello"`)); err != nil || string(response) != "hello" {
-		t.Errorf("the answer is %q (%v), want hello", response, err)
+		t.Errorf("the response is %q (%v), want hello", response, err)
 	}
 	if _, err := p.CallLocal(t.Context(), "unknown", nil); err == nil {
 		t.Error("a call without a handler succeeded, want an error")
@@ -343,7 +343,7 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 		for name, want := range sent {
 			_, got := k.call(t, name, nil)
 			if got.Error() != want.Error() || fault.IsUnknown(got) != fault.IsUnknown(want) {
-				t.Errorf("%q became %q, want the same text and outcome", want, got)
+				t.Errorf("%q became %q, want the same message and outcome", want, got)
 			}
 			for _, kind := range kinds[:len(kinds)-1] {
 				if errors.Is(got, kind) != errors.Is(want, kind) {
@@ -367,7 +367,7 @@ func TestNameIsResolvedAgainAfterAnotherNodeHasResponded(t *testing.T) {
 		go foreignNode.Serve() //nolint:errcheck // ends with the port
 		defer (&peerPair{caller, foreignNode}).end(t)
 		if _, err := caller.Call(t.Context(), here, "ping", nil); !errors.Is(err, ErrRefused) {
-			t.Fatalf("the other cluster answers %v, want ErrRefused", err)
+			t.Fatalf("the other cluster responds with %v, want ErrRefused", err)
 		}
 
 		callee := openPortOn(t, network, here.HostPort, "A")
@@ -376,7 +376,7 @@ func TestNameIsResolvedAgainAfterAnotherNodeHasResponded(t *testing.T) {
 		defer (&peerPair{caller, callee}).end(t)
 		synctest.Wait()
 		if _, err := caller.Call(t.Context(), here, "ping", nil); err != nil {
-			t.Errorf("after the name has changed: %v, want an answer", err)
+			t.Errorf("after the name has changed: %v, want a response", err)
 		}
 	})
 }

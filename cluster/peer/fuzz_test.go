@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// FuzzConnection sends bytes to a port: the preamble of a Raft connection, or calls in HTTP/2. The port must answer other calls
-// afterwards. The bytes are also decoded as the error in an answer.
+// FuzzConnection sends bytes to a port: the preamble of a Raft connection, or calls in HTTP/2. The port must respond to other calls
+// afterwards. The bytes are also decoded as the error in a response.
 func FuzzConnection(f *testing.F) {
 	f.Add(preamble("c", "v", Process{RaftID: "w", ID: "1", Addr: "there:1"}))
 	f.Add([]byte(`{"text": "no", "code": "invalid_request", "position": 1, "index": 2, "unknown": true}`))

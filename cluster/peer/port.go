@@ -33,7 +33,7 @@ type Config struct {
 	// the call, or "" for a Raft connection.
 	RecordCluster func(clusterID, from, call string)
 
-	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of Hear.
+	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of RecordCluster.
 	Admit func(ctx context.Context, from Process, call string) error
 
 	// IsMember reports whether a process has been admitted as a member. It must not block. Nil means that none is.
@@ -126,7 +126,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	p.client = &http.Client{Transport: &http.Transport{
 		Protocols:       protocols,
 		IdleConnTimeout: time.Minute, // Gossip may have named the address only once.
-		// Pings detect a node that no longer answers. Otherwise calls would queue on a dead connection.
+		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return p.connections.dial(ctx, address)
@@ -168,7 +168,7 @@ func (p *Port) Close() {
 }
 
 // dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a new
-// connection succeeds long before the old one has repeated its packets. And net/http does not cancel a dial with its call.
+// connection succeeds long before the old one has retransmitted its packets. And net/http does not cancel a dial with its call.
 const dialTimeout = 3 * time.Second
 
 // connections closes all connections, and cancels all dials, when the port is closed. Raft and

@@ -69,8 +69,8 @@ func (p *Port) acceptTLS(raw net.Conn) *tlsConn {
 // trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
 const trustInterval = time.Second
 
-// closeWhenUntrusted closes the connection 1 to 4 s after its certificate has expired or its authority was removed. Otherwise the
-// thief of a key could use an open connection for ever.
+// closeWhenUntrusted closes the connection 1 to 4 s after its certificate has expired or its CA was removed. Otherwise the
+// thief of a key could use an open connection forever.
 //
 // Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
 // random, so that a leader does not lose all Raft connections at the same moment.

@@ -86,10 +86,10 @@ func TestDoctorBehindABalancer(t *testing.T) {
 		stopped   []string // addresses that the balancer uses too
 		want      string
 	}{
-		"nodes can be reached":    {advertise: func([]string) {}, want: "all nodes answer\n"},
-		"nodes can't be reached":  {advertise: hide, want: "all nodes answer through --addr"},
-		"address without a node":  {advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes answer through --addr"},
-		"nodes share one address": {advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes answer\n"},
+		"nodes can be reached":    {advertise: func([]string) {}, want: "all nodes respond\n"},
+		"nodes can't be reached":  {advertise: hide, want: "all nodes respond through --addr"},
+		"address without a node":  {advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes respond through --addr"},
+		"nodes share one address": {advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes respond\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := testutil.StartBalancer(t, append(serveThreeNodes(t, test.advertise), test.stopped...)...)

@@ -64,7 +64,7 @@ func (p *cli) clusterInit() *cobra.Command {
 		Long: `Form a new, empty cluster of the nodes that wait for one and have found each other, whatever --bootstrap-expect says. It
 can be sent to any of them. Read replicas join afterwards.
 
-The command is refused if one of the nodes has heard of a cluster, because that cluster may have data: start its nodes
+The command is refused if one of the nodes has seen a cluster, because that cluster may have data: start its nodes
 instead, or use 'muster recover' if most of them are lost. Use --force only if all its data is lost.`,
 		Example: `  muster cluster init --addr http://10.0.0.1:7300`,
 		Args:    exactArgs(),
@@ -72,7 +72,7 @@ instead, or use 'muster recover' if most of them are lost. Use --force only if a
 			return send(cmd.Context(), p, apiclient.InitCluster(force), showInit)
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "form a new cluster even if the nodes have heard of another one")
+	cmd.Flags().BoolVar(&force, "force", false, "form a new cluster even if the nodes have seen another one")
 	return cmd
 }
 

@@ -66,7 +66,7 @@ func describeEvent(e api.ClusterEvent) string {
 		text := fmt.Sprintf("became the leader in term %d", e.Term)
 		switch {
 		case e.Cause == store.CauseTransferred:
-			return withReason(fmt.Sprintf("%s: %s handed over", text, e.PreviousLeader), e.Reason)
+			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
 			return text + ", after it had lost the leadership"
 		case e.Cause == store.CauseLost:
@@ -92,9 +92,9 @@ func describeEvent(e api.ClusterEvent) string {
 		return "stopped; version " + e.Version
 	case store.NodeUnreachable:
 		if e.LastSeen.IsZero() {
-			return "is unreachable; it has not answered this leader"
+			return "is unreachable; it has not responded to this leader"
 		}
-		return "is unreachable; it last answered at " + localTime(e.LastSeen)
+		return "is unreachable; it last responded at " + localTime(e.LastSeen)
 	case store.NodeReachable:
 		return "is reachable again"
 	case store.NodeJoined:

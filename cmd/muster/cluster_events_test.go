@@ -44,9 +44,9 @@ func TestClusterEvents(t *testing.T) {
 func TestDescribeEvent(t *testing.T) {
 	at := time.Date(2026, 9, 21, 2, 50, 31, 0, time.Local)
 	for want, event := range map[string]api.ClusterEvent{
-		"lost its vote":                {Type: "lost_vote"},
-		"has not answered this leader": {Type: "node_unreachable"},
-		"v1 at 2026-09-21 02:50:31":    {Type: "node_started", Version: "v1", StartedAt: at, Time: at.Add(time.Hour)},
+		"lost its vote":                    {Type: "lost_vote"},
+		"has not responded to this leader": {Type: "node_unreachable"},
+		"v1 at 2026-09-21 02:50:31":        {Type: "node_started", Version: "v1", StartedAt: at, Time: at.Add(time.Hour)},
 	} {
 		if got := describeEvent(event); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)

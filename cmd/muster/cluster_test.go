@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// fixedAdmin gives fixed answers about members, because the log in memory has neither gossip nor changes of its members.
+// fixedAdmin returns fixed responses about members, because the log in memory has neither gossip nor changes of its members.
 type fixedAdmin struct{ node.Admin }
 
 func withFixedAdmin(c *node.Config) { c.Admin = fixedAdmin{c.Admin} }
@@ -40,7 +40,7 @@ func (fixedAdmin) Cluster(context.Context) api.Cluster {
 
 func (fixedAdmin) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {
 	if !force {
-		return api.InitClusterResponse{}, fmt.Errorf("%w: the node has heard of cluster C0", fault.ErrConflict)
+		return api.InitClusterResponse{}, fmt.Errorf("%w: the node has seen cluster C0", fault.ErrConflict)
 	}
 	return api.InitClusterResponse{ID: "C1", Voters: []string{"n1", "n2"}}, nil
 }
@@ -90,7 +90,7 @@ func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 
 func TestClusterInit(t *testing.T) {
 	addr := serveCluster(t, withFixedAdmin)
-	run(t, addr, "cluster init").wantError(exitConflict, "the node has heard of cluster C0")
+	run(t, addr, "cluster init").wantError(exitConflict, "the node has seen cluster C0")
 	run(t, addr, "cluster init --force").want(exitOK, "n1, n2 formed the new cluster C1\n")
 }
 

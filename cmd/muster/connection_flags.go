@@ -35,9 +35,9 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.VarP(&c.format, "format", "o", "output format")
 	flags.BoolVar(&c.curl, "curl", false, "print the equivalent curl command instead of sending the request")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
-	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a closed cluster; or set "+apiclient.EnvToken)
-	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "certificate of the authority of a closed cluster (ca.crt)")
-	flags.StringVar(&c.credentials.TLSDir, "tls-dir", "", "folder with the certificate of an operator, and ca.crt")
+	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a secure cluster; or set "+apiclient.EnvToken)
+	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
+	flags.StringVar(&c.credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
 }
 
 // disableConnectionFlags hides the connection flags in the help of a command that uses no cluster, and refuses them. It leaves

@@ -15,7 +15,7 @@ const (
 	// maxPendingOutput limits the output in bytes that waits for a slow reader.
 	maxPendingOutput = 1 << 20
 
-	// outputTimeout is how long a write waits for the reader. Without it, a panic could end the process before the lines that
+	// outputTimeout is how long a write waits for the reader. Without it, a panic could terminate the process before the lines that
 	// explain it are written.
 	outputTimeout = 10 * time.Millisecond
 
@@ -24,9 +24,9 @@ const (
 )
 
 // detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald restarts. It is
-// for commands whose purpose is not their output. The others end quietly with their reader, as usual.
+// for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
 func (p *cli) detachOutput(reportLost lossReport) {
-	// By default, a write to a closed pipe ends the process. If the signal were ignored, child processes would ignore it, too.
+	// By default, a write to a closed pipe terminates the process. If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.stdout = &detachedWriter{file: p.stdout, reportLost: reportLost}
 	p.stderr = &detachedWriter{file: p.stderr, reportLost: reportLost}

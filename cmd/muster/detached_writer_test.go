@@ -95,7 +95,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 	addr := serveCluster(t)
 	for _, line := range []string{
 		serverLine(t), "dev --nodes 1 --http-port 0", registerAndKeep,
-		"run web --port 8000 --addr 127.0.0.1:1 -- sh -c", // reports that the node does not answer
+		"run web --port 8000 --addr 127.0.0.1:1 -- sh -c", // reports that the node does not respond
 	} {
 		args := strings.Fields(line)
 		wait, exit := exitOnRequest(t)

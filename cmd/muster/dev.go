@@ -76,7 +76,7 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
 	annotate(flags, nonEmptyFlag, "data-dir")
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
-	flags.BoolVar(&d.secure, "secure", false, "run a closed cluster, with TLS and tokens")
+	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster, with TLS and tokens")
 	d.log.addTo(flags, "error")
 	return withPprof(cmd)
 }
@@ -336,7 +336,7 @@ Register an instance on the first node, and discover it on the last:
        -H 'Content-Type: application/json' -d '{"address":"127.0.0.1","port":8080}'
   curl %s/v1/services/hello
 
-Or use this program:
+Or use the CLI:
 
   muster register hello --address 127.0.0.1 --port 8081%s
   muster discover hello%s

@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-// devTLSDir is the folder of the authority of 'muster dev --secure'. It has what 'muster tls init' writes.
+// devTLSDir is the CA directory of 'muster dev --secure'. It has what 'muster tls init' writes.
 type devTLSDir string
 
 func (d devTLSDir) file(name string) string { return filepath.Join(string(d), name) }
 func (d devTLSDir) operator() string        { return d.file("operator") }
 func (d devTLSDir) tokenFile() string       { return d.file("dev.token") }
 
-// issue creates the authority unless an earlier run has, and issues new certificates.
+// issue creates the CA unless an earlier run has, and issues new certificates.
 func (d devTLSDir) issue(nodes int) error {
 	if err := auth.Init(string(d), ""); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -54,10 +54,10 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	return os.WriteFile(d.tokenFile(), []byte(created.Body.Secret+"\n"), 0o600)
 }
 
-// firstSteps returns commands to try on the closed cluster.
+// firstSteps returns commands to try on the secure cluster.
 func (d devTLSDir) firstSteps(first, last string) string {
 	return fmt.Sprintf(`
-The cluster is closed. This token may change all services, and signs you in to the dashboard:
+The cluster is secure. This token may change all services, and signs you in to the dashboard:
 
   export MUSTER_ADDR=%[1]s MUSTER_CA_FILE=%[3]s MUSTER_TOKEN_FILE=%[4]s
   muster register hello --address 127.0.0.1 --port 8081
@@ -67,7 +67,7 @@ A call without a token is refused:
 
   curl --cacert %[3]s %[2]s/v1/services/hello
 
-The operator's certificate creates tokens with fewer rights:
+The operator's certificate creates tokens with fewer permissions:
 
   muster token create reader --read hello --tls-dir %[5]s
 `, first, last, d.file(auth.CAFile), d.tokenFile(), d.operator())

@@ -57,8 +57,8 @@ func TestDevRunsCluster(t *testing.T) {
 	if port == nil {
 		t.Fatalf("no example with dig in\n%s", c.stdout.String())
 	}
-	question := new(dns.Msg).SetQuestion("hello.service.muster.", dns.TypeSRV)
-	if reply, err := dns.Exchange(question, "127.0.0.1:"+port[1]); err != nil || len(reply.Answer) != 2 {
+	query := new(dns.Msg).SetQuestion("hello.service.muster.", dns.TypeSRV)
+	if reply, err := dns.Exchange(query, "127.0.0.1:"+port[1]); err != nil || len(reply.Answer) != 2 {
 		t.Errorf("DNS answers %v, %v; want 2 records", reply, err)
 	}
 	if got := run(t, addresses[0], "cluster").wantSuccess().stdout; strings.Count(got, "voter") != 3 {

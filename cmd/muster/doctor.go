@@ -17,9 +17,9 @@ func (p *cli) doctor() *cobra.Command {
 		Short: "Check all nodes, and say what to do about each problem",
 		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, certificates,
 clocks, free disk space and disk sync time. The address of one node or of a load balancer is enough, and the cluster needs no leader.
-In a closed cluster, it needs the rights of an operator.
+In a secure cluster, it needs the permissions of an operator.
 
-The exit status is 1 if a check fails, and 4 if no node answers. Warnings do not change it.`,
+The exit status is 1 if a check fails, and 4 if no node responds. Warnings do not change it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300
   muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
 		Args: exactArgs(),

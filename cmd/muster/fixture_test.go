@@ -114,7 +114,7 @@ func (c *command) stop(want int) {
 	c.wantStatus(want)
 }
 
-// wantStatus waits until the command ends.
+// wantStatus waits until the command exits.
 func (c *command) wantStatus(want int) {
 	c.t.Helper()
 	select {
@@ -211,7 +211,7 @@ func unusedAddress(t *testing.T) string {
 	return "http://" + l.Addr().String()
 }
 
-// listen returns a listener that accepts connections, as the kernel does, but never answers.
+// listen returns a listener that accepts connections, as the kernel does, but never responds.
 func listen(t *testing.T) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -230,7 +230,7 @@ func serveHandler(t *testing.T, handle nethttp.HandlerFunc) string {
 	return s.URL
 }
 
-// serveProblem answers every request with a problem.
+// serveProblem responds to every request with a problem.
 func serveProblem(t *testing.T, p *api.Problem) string {
 	t.Helper()
 	return serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
@@ -308,7 +308,7 @@ func (n *stubServer) wantCloseCalls(t *testing.T, want int) {
 	}
 }
 
-// startStubs returns a startFunc that starts these nodes in turn, and fails after the last. It sends each configuration to
+// startStubs returns a startFunc that starts these nodes in order, and fails after the last. It sends each configuration to
 // the channel.
 func startStubs(nodes ...*stubServer) (startFunc, <-chan server.Config) {
 	configs := make(chan server.Config, len(nodes))

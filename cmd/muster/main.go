@@ -25,7 +25,7 @@ func main() {
 	os.Exit(p.run(untilSignal(context.Background()), os.Args[1:]))
 }
 
-// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM ends the process at once. A
+// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the process at once. A
 // second SIGHUP does not, because a terminal that is closed may send several.
 func untilSignal(ctx context.Context) context.Context {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
@@ -91,7 +91,7 @@ func (p *cli) root(started *bool) *cobra.Command {
 their health. Services register with any node, and clients discover them on any node.
 
 Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
-Flags override the environment, and the environment overrides the file. Flags that grant rights count only on the
+Flags override the environment, and the environment overrides the file. Flags that grant permissions count only on the
 command line.
 
 Exit status:
@@ -189,7 +189,7 @@ func invalidName(argument, value string) error {
 // releaseVersion replaces the version that Go derives from the repository. GoReleaser and the Dockerfile set it with the linker.
 var releaseVersion string
 
-// build describes how this program was built.
+// build describes how this binary was built.
 type build struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"` // empty if built outside of a repository
@@ -222,7 +222,7 @@ func (b build) String() string {
 func (p *cli) version() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Show the version of this program",
+		Short: "Show the version of this binary",
 		Args:  exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			b := currentBuild()

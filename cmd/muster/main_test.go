@@ -16,7 +16,7 @@ func TestClosedTerminalStopsCommand(t *testing.T) {
 	}
 	defer signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Not SIGHUP: one that is still pending would end all tests.
 	ctx := untilSignal(t.Context())
-	for range 3 { // Only the first one counts; the others must not end the process.
+	for range 3 { // Only the first one counts; the others must not terminate the process.
 		if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}

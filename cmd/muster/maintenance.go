@@ -18,7 +18,7 @@ func (p *cli) maintenance() *cobra.Command {
 		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without arguments, list
 all instances in maintenance.
 
-A maintenance continues after a restart of the program, if the instance is registered again within 24 hours (see
+A maintenance continues after a restart of the application, if the instance is registered again within 24 hours (see
 --maintenance-retention of 'muster server'). It can be ended while the instance is not registered.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off`,

@@ -20,7 +20,7 @@ import (
 
 const (
 	// goShare is the part of the available memory that the Go runtime may use. The rest is for what it does not count: the
-	// program itself, the pages of files that bbolt uses, sockets and page tables.
+	// binary itself, the pages of files that bbolt uses, sockets and page tables.
 	goShare = 0.85
 
 	// lowMemoryShare is the part of the limit above which the garbage collector slows the node down.
@@ -90,7 +90,7 @@ func nextCollection() <-chan struct{} {
 }
 
 // gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit gets less than
-// minHeapGrowth, because the pages of its program need the room.
+// minHeapGrowth, because the pages of its binary need the room.
 func gcPercent(used, limit uint64) int {
 	const smallestHeap = 4 << 20 // The Go runtime treats a smaller heap as one of this size.
 	growth := max(min(minHeapGrowth, limit/8), used-min(used, largeHeap))

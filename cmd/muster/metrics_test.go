@@ -61,7 +61,7 @@ func TestMetricsOfANode(t *testing.T) {
 	})
 }
 
-// startSecureNode runs muster server with a real node until the test ends. It returns the metrics after the node has answered a request.
+// startSecureNode runs muster server with a real node until the test ends. It returns the metrics after the node has served a request.
 func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config

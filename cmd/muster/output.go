@@ -25,7 +25,7 @@ const (
 	formatYAML  = "yaml"
 )
 
-// print prints a text for people. If the format is JSON or YAML, it prints the value instead.
+// print prints text for people. If the format is JSON or YAML, it prints the value instead.
 func (p *cli) print(value any, text string) error {
 	if format := p.connection.format.value; format != formatTable {
 		return encode(p.stdout, format, value)
@@ -37,7 +37,7 @@ func (p *cli) print(value any, text string) error {
 	return err
 }
 
-// hintf adds a line that [cli.print] writes to the standard error, below a text for people.
+// hintf adds a line that [cli.print] writes to the standard error, below text for people.
 func (p *cli) hintf(format string, args ...any) {
 	p.hints = append(p.hints, fmt.Sprintf(format, args...))
 }

@@ -63,10 +63,10 @@ func (a listenAddress) explain(err error) error {
 	}
 }
 
-// portOwner returns the name and pid of the process that uses the port of an address, or "another program" if it is unknown. Only
+// portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is unknown. Only
 // root can find the processes of other users.
 func portOwner(address string) string {
-	const unknown = "another program"
+	const unknown = "another process"
 	_, port, _ := net.SplitHostPort(address)
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {

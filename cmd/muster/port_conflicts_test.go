@@ -16,7 +16,7 @@ func TestCheckPorts(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	udp := conn.LocalAddr().String()
-	owner := "another program" // on macOS
+	owner := "another process" // on macOS
 	if name, err := os.ReadFile("/proc/self/comm"); err == nil {
 		owner = fmt.Sprintf("%s (pid %d)", strings.TrimSpace(string(name)), os.Getpid())
 	}

@@ -20,7 +20,7 @@ func TestPprofIsServedWhileTheCommandRuns(t *testing.T) {
 	}
 	command.stop(exitOK)
 	if got, err := getStatus(url + "/debug/pprof/"); err == nil {
-		t.Errorf("got %d after the end of the command, want no answer", got)
+		t.Errorf("got %d after the end of the command, want no response", got)
 	}
 }
 

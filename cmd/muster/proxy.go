@@ -56,14 +56,14 @@ func (p *cli) proxy() *cobra.Command {
 	var stopTimeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "proxy",
-		Short: "Balance, retry and trace the calls of programs in any language",
+		Short: "Balance, retry and trace the calls of applications in any language",
 		Long: `Accept HTTP requests, WebSockets and gRPC calls, and send each to a healthy instance of the service that its host names.
 A service is a host without a dot, such as payments, or NAME.service.muster. On loopback, other hosts are called directly.
 
 The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its own errors
 have the status 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on.
 
-After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts a program with a proxy.`,
+After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts an application with a proxy.`,
 		Example: `  muster proxy --tcp 5432=postgres
   curl -H 'Host: payments' http://127.0.0.1:7380/charge
   http_proxy=http://127.0.0.1:7380 curl http://payments/charge`,
@@ -100,7 +100,7 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	}
 	cmd.Flags().SortFlags = false
 	flags.addTo(cmd.Flags(), "", "127.0.0.1:7380")
-	cmd.Flags().StringVar(&caller, "caller", "proxy", "name of the calling program in the dashboard and in traces")
+	cmd.Flags().StringVar(&caller, "caller", "proxy", "name of the calling application in the dashboard and in traces")
 	cmd.Flags().DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
 		"longest time that a stop waits for requests and connections; 0 closes them at once")
 	annotate(cmd.Flags(), zeroAllowedFlag, "stop-timeout")

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// serveInstances returns a registry with one instance, which answers "paid", as payments and as postgres.
+// serveInstances returns a registry with one instance, which responds with "paid", as payments and as postgres.
 func serveInstances(t *testing.T) (addr string) {
 	s := clienttest.NewServer()
 	t.Cleanup(s.Close)
@@ -85,10 +85,10 @@ func TestRunWithProxy(t *testing.T) {
 	c.stdout.waitFor(t, "\n")
 	variables := strings.Fields(c.stdout.String())
 	if len(variables) != 2 || variables[0] != variables[1] {
-		t.Fatalf("the program has the proxies %q, want the same one twice", variables)
+		t.Fatalf("the process has the proxies %q, want the same one twice", variables)
 	}
 	wantPaid(t, variables[0], "http://payments/charge")
-	waitForCalls(t, addr, "payments") // The program is not registered, because its port is closed.
+	waitForCalls(t, addr, "payments") // The process is not registered, because its port is closed.
 	exit()
 	c.wantStatus(exitOK)
 }

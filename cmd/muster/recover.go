@@ -49,7 +49,7 @@ Without --yes, the command only shows what it would do.`,
 				return err
 			}
 			if !yes {
-				_, err := fmt.Fprintln(p.stdout, "Nothing was changed. Repeat the command with --yes to continue.")
+				_, err := fmt.Fprintln(p.stdout, "Nothing was changed. Run the command again with --yes to continue.")
 				return err
 			}
 			clusterID, err := recovery.Recover()

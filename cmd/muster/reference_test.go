@@ -141,7 +141,7 @@ var (
 	code = regexp.MustCompile(`'muster [^']+'|\B-o json|\B--[a-z-]+(=\w+)?|\b[A-Z]+_[A-Z_]+(\\\*)?|\bhttps?://[^\s,;)]*[^\s,;).]`)
 )
 
-// markdown converts a text of the help.
+// markdown converts a help text.
 func markdown(text string) string {
 	text = strings.NewReplacer("*", `\*`, "<", `\<`, "$", `\$`).Replace(text)
 	return code.ReplaceAllStringFunc(text, func(match string) string {
@@ -153,7 +153,7 @@ func cell(text string) string {
 	return strings.NewReplacer("|", `\|`, "\n", " ").Replace(markdown(text))
 }
 
-// paragraphs converts a long text of the help. Indented lines keep their layout.
+// paragraphs converts a long help text. Indented lines keep their layout.
 func paragraphs(text string) string {
 	var blocks []string
 	for _, block := range regexp.MustCompile(`(?m)(^ .*\n)+|(^\S.*\n)+`).FindAllString(text+"\n", -1) {

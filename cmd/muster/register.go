@@ -182,7 +182,7 @@ func (p *cli) keepUntilSignal(ctx context.Context, instance registry.Instance) e
 	status, err := r.firstResult(limited)
 	cancel()
 	if err != nil {
-		return errors.Join(err, r.deregister(ctx)) // The registration may have succeeded without an answer.
+		return errors.Join(err, r.deregister(ctx)) // The registration may have succeeded without a response.
 	}
 	response := apiclient.Response[registry.Instance]{Body: r.Instance(), Created: status.Created, Index: status.Index}
 	if err := p.print(response.Body, showRegistration(response)); err != nil {
@@ -208,7 +208,7 @@ type keptRegistration struct {
 	stderr io.Writer
 }
 
-// firstResult waits for the result of the first attempt.
+// firstResult waits for the result of the first try.
 func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error) {
 	for status := range r.Changes(ctx) {
 		if status.State != client.Registering {
@@ -231,7 +231,7 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 		case status.State == client.Superseded && !outlast:
 			return // The caller reports it.
 		case status.State == client.Superseded:
-			fmt.Fprintf(r.stderr, "muster: %s; the program continues without a registration until that process is gone\n", status.Err)
+			fmt.Fprintf(r.stderr, "muster: %s; the application continues without a registration until that process is gone\n", status.Err)
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Service, i.ID, errorMessage(status.Err))
 		case status.Err == nil && failing:

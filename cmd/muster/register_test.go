@@ -100,7 +100,7 @@ func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
 	waitForInstance(t, addr, "payments", "p1", false)
 }
 
-// newProxy returns the URL of a server that forwards requests to a node, unless intercept returns true.
+// newProxy returns the URL of a server that proxies requests to a node, unless intercept returns true.
 func newProxy(t *testing.T, node string, intercept func(w nethttp.ResponseWriter, r *nethttp.Request) bool) string {
 	t.Helper()
 	target, err := url.Parse(node)
@@ -130,7 +130,7 @@ func TestKeepReportsFailureOnce(t *testing.T) {
 	c.stdout.waitFor(t, "registered")
 	failing.Store(true)
 	c.stderr.waitFor(t, "retrying")
-	time.Sleep(500 * time.Millisecond) // several attempts
+	time.Sleep(500 * time.Millisecond) // several tries
 	failing.Store(false)
 	c.stderr.waitFor(t, "heartbeats succeed")
 	c.stop(exitOK)
@@ -139,7 +139,7 @@ func TestKeepReportsFailureOnce(t *testing.T) {
 	}
 }
 
-// newSlowProxy returns a proxy that delays registrations, and forwards them even if the client has disconnected. It sets
+// newSlowProxy returns a proxy that delays registrations, and passes them on even if the client has disconnected. It sets
 // delayed at the first registration.
 func newSlowProxy(t *testing.T, node string) (addr string, delayed *atomic.Bool) {
 	t.Helper()
@@ -181,7 +181,7 @@ func TestKeepDeregistersAfterInterruptedRegistration(t *testing.T) {
 	}
 }
 
-func TestKeepEndsWhenANewerProcessRegisters(t *testing.T) {
+func TestKeepExitsWhenANewerProcessRegisters(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)
 	old := start(t, addr, "register web --id w1 --address 127.0.0.1 --port 80 --ttl 1s --keep")

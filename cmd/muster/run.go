@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	// defaultRunDrain leaves the program most of the 10 s that container runtimes allow for a stop.
+	// defaultRunDrain leaves the process most of the 10 s that container runtimes allow for a stop.
 	defaultRunDrain = 3 * time.Second
 
-	// runProxyStop is how long the proxy may take to pass on what the program has sent before it exited.
+	// runProxyStop is how long the proxy may take to pass on what the process has sent before it exited.
 	runProxyStop = 2 * time.Second
 )
 
@@ -44,26 +44,26 @@ func (p *cli) runCommand() *cobra.Command {
 	r := runFlags{registrationFlags: registrationFlags{metadata: keyValues{}}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE --port PORT [flags] -- COMMAND [ARGUMENT...]",
-		Short: "Run a program and keep it registered",
-		Long: `Run a program, and keep it registered while it can answer.
+		Short: "Run an application and keep it registered",
+		Long: `Run an application, and keep it registered while it can respond.
 
-The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For a program
-without a TCP port, use --watch-port=false. The program runs even if no node can be reached, or if a newer process takes the
+The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an application
+without a TCP port, use --watch-port=false. The application runs even if no node can be reached, or if a newer process takes the
 instance over.
 
-Signals are forwarded to the program. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
---drain to notice that. The exit status is that of the program, or 128 plus the number of the signal that has ended it.
+Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
+--drain to notice that. The exit status is that of the process, or 128 plus the number of the signal that has terminated it.
 As the first process of a container, the command also reaps orphaned processes.
 
-With --proxy, the program can call other services by name, such as http://payments/charge. The command then also runs a proxy
-until the program exits, and sets http_proxy and HTTP_PROXY for the program. See 'muster proxy --help'.`,
+With --proxy, the application can call other services by name, such as http://payments/charge. The command then also runs a proxy
+until the process exits, and sets http_proxy and HTTP_PROXY for the process. See 'muster proxy --help'.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy --proxy-tcp 5432=postgres -- node shop.js`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
 			if dash < 0 || dash == len(args) {
-				return usagef("the program is missing: write it after --, for example: %s", usageLine(cmd))
+				return usagef("the command is missing: write it after --, for example: %s", usageLine(cmd))
 			}
 			return exactArgs("SERVICE")(cmd, args[:dash])
 		},
@@ -93,7 +93,7 @@ until the program exits, and sets http_proxy and HTTP_PROXY for the program. See
 	annotate(cmd.Flags(), nonEmptyFlag, "address")
 	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
 	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
-	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the program calls other services")
+	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the application calls other services")
 	r.proxy.addTo(cmd.Flags(), "proxy-", "127.0.0.1:0")
 	return cmd
 }
@@ -108,7 +108,7 @@ func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// build returns the instance. It has no address if the flag is missing, because the default may need an answer of a node.
+// build returns the instance. It has no address if the flag is missing, because the default may need a response from a node.
 func (r *runFlags) build(service string) (registry.Instance, error) {
 	if r.drain <= 0 || r.drain > api.MaxDrain {
 		return registry.Instance{}, usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, r.drain)
@@ -140,11 +140,11 @@ func (p *cli) setAddress(ctx context.Context, instance *registry.Instance) error
 	return nil
 }
 
-// runRegistered runs a program and keeps it registered until it exits or is told to stop.
+// runRegistered runs an application and keeps it registered until it exits or is told to stop.
 func (p *cli) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
 	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.stdout, p.stderr
-	p.detachOutput(reportLostLines) // The program itself writes directly to the terminal or pipe.
+	p.detachOutput(reportLostLines) // The child process writes directly to the terminal or pipe.
 
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	tracers, stopTracing := flags.startTracing(ctx, instance.Service, log)
@@ -173,8 +173,8 @@ func (p *cli) runRegistered(ctx context.Context, flags *runFlags, instance regis
 	})
 }
 
-// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of the program,
-// so a value that only the program understands is no error.
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of the application,
+// so a value that only the application understands is no error.
 func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
 	if !r.withProxy {
 		return nil, func() {}
@@ -187,7 +187,7 @@ func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.L
 	return tracers, stop
 }
 
-// proxyVariables returns the variables that send a program to its proxy. Some programs read only one of the two.
+// proxyVariables returns the variables that send an application to its proxy. Some applications read only one of the two.
 func proxyVariables(listening *net.TCPAddr) []string {
 	address := *listening
 	if address.IP.IsUnspecified() {

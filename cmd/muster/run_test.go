@@ -68,11 +68,11 @@ func TestRunWithoutCluster(t *testing.T) {
 func TestRunExitStatus(t *testing.T) {
 	addr := serveCluster(t)
 	run(t, addr, "run web --port 8000 -- sh -c", "kill -9 $$").want(128+9, "")
-	run(t, addr, "run web --port 8000 -- /no/such/program").wantError(exitFailed, "/no/such/program")
+	run(t, addr, "run web --port 8000 -- /no/such/command").wantError(exitFailed, "/no/such/command")
 	run(t, addr, "run web --port 70000 -- echo started").wantError(exitUsage, "port")
 }
 
-// An instance that stays registered after its program would never get heartbeats again.
+// An instance that stays registered after its process has exited would never get heartbeats again.
 func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)

@@ -79,16 +79,16 @@ func (p *cli) server() *cobra.Command {
 		Use:   "server --data-dir DIR",
 		Short: "Run one node",
 		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests and exits.
-A second SIGINT or SIGTERM ends the process at once, without loss of acknowledged writes.
+A second SIGINT or SIGTERM terminates the process at once, without loss of acknowledged writes.
 
 If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
 its user.
 
-With --tls-dir, the node is closed: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it, the node
+With --tls-dir, the node is secure: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it, the node
 listens only on the loopback interface, unless --insecure is set.`,
 		Example: `  muster server --data-dir /var/lib/muster
 
-  # on each of three machines, with its own address and its folder from 'muster tls init'
+  # on each of three machines, with its own address and its TLS directory from 'muster tls init'
   muster server --data-dir /var/lib/muster --tls-dir /etc/muster/tls \
       --bootstrap-expect 3 --join 10.0.0.1:7302,10.0.0.2:7302,10.0.0.3:7302 \
       --http-addr 10.0.0.1:7300 --peer-addr 10.0.0.1:7301 --gossip-addr 10.0.0.1:7302`,
@@ -170,13 +170,13 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
 	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address that others use instead of --peer-addr")
 	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address that others use instead of --gossip-addr")
-	flags.StringVar(&c.TLSDir, "tls-dir", "", "close the node with the certificates and gossip keys in this folder")
+	flags.StringVar(&c.TLSDir, "tls-dir", "", "enable TLS and tokens, with the certificates and gossip keys in this directory")
 	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
 		"`service` that callers without a token may read, or a prefix with *; can be repeated")
 	flags.Var((*networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose header X-Forwarded-For names the client; can be repeated")
-	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that answers there")
+	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that responds there")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster when this many voters have found each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")

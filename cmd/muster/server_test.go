@@ -60,7 +60,7 @@ func TestServerStartError(t *testing.T) {
 	}
 }
 
-// A node may have lost its disk. Then it must not form a new cluster before it has heard of the other nodes.
+// A node may have lost its disk. Then it must not form a new cluster before it has seen the other nodes.
 func TestServerListensBeforeItFormsACluster(t *testing.T) {
 	for _, flags := range []string{"", " --bootstrap-expect 3 --join 127.0.0.1:7302"} {
 		if c, _ := serverConfig(t, nil, "--data-dir d"+flags); c.BootstrapDelay < time.Second {

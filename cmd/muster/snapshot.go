@@ -33,7 +33,7 @@ func (p *cli) snapshotSave() *cobra.Command {
 		Short: "Save the state of the registry to a file",
 		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
 
-The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node that answers
+The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node that responds
 sends the state that it has. The snapshot is verified during the download, and a regular file is only replaced by a complete one.
 Symbolic links are followed. Pipes and devices receive the data as it arrives, so check the exit status. --timeout limits how
 long the node may send nothing.`,
@@ -95,7 +95,7 @@ func (p *cli) saveSnapshot(ctx context.Context, path string, download downloadFu
 
 func (p *cli) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
 	if isTerminal(stream) {
-		return usagef("%s is a terminal, which would damage the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
+		return usagef("%s is a terminal, which would corrupt the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
 	}
 	summary, err := interruptible(ctx, func() (fsm.Summary, error) { return download(stream) })
 	if err != nil {
@@ -222,7 +222,7 @@ func (p *cli) snapshotVerify() *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify the checksums of a snapshot file",
-		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is damaged or incomplete, the
+		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is corrupted or incomplete, the
 exit status is 1.`,
 		Example: `  muster snapshot verify backup.snapshot && rm older.snapshot`,
 		Args:    exactArgs("FILE"),

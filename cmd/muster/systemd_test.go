@@ -81,7 +81,7 @@ func TestSystemdLearnsOfReadinessOnlyWhenNodeIsReady(t *testing.T) {
 	})
 }
 
-func TestMessageToSystemdIsRepeatedUntilItArrives(t *testing.T) {
+func TestMessageToSystemdIsRetriedUntilItArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
 		send := func(string) error {

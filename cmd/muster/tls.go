@@ -15,7 +15,7 @@ import (
 )
 
 func (p *cli) tls() *cobra.Command {
-	cmd := commandGroup("tls", "Make the certificates and keys of a closed cluster", p.tlsInit(), p.tlsIssue())
+	cmd := commandGroup("tls", "Make the certificates and keys of a secure cluster", p.tlsInit(), p.tlsIssue())
 	for _, sub := range cmd.Commands() {
 		p.disableConnectionFlags(sub)
 	}
@@ -32,7 +32,7 @@ type tlsFlags struct {
 func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&f.dir, "dir", "pki", "folder of the authority")
+	flags.StringVar(&f.dir, "dir", "pki", "directory of the CA")
 	flags.StringArrayVar(&f.nodes, "node", nil,
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
@@ -52,21 +52,21 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 	}
 	for _, node := range f.nodes {
 		name, hosts, hasHosts := strings.Cut(node, "=")
-		h := auth.Subject{Role: auth.RoleNode, Name: name, Validity: f.expires}
+		s := auth.Subject{Role: auth.RoleNode, Name: name, Validity: f.expires}
 		if hasHosts {
-			h.Hosts = strings.Split(hosts, ",")
+			s.Hosts = strings.Split(hosts, ",")
 		}
-		subjects = append(subjects, h)
+		subjects = append(subjects, s)
 	}
 	for _, name := range f.operators {
 		subjects = append(subjects, auth.Subject{Role: auth.RoleOperator, Name: name, Validity: f.expires})
 	}
-	for n, h := range subjects {
-		if err := h.Validate(); err != nil {
-			return nil, usagef("--%s: %w", h.Role, err)
+	for n, s := range subjects {
+		if err := s.Validate(); err != nil {
+			return nil, usagef("--%s: %w", s.Role, err)
 		}
-		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == h.Name }) {
-			return nil, usagef("two certificates would have the folder %s: choose another name", h.Name)
+		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == s.Name }) {
+			return nil, usagef("two certificates would have the directory %s: choose another name", s.Name)
 		}
 	}
 	return subjects, nil
@@ -76,10 +76,10 @@ func (p *cli) tlsInit() *cobra.Command {
 	f := tlsFlags{operators: []string{"operator"}}
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
-		Short: "Make an authority, and a folder for each node and for the operator",
-		Long: `Make a certificate authority, a folder for each node, and one for the operator. It overwrites nothing.
+		Short: "Make a CA, and a TLS directory for each node and for the operator",
+		Long: `Make a certificate authority (CA), a TLS directory for each node, and one for the operator. It overwrites nothing.
 
-Copy each node's folder to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
+Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
 nodes, because it can issue an operator's certificate. A node without hosts gets a certificate for the loopback interface.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    exactArgs(),
@@ -112,12 +112,12 @@ func describeDirectories(dir string, subjects []auth.Subject) string {
 		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file"},
 		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes"},
 	}
-	for _, h := range subjects {
-		use := "has all rights: muster token create --tls-dir"
-		if h.Role == auth.RoleNode {
-			use = "for node " + h.Name + ": muster server --tls-dir"
+	for _, s := range subjects {
+		use := "has all permissions: muster token create --tls-dir"
+		if s.Role == auth.RoleNode {
+			use = "for node " + s.Name + ": muster server --tls-dir"
 		}
-		rows = append(rows, []string{filepath.Join(dir, h.Name) + "/", use})
+		rows = append(rows, []string{filepath.Join(dir, s.Name) + "/", use})
 	}
 	return table([]string{"WRITTEN", "USE"}, rows)
 }
@@ -127,9 +127,9 @@ func (p *cli) tlsIssue() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME)",
 		Short: "Issue a further certificate, or renew one",
-		Long: `Issue a certificate with a new key, in the folder with the name of the node or the operator.
+		Long: `Issue a certificate with a new key, in the directory with the name of the node or the operator.
 
-If the folder exists, only tls.crt and tls.key are replaced, and a node without hosts keeps those that it had. A running node uses
+If the directory exists, only tls.crt and tls.key are replaced, and a node without hosts keeps those that it had. A running node uses
 the new files within a second. The old certificate stays valid until it expires.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
@@ -145,20 +145,20 @@ the new files within a second. The old certificate stays valid until it expires.
 			}
 			ca, err := auth.OpenCA(f.dir, f.cluster)
 			if err != nil {
-				return fmt.Errorf("%w; --dir must be a folder that 'muster tls init' has made", err)
+				return fmt.Errorf("%w; --dir must be a directory that 'muster tls init' has made", err)
 			}
-			for _, h := range subjects {
-				certificate, err := ca.Issue(h)
+			for _, s := range subjects {
+				certificate, err := ca.Issue(s)
 				if err != nil {
 					return err
 				}
 				fmt.Fprintf(p.stdout, "issued %s, valid until %s\n",
-					filepath.Join(f.dir, h.Name, auth.CertificateFile), localTime(certificate.NotAfter))
+					filepath.Join(f.dir, s.Name, auth.CertificateFile), localTime(certificate.NotAfter))
 			}
 			return nil
 		},
 	}
-	f.addTo(cmd, "that of the authority")
+	f.addTo(cmd, "that of the CA")
 	cmd.Flags().StringArrayVar(&f.operators, "operator", nil, "`NAME` of an operator; can be repeated")
 	return cmd
 }

@@ -20,7 +20,7 @@ func TestTLSMistakes(t *testing.T) {
 		"tls":                                   "init or issue",
 		"tls init":                              "--node is missing",
 		"tls init --node n1=10.0.0.1:7300":      "without a scheme and a port",
-		"tls init --node ../n1":                 "can't be the name of a folder",
+		"tls init --node ../n1":                 "can't be the name of a directory",
 		"tls init --node n1 --node n1":          "two certificates",
 		"tls init --node operator":              "two certificates",
 		"tls init --node n1 --cluster Prod":     "--cluster",
@@ -28,7 +28,7 @@ func TestTLSMistakes(t *testing.T) {
 		"tls issue":                             "--node or --operator is missing",
 		"token revoke muster_SECRET":            "ID must be",
 		"services --token-file muster_SECRET":   "looks like a secret",
-		"services --ca-file missing":            "read the authority: open missing",
+		"services --ca-file missing":            "read the CA: open missing",
 		"server --data-dir d --token-file file": "has no effect",
 	} {
 		r := run(t, "", line)
@@ -104,7 +104,7 @@ func TestSecureCluster(t *testing.T) {
 	run(t, "http://"+addr, "services").wantError(exitUnreachable, "use https://")
 	run(t, addr, "services --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
 	run(t, addr, "doctor --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
-	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the right: operator")
+	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the permission: operator")
 	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders")
 	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).wantError(exitDenied, "write on service orders")
 

@@ -13,7 +13,7 @@ import (
 )
 
 func (p *cli) token() *cobra.Command {
-	return commandGroup("token", "Create, list and revoke the tokens of a closed cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
+	return commandGroup("token", "Create, list and revoke the tokens of a secure cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
 }
 
 func (p *cli) tokenCreate() *cobra.Command {
@@ -33,14 +33,15 @@ file of the client, and revoke the old one.`,
 			return send(cmd.Context(), p, apiclient.CreateToken(r), func(response apiclient.Response[api.CreatedToken]) string {
 				t := response.Body
 				p.hintf("keep the secret now: it can't be shown again")
-				return fmt.Sprintf("id       %s\nname     %s\nrights   %s\nexpires  %s\nsecret   %s\n",
+				return fmt.Sprintf("id           %s\nname         %s\npermissions  %s\nexpires      %s\nsecret       %s\n",
 					t.ID, t.Name, showPermissions(t.Permissions), showExpiry(t.ExpiresAt), t.Secret)
 			})
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil, "`service` that the token may read, or a prefix with *; can be repeated")
+	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil,
+		"`service` that the token may read, or a prefix with *; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil, "`service` that the token may read and change, like --read")
 	flags.BoolVar(&r.Permissions.Checks, "checks", false, "allow instances with health checks that the nodes run")
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
@@ -53,15 +54,16 @@ file of the client, and revoke the old one.`,
 func (p *cli) tokenList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the tokens with their rights",
+		Short: "List the tokens with their permissions",
 		Args:  exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return send(cmd.Context(), p, apiclient.ListTokens(), func(response apiclient.Response[api.TokenList]) string {
 				var rows [][]string
 				for _, t := range response.Body.Tokens {
-					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), showPermissions(t.Permissions)})
+					permissions := showPermissions(t.Permissions)
+					rows = append(rows, []string{t.ID, t.Name, localTime(t.CreatedAt), showExpiry(t.ExpiresAt), permissions})
 				}
-				return table([]string{"ID", "NAME", "CREATED", "EXPIRES", "RIGHTS"}, rows)
+				return table([]string{"ID", "NAME", "CREATED", "EXPIRES", "PERMISSIONS"}, rows)
 			})
 		},
 	}

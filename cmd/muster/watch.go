@@ -71,7 +71,7 @@ func (p *cli) printChanges(ctx context.Context, client *apiclient.Client, reques
 	watching, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(p.connection.timeout, func() {
-		cancel(fmt.Errorf("%w: no node has answered within %s", fault.ErrTimeout, p.connection.timeout))
+		cancel(fmt.Errorf("%w: no node has responded within %s", fault.ErrTimeout, p.connection.timeout))
 	})
 	defer timeout.Stop()
 

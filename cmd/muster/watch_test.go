@@ -92,14 +92,14 @@ func TestWatchEndsWithItsReader(t *testing.T) {
 func TestWatchTimeoutAppliesToFirstEvent(t *testing.T) {
 	t.Parallel()
 	run(t, unusedAddress(t), "watch payments").wantError(exitUnreachable, "127.0.0.1")
-	silent := serveHandler(t, func(_ nethttp.ResponseWriter, r *nethttp.Request) { <-r.Context().Done() })
-	run(t, silent, "watch payments --timeout 100ms").wantError(exitTimeout, "100ms")
+	unresponsive := serveHandler(t, func(_ nethttp.ResponseWriter, r *nethttp.Request) { <-r.Context().Done() })
+	run(t, unresponsive, "watch payments --timeout 100ms").wantError(exitTimeout, "100ms")
 
 	w := start(t, serveCluster(t), "watch payments --timeout 1s -o json")
 	w.stdout.waitFor(t, "snapshot")
 	select {
 	case status := <-w.status:
-		t.Errorf("the watch ended with %d, want that it continues: %s", status, w.stderr.String())
+		t.Errorf("the watch exited with %d, want that it continues: %s", status, w.stderr.String())
 	case <-time.After(1100 * time.Millisecond):
 		w.stop(exitOK)
 	}

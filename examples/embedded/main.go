@@ -68,7 +68,7 @@ func run(ctx context.Context, out io.Writer) error {
 	}
 	show("all are healthy")
 
-	// The report holds until the next one, although the health check of p1 passes.
+	// The report applies until the next one, although the health check of p1 passes.
 	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Unhealthy, Output: "no database"}); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func run(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// charge makes one call. It returns the ID of the instance that has answered, or why none has.
+// charge makes one call. It returns the ID of the instance that has responded, or why none has.
 func charge(ctx context.Context, balancer *lb.Balancer) string {
 	instance, done, err := balancer.Pick(ctx, "payments")
 	if errors.Is(err, breaker.ErrOpen) {

@@ -1,4 +1,4 @@
-// Command hello is a service that registers itself with plain HTTP requests, as a program in any language can do. Go programs
+// Command hello is a service that registers itself with plain HTTP requests, as an application in any language can do. Go applications
 // should use package client instead, as the example payments does.
 //
 //	go run ./cmd/muster dev                 # a registry
@@ -69,7 +69,7 @@ func run(ctx context.Context, listen string, nodes []string) error {
 }
 
 // send sends a request to one node after the other until a node accepts or rejects it. Registering or deregistering the same
-// instance twice changes nothing, so it is safe to repeat the request.
+// instance twice changes nothing, so it is safe to retry the request.
 func send(ctx context.Context, nodes []string, method, path, body string) error {
 	for n := 0; ; n++ {
 		retry, err := sendTo(ctx, nodes[n%len(nodes)], method, path, body)

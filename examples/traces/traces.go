@@ -16,7 +16,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Export sends the spans of the program to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set. Call stop to send the last ones.
+// Export sends the spans of the application to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set. Call stop to send the last ones.
 func Export(ctx context.Context, service string) (stop func(), err error) {
 	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
 	if endpoint == "" || os.Getenv("OTEL_TRACES_EXPORTER") == "none" || os.Getenv("OTEL_SDK_DISABLED") == "true" {

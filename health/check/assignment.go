@@ -61,7 +61,7 @@ func (a *assignment) others(service, id string) []string {
 	return slices.DeleteFunc(a.ranked(service, id), func(node string) bool { return node == a.self })
 }
 
-// watchPeers reassigns the instances when nodes start or stop answering, until ctx ends.
+// watchPeers reassigns the instances when nodes start or stop responding, until ctx ends.
 func (c *Checker) watchPeers(ctx context.Context) {
 	lastResponses := map[string]time.Time{}
 	for {

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// The calls between nodes, and the methods that answer them.
+// The calls between nodes, and the methods that handle them.
 const (
-	CallPing    = "check-ping"    // the server answers without an error if the node can run checks
+	CallPing    = "check-ping"    // the server responds without an error if the node can run checks
 	CallConfirm = "check-confirm" // [Checker.HandleConfirm]
 	CallReport  = "check-report"  // [Evaluator.HandleReport]; for the leader
 )
@@ -70,7 +70,7 @@ func (c *Checker) Run(ctx context.Context) {
 	c.Scheduler.Run(ctx)
 }
 
-// callAll calls nodes at the same time. It returns the answers of those that succeed within the timeout, by Raft ID.
+// callAll calls nodes at the same time. It returns the responses of those that succeed within the timeout, by Raft ID.
 func (c *Checker) callAll(
 	ctx context.Context, nodes []string, name string, request []byte, timeout time.Duration,
 ) map[string][]byte {

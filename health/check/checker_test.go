@@ -49,7 +49,7 @@ type testNode struct {
 var (
 	passed   = probe.Result{Outcome: probe.Passed, Output: "200 OK"}
 	refused  = probe.Result{Outcome: probe.Refused, Output: "connection refused"}
-	timedOut = probe.Result{Outcome: probe.Timeout, Output: "no answer within 2s"}
+	timedOut = probe.Result{Outcome: probe.Timeout, Output: "no response within 2s"}
 )
 
 // runCluster runs a test in a cluster whose leader is n1. At first, all instances pass their checks.
@@ -98,7 +98,7 @@ func (c *testCluster) setResponse(response func(node, instance string) probe.Res
 	c.response = response
 }
 
-// setFirst changes the answer of the first n instances. The others pass.
+// setFirst changes the result of the first n instances. The others pass.
 func (c *testCluster) setFirst(n int, r probe.Result) {
 	c.setResponse(func(_, instance string) probe.Result {
 		if instance < instanceID(n) {

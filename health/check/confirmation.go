@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// confirmers is how many other nodes check an instance that does not answer.
+	// confirmers is how many other nodes check an instance that does not respond.
 	confirmers = 2
 
 	// confirmDelay is how much longer a confirmation may take than the check itself.
@@ -24,7 +24,7 @@ const (
 	isolationThreshold = 3
 )
 
-// confirmation is the answer to [CallConfirm].
+// confirmation is the response to [CallConfirm].
 type confirmation struct {
 	Node   string       `json:"node"`
 	Result probe.Result `json:"result"`
@@ -80,7 +80,7 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (result
 	return results
 }
 
-// HandleConfirm answers [CallConfirm].
+// HandleConfirm handles [CallConfirm].
 func (c *Checker) HandleConfirm(ctx context.Context, request []byte) ([]byte, error) {
 	var target probe.Target
 	err := json.Unmarshal(request, &target)

@@ -1,7 +1,7 @@
 // Package check lets the nodes of a cluster check service instances together.
 //
 // Every node has a [Checker] with a [Scheduler]. Each instance is assigned to one node, which runs the checks of the
-// instance. If the instance does not answer, the node asks two others to check it as well. When the status of a check
+// instance. If the instance does not respond, the node asks two others to check it as well. When the status of a check
 // has to change, the node reports a [Result] to the leader. The leader's [Evaluator] writes the new status to the Raft
 // log.
 //
@@ -9,7 +9,7 @@
 //
 // A broken network must not look like broken instances. Therefore:
 //
-//   - An instance that refuses connections or does not answer becomes unhealthy only if a second node can't reach it either.
+//   - An instance that refuses connections or does not respond becomes unhealthy only if a second node can't reach it either.
 //     A node that lost its network takes out nothing.
 //   - Timeouts take out at most a fifth of the instances of a service in a zone per minute.
 //   - An instance that failed several times within a few minutes must pass its checks for a while before it returns.

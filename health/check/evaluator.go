@@ -44,7 +44,7 @@ type Evaluator struct {
 // NewEvaluator returns an evaluator.
 func NewEvaluator(c EvaluatorConfig) *Evaluator { return &Evaluator{config: c} }
 
-// HandleReport answers [CallReport]. It returns after the changes were committed.
+// HandleReport handles [CallReport]. It returns after the changes were committed.
 func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, error) {
 	var results []Result
 	if err := json.Unmarshal(request, &results); err != nil {
@@ -91,7 +91,7 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Op
 	return err
 }
 
-// evaluate returns the operations that follow from results. A log entry can hold only one operation for each instance,
+// evaluate returns the operations that follow from results. A log entry can contain only one operation for each instance,
 // so some results may be left for the next entry.
 func (e *Evaluator) evaluate(
 	state *catalog.State, now time.Time, results []Result,

@@ -164,7 +164,7 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := e.HandleReport(t.Context(), request); !errors.Is(err, notLeader) {
-		t.Errorf("a follower answers with the error %v; want %v", err, notLeader)
+		t.Errorf("a follower returns the error %v; want %v", err, notLeader)
 	}
 	term = 7
 	_, err = e.HandleReport(t.Context(), request)

@@ -29,7 +29,7 @@ type rateLimit struct {
 	cleaned time.Time
 }
 
-// targetQueue holds the checks that wait for one address and port. Their services take turns, so a service with many checks
+// targetQueue holds the checks that wait for one address and port. Their services are served round robin, so a service with many checks
 // does not starve the others.
 type targetQueue struct {
 	tokens  *rate.Limiter
@@ -113,7 +113,7 @@ func (l *rateLimit) schedule(q *targetQueue) {
 	})
 }
 
-// pop removes the first check of the service whose turn it is.
+// pop removes the first check of the next service in the round robin.
 func (q *targetQueue) pop() (grant func()) {
 	for len(q.order) > 0 {
 		service := q.order[0]

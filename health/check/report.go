@@ -30,7 +30,7 @@ type Result struct {
 
 	Status     registry.Status `json:"status"`
 	Output     string          `json:"output"`
-	TimedOut   bool            `json:"timed_out,omitempty"`   // the status is unhealthy, but no node got any answer
+	TimedOut   bool            `json:"timed_out,omitempty"`   // the status is unhealthy, but no node got any response
 	PassingFor time.Duration   `json:"passing_for,omitempty"` // see [Run.PassingFor]
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
 	Refresh    bool            `json:"refresh,omitempty"`     // the node reports the result for its new output

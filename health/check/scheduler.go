@@ -52,7 +52,7 @@ type SchedulerConfig struct {
 	Report func(ctx context.Context, r Run)
 
 	// Assigned reports whether this node checks an instance. It must not call the scheduler. Call [Scheduler.Reassign]
-	// when its answers change. Nil means that this node checks all instances.
+	// when its results change. Nil means that this node checks all instances.
 	Assigned func(service, id string) bool
 
 	// Default is the check of instances that define none. Nil means that they are not checked. It must have no name.
@@ -252,7 +252,7 @@ func (s *Scheduler) update(i *registry.Instance) {
 		s.instances[k] = of
 	}
 	if registered && of.instance.Expired {
-		of.stop() // The registry has dropped the results, because this is another process. So its checks begin anew.
+		of.stop() // The registry has dropped the results, because this is another process. So its checks begin again.
 	}
 	of.instance = Instance{i.Service, i.ID, i.Address, i.Port, i.Incarnation, i.Expired, i.Reported, i.Checks}
 	if registered {

@@ -279,7 +279,7 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 	})
 }
 
-func TestChecksBeginAnewAfterTheLeaseExpired(t *testing.T) {
+func TestChecksBeginAgainAfterTheLeaseExpired(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
 		process := register("web-1", func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Second)} })
 		s.apply(process)

@@ -29,7 +29,7 @@ const (
 	// A heartbeat counts once more for each checkBytesPerHeartbeat in the name of its check. JSON can make a name six times as long.
 	checkBytesPerHeartbeat = 64
 
-	// maxRequests limits the requests to the leader at the same time. While it does not answer, heartbeats wait on this node.
+	// maxRequests limits the requests to the leader at the same time. While it does not respond, heartbeats wait on this node.
 	maxRequests = 8
 
 	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the connection
@@ -90,7 +90,7 @@ func (f *Forwarder) Received() uint64 { return f.received.Load() }
 // Requests returns the number of requests with heartbeats that this node has sent to the leader.
 func (f *Forwarder) Requests() uint64 { return f.requests.Load() }
 
-// Send sends heartbeats to the leader and returns its answer to all of them. The error is [fault.ErrNoLeader] if that takes
+// Send sends heartbeats to the leader and returns its response to all of them. The error is [fault.ErrNoLeader] if that takes
 // longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The caller limits how
 // many heartbeats wait.
 func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
@@ -140,7 +140,7 @@ func (f *Forwarder) send(ctx context.Context, all []sentHeartbeat) error {
 	}
 }
 
-// submit sends heartbeats to the leader in the next batch, and waits for the answer.
+// submit sends heartbeats to the leader in the next batch, and waits for the response.
 func (f *Forwarder) submit(ctx context.Context, heartbeats []*sentHeartbeat) error {
 	s := &submission{heartbeats: heartbeats, done: make(chan struct{})}
 	select {
@@ -229,7 +229,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	case err != nil:
 		return fmt.Errorf("%w has renewed the leases: %s", fault.ErrNoLeader, err.Error())
 	case len(results) != len(all) || slices.Max(results) > byte(conflict):
-		return errors.New("the leader's answer does not match the heartbeats")
+		return errors.New("the leader's response does not match the heartbeats")
 	}
 	for n, h := range all {
 		h.result = result(results[n])

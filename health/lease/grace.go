@@ -8,17 +8,17 @@ import (
 )
 
 const (
-	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not answer for pingTimeout is
+	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for pingTimeout is
 	// unreachable. Together they are shorter than the shortest TTL. Raft takes 10 s to notice, and gossip can be wrong.
 	pingInterval = 250 * time.Millisecond
 	pingTimeout  = 500 * time.Millisecond
 
-	// pingRetryInterval is the pause before a failed ping is repeated within pingTimeout.
+	// pingRetryInterval is the pause before a failed ping is retried within pingTimeout.
 	pingRetryInterval = 50 * time.Millisecond
 )
 
-// NodeUnreachable reports that a node no longer answers the leader. Leases whose last heartbeat it forwarded get a full TTL
-// from now before they expire (rule 4), even if the node answers again.
+// NodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a full TTL
+// from now before they expire (rule 4), even if the node responds again.
 func (l *Lessor) NodeUnreachable(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,12 +81,12 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	delete(m.forwarders, node)
 	m.mu.Unlock()
 	m.lessor.NodeUnreachable(node)
-	if responded { // A node that never answers may still send heartbeats through another node. Do not log each time.
+	if responded { // A node that never responds may still send heartbeats through another node. Do not log each time.
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}
 }
 
-// ping reports whether a node answers within pingTimeout.
+// ping reports whether a node responds within pingTimeout.
 func (m *Manager) ping(ctx context.Context, node string) bool {
 	for {
 		start := time.Now()
@@ -106,5 +106,5 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 	}
 }
 
-// HandlePing answers [CallPing].
+// HandlePing handles [CallPing].
 func (m *Manager) HandlePing(context.Context, []byte) ([]byte, error) { return nil, nil }

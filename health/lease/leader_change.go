@@ -24,7 +24,7 @@ const (
 // Promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
 // state must already include everything that earlier terms committed.
 //
-// Promote ignores a term that is over or was handed over. But it resumes the current term after [Lessor.Demote]: Raft may
+// Promote ignores a term that is over or whose lease ages were transferred. But it resumes the current term after [Lessor.Demote]: Raft may
 // report the loss of an earlier term only after this node has won the next one.
 func (l *Lessor) Promote(term uint64) {
 	l.mu.Lock()
@@ -77,7 +77,7 @@ type Age struct {
 }
 
 // Transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
-// the term directly before (rule 5). Only the leader of the new term may request a hand-over.
+// the term directly before (rule 5). Only the leader of the new term may request a transfer.
 //
 // Transfer also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
 // returned their ages.
@@ -169,7 +169,7 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 	}
 }
 
-// HandleTransfer answers [CallTransfer] with the ages of this node's leases, if it led in the term before the requested one.
+// HandleTransfer responds to [CallTransfer] with the ages of this node's leases, if it led in the term before the requested one.
 func (m *Manager) HandleTransfer(_ context.Context, request []byte, response io.Writer) error {
 	term, err := strconv.ParseUint(string(request), 10, 64)
 	if err != nil {

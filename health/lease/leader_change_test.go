@@ -21,7 +21,7 @@ func TestTransfer(t *testing.T) {
 		t.Error("the previous leader still renews leases")
 	}
 	if f.lessor.Transfer(3) != nil {
-		t.Error("a leader hands over to another term than the next")
+		t.Error("a leader transfers lease ages to another term than the next")
 	}
 	next.TakeOver(2, ages)
 	f.lessor = next

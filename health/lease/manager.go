@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// The calls between nodes, to be answered by the methods of [Manager].
+// The calls between nodes, to be handled by the methods of [Manager].
 const (
 	CallRenew    = "lease-renew"     // [Manager.HandleRenew]
 	CallPing     = "lease-ping"      // [Manager.HandlePing]
@@ -25,7 +25,7 @@ const (
 	maxOperations = 512
 
 	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them, for example because the
-	// disk is full, their leases are due again at once. Without a limit, the leader might then repeat them without a pause,
+	// disk is full, their leases are due again at once. Without a limit, the leader might then retry them without a pause,
 	// and not notice the end of its term.
 	maxDueBatches = 16
 
@@ -41,8 +41,8 @@ const (
 // [fault.IsUnknown] is true for the error, they may still be committed.
 type Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
 
-// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and takes
-// their ages over from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
+// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and gets
+// their ages from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
 type Manager struct {
 	cluster Cluster
 	lessor  *Lessor

@@ -328,7 +328,7 @@ func TestRejectedExpiriesDoNotKeepTheLeaderBusy(t *testing.T) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.rejects == 0 {
-			t.Error("the leader repeats rejected proposals without a pause")
+			t.Error("the leader retries rejected proposals without a pause")
 		}
 	})
 }

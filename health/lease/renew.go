@@ -86,7 +86,7 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 	return l.term
 }
 
-// renewRequest is the request of [CallRenew]. The answer is one byte for each heartbeat, its [result].
+// renewRequest is the request of [CallRenew]. The response is one byte for each heartbeat, its [result].
 type renewRequest struct {
 	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
 	Node       string          `json:"node"` // its name
@@ -98,10 +98,10 @@ type sentHeartbeat struct {
 	api.Heartbeat
 	Check string `json:"check,omitempty"`
 
-	result result // the leader's answer; only the forwarding node sets it
+	result result // the leader's response; only the forwarding node sets it
 }
 
-// result is the leader's answer to one heartbeat.
+// result is the leader's response to one heartbeat.
 type result byte
 
 const (
@@ -112,7 +112,7 @@ const (
 	conflict                // Another process has registered the instance.
 )
 
-// HandleRenew answers [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
+// HandleRenew handles [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
 // unless this node was the leader all the time.
 func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, error) {
 	var r renewRequest

@@ -9,7 +9,7 @@ const (
 	// maxStep is the longest time that the clock counts between two readings.
 	maxStep = 2 * Tick
 
-	// wheelSize is the number of slots in the timer wheel. One turn takes 51 seconds.
+	// wheelSize is the number of slots in the timer wheel. One rotation takes 51 seconds.
 	wheelSize = 1024
 
 	// never is the deadline of a lease that needs no timer.
@@ -57,8 +57,8 @@ func newWheel() *wheel {
 	return w
 }
 
-// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than one turn away, the timer
-// fires after one turn.
+// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than one rotation away, the timer
+// fires after one rotation.
 func (w *wheel) schedule(lease *record, deadline time.Duration) {
 	t := &lease.timer
 	t.stop()

@@ -22,7 +22,7 @@ type Guard struct {
 	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its own machine.
 	Loopback bool
 
-	// AnyBody lets checks compare the body at all allowed addresses. Set it only if no other program can register checks.
+	// AnyBody lets checks compare the body at all allowed addresses. Set it only if no other process can register checks.
 	AnyBody bool
 
 	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for all addresses of this

@@ -21,8 +21,7 @@ const (
 )
 
 // probeGRPC calls the gRPC health service. A unary call is a single HTTP/2 request, so that gRPC checks share the
-// connection handling and the errors of HTTP checks. Each uses a new connection: HTTP/2 would keep one that no longer
-// answers.
+// connection handling and the errors of HTTP checks. Each uses a new connection: HTTP/2 would keep one that no longer responds.
 func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	message, err := proto.Marshal(&healthpb.HealthCheckRequest{Service: t.Check.GRPCService})
 	if err != nil {
@@ -59,7 +58,7 @@ func evaluateGRPC(code codes.Code, received []byte, t *Target) Result {
 	}
 	var response healthpb.HealthCheckResponse
 	if len(received) < grpcMessageStart || proto.Unmarshal(received[grpcMessageStart:], &response) != nil {
-		return Result{Failed, "invalid answer"}
+		return Result{Failed, "invalid response"}
 	}
 	if response.Status != healthpb.HealthCheckResponse_SERVING {
 		return Result{Failed, response.Status.String()}

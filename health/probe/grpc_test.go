@@ -75,7 +75,7 @@ func TestGRPCOverTLS(t *testing.T) {
 	address := startGRPC(t, func(s *grpc.Server) { healthpb.RegisterHealthServer(s, health.NewServer()) }, grpc.Creds(creds))
 	p := newProber(t, probe.Config{})
 	c := registry.Check{Type: registry.CheckGRPC, TLS: true, Timeout: registry.Duration(10 * time.Second)}
-	expect(t, p, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown authority")
+	expect(t, p, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown CA")
 	c.TLSSkipVerify = true
 	expect(t, p, target(t, address, c), probe.Passed, "SERVING")
 }

@@ -120,7 +120,7 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 		return Result{}, err
 	}
 	if !bytes.Contains(body[:min(len(body), maxBody)], []byte(t.Check.ExpectBody)) {
-		return Result{Failed, fmt.Sprintf("%s, but the first %d bytes of the body lack the expected text", r.Output, maxBody)}, nil
+		return Result{Failed, fmt.Sprintf("%s, but the first %d bytes of the body lack the expected string", r.Output, maxBody)}, nil
 	}
 	return r, nil
 }

@@ -44,8 +44,8 @@ func TestHTTPStatusAndBody(t *testing.T) {
 		{"429-0", "", 429, probe.Passed, "429 Too Many Requests"},
 		{"200-0", "well", 0, probe.Passed, "200 OK"},
 		{"200-4090", "all is", 0, probe.Passed, "200 OK"},
-		{"200-4091", "all is", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected text"},
-		{"200-0", "ill", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected text"},
+		{"200-4091", "all is", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected string"},
+		{"200-0", "ill", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected string"},
 	} {
 		for range 2 { // on a new and on a reused connection
 			check := registry.Check{Type: registry.CheckHTTP, Path: "/?" + c.query, ExpectBody: c.body, ExpectStatus: c.status}
@@ -98,7 +98,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 // The output must not contain what the server sent, because it need not be an HTTP server.
 func TestInvalidHTTPResponseFails(t *testing.T) {
 	p := newProber(t, probe.Config{})
-	const closed, invalid = "connection closed before the end of the answer", "invalid answer"
+	const closed, invalid = "connection closed before the end of the response", "invalid response"
 	for name, c := range map[string]struct{ response, output string }{
 		"nothing":          {"", closed},
 		"another protocol": {"SSH-2.0-secret\r\n", invalid},
@@ -133,12 +133,12 @@ func TestCertificateIsVerified(t *testing.T) {
 	expect(t, trusting, target(t, address, c), probe.Passed, "200 OK")
 	expect(t, trusting, target(t, "localhost:"+port, c), probe.Failed, "TLS: the certificate is not valid for localhost")
 	other := newProber(t, probe.Config{Roots: x509.NewCertPool()})
-	expect(t, other, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown authority")
+	expect(t, other, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown CA")
 	c.TLSSkipVerify = true
 	expect(t, other, target(t, address, c), probe.Passed, "200 OK")
 
 	plain := startHTTP(t, func(http.ResponseWriter, *http.Request) {})
-	expect(t, trusting, target(t, plain, c), probe.Failed, "the TLS handshake failed or the answer is invalid")
+	expect(t, trusting, target(t, plain, c), probe.Failed, "the TLS handshake failed or the response is invalid")
 	c.TLS, c.TLSSkipVerify = false, false
 	expect(t, trusting, target(t, address, c), probe.Failed, "400 Bad Request")
 }
@@ -182,7 +182,7 @@ func TestConnectionIsReused(t *testing.T) {
 
 		hang.Store(true)
 		to.Check.Timeout = registry.Duration(500 * time.Millisecond)
-		expect(t, p, to, probe.Timeout, "no answer within 500ms")
+		expect(t, p, to, probe.Timeout, "no response within 500ms")
 		hang.Store(false)
 		to.Check.Timeout = registry.Duration(10 * time.Second)
 		check(4, "a timeout")

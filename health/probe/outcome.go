@@ -19,19 +19,19 @@ const (
 	// says nothing about the instance.
 	Error Outcome = iota
 
-	// Passed means that the instance answered as the check expects.
+	// Passed means that the instance responded as the check expects.
 	Passed
 
 	// Warning means that the instance works, but is overloaded (HTTP status 429).
 	Warning
 
-	// Failed means that the instance gave a wrong answer or closed the connection.
+	// Failed means that the instance gave a wrong response or closed the connection.
 	Failed
 
 	// Refused means that nothing listens at the instance's address.
 	Refused
 
-	// Timeout means that there was no answer in time, or no route to the instance. The network may be the cause.
+	// Timeout means that there was no response in time, or no route to the instance. The network may be the cause.
 	Timeout
 
 	// Forbidden means that the [Guard] does not allow the address. It says nothing about the instance either.
@@ -72,14 +72,14 @@ func explain(err error, t *Target) Result {
 		return Result{Timeout, fmt.Sprintf("no name server answered for %s", t.Address)}
 	}
 	if network, ok := errors.AsType[net.Error](err); ok && network.Timeout() || errors.Is(err, os.ErrDeadlineExceeded) {
-		return Result{Timeout, fmt.Sprintf("no answer within %v", t.timeout())}
+		return Result{Timeout, fmt.Sprintf("no response within %v", t.timeout())}
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		switch errno {
 		case syscall.ECONNREFUSED, windowsRefused:
 			return Result{Refused, "connection refused"}
 		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED, windowsReset, windowsAborted:
-			return Result{Failed, "connection reset before an answer"}
+			return Result{Failed, "connection reset before a response"}
 		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN,
 			windowsHostUnreachable, windowsNetUnreachable, windowsHostDown:
 			return Result{Timeout, "no route to host"}
@@ -88,7 +88,7 @@ func explain(err error, t *Target) Result {
 		}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) {
-		return Result{Failed, "connection closed before the end of the answer"}
+		return Result{Failed, "connection closed before the end of the response"}
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return Result{Error, err.Error()}
@@ -100,9 +100,9 @@ func explain(err error, t *Target) Result {
 		return Result{Failed, "TLS: " + explainCertificate(certificate)}
 	}
 	if t.Check.TLS {
-		return Result{Failed, "the TLS handshake failed or the answer is invalid"}
+		return Result{Failed, "the TLS handshake failed or the response is invalid"}
 	}
-	return Result{Failed, "invalid answer"}
+	return Result{Failed, "invalid response"}
 }
 
 func explainCertificate(err error) string {
@@ -110,7 +110,7 @@ func explainCertificate(err error) string {
 		return "the certificate is not valid for " + name.Host
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return "the certificate is signed by an unknown authority"
+		return "the certificate is signed by an unknown CA"
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return "the certificate has expired or is not yet valid"

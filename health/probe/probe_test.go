@@ -152,7 +152,7 @@ func TestTimeoutIsKept(t *testing.T) {
 		{Type: registry.CheckGRPC, Timeout: short, TLS: true},
 	} {
 		start := time.Now()
-		expect(t, p, target(t, address, c), probe.Timeout, "no answer within 500ms")
+		expect(t, p, target(t, address, c), probe.Timeout, "no response within 500ms")
 		if took := time.Since(start); took > 20*time.Duration(short) {
 			t.Errorf("took %s; want about %s", took, short)
 		}

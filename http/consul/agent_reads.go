@@ -25,7 +25,7 @@ func (c *call) showOnAgent(i *registry.Instance) wireService {
 	return s
 }
 
-// serveAgent answers with a list of elements of type T about the instances that the caller's host has registered. It must not show
+// serveAgent responds with a list of elements of type T about the instances that the caller's host has registered. It must not show
 // others: Nomad deregisters the tasks that it finds there and does not run.
 func serveAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
@@ -68,7 +68,7 @@ func agentChecks(c *call) (Response, error) {
 	})
 }
 
-// agentService answers with one instance. With the parameter hash, it waits until the answer has another one.
+// agentService responds with one instance. With the parameter hash, it waits until the hash of the response differs.
 func agentService(c *call) (Response, error) {
 	q, err := c.query()
 	if err != nil {

@@ -242,7 +242,7 @@ func TestHashOfAnInstanceBlocksUntilItChanges(t *testing.T) {
 		time.AfterFunc(time.Second, func() { a.send("PUT", "agent/check/pass/service:web", "") })
 		time.AfterFunc(2*time.Second, func() { a.send("PUT", "agent/service/register", `{"Name": "web", "Port": 1}`) })
 		if a.wantValues("agent/service/web?hash="+hash, "Port", "1"); time.Since(start) != 2*time.Second {
-			t.Errorf("the answer came after %s, want 2s", time.Since(start))
+			t.Errorf("the response came after %s, want 2s", time.Since(start))
 		}
 	})
 }

@@ -58,7 +58,7 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 // usesConnect reports whether a registration asks for a part of Consul's service mesh.
 func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || r.Connect != connect{} }
 
-// edit changes the state, and answers as the agent's endpoints do.
+// edit changes the state, and responds as the agent's endpoints do.
 func (c *call) edit(change func(*node.Edit) error) (Response, error) {
 	return Response{Status: http.StatusOK}, c.node.Edit(c.request.Context(), c.caller, change)
 }

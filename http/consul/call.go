@@ -27,12 +27,12 @@ type call struct {
 	argument string // the rest of the request's path
 	params   url.Values
 	body     []byte
-	header   http.Header // of the answer
+	header   http.Header // of the response
 
 	filter *filter // nil unless the request has one
 }
 
-// Response is a response without its other headers. The body may be shared, and may be empty.
+// Response is the status, content type and body of a response. The body may be shared, and may be empty.
 type Response struct {
 	Status      int
 	ContentType string
@@ -61,8 +61,8 @@ func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// ResponseFor returns the answer for an error of package node. Consul's clients repeat a call after the status 500 and know some texts,
-// but they give up after 400, and take 401 to mean that there are no tokens.
+// ResponseFor returns the response for an error of package node. Consul's clients retry after the status 500 and know some error
+// messages, but they give up after 400, and take 401 to mean that there are no tokens.
 func ResponseFor(p *api.Problem) Response {
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
@@ -76,7 +76,7 @@ func ResponseFor(p *api.Problem) Response {
 	}
 }
 
-// finish turns a refusal into an answer, and indents JSON if the request asks for it.
+// finish turns a refusal into a response, and indents JSON if the request asks for it.
 func (c *call) finish(response Response, err error) (Response, error) {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return textResponse(r.status, r.text), nil
@@ -84,7 +84,7 @@ func (c *call) finish(response Response, err error) (Response, error) {
 	if err != nil || response.ContentType != api.TypeJSON || !c.params.Has("pretty") {
 		return response, err
 	}
-	const growth = 6 // of a list of empty texts, at the depth of tags
+	const growth = 6 // of a list of empty strings, at the depth of tags
 	if err := c.caller.Reserve(nil, growth*len(response.Body)); err != nil {
 		return response, err
 	}
@@ -107,7 +107,7 @@ func encode(v any) []byte {
 	return encoded
 }
 
-// respond returns an answer whose size has a small limit.
+// respond returns a response whose size has a small limit.
 func (c *call) respond(v any) (Response, error) {
 	body := encode(v)
 	return jsonResponse(body), c.caller.Reserve(nil, len(body))
@@ -135,7 +135,7 @@ func (c *call) flag(name string) (bool, error) {
 	return c.params.Has(name), nil
 }
 
-// duration is a string with a unit or a number of nanoseconds in a request, and a string in an answer.
+// duration is a string with a unit or a number of nanoseconds in a request, and a string in a response.
 type duration time.Duration
 
 func (d duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }

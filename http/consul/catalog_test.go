@@ -255,7 +255,7 @@ func TestResponseCountsWhileItGrows(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		a.want(429, "request_memory", "GET", "health/service/web", "")
 		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 50<<20 {
-			t.Errorf("the refused answer has allocated %d MiB, want it to stop early", (after.TotalAlloc-before.TotalAlloc)>>20)
+			t.Errorf("the refused response has allocated %d MiB, want it to stop early", (after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 	}, func(c *node.Config) { c.Memory = 16 << 20 })
 }

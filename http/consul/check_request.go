@@ -17,10 +17,10 @@ const (
 	// defaultTimeout is that of Consul's checks.
 	defaultTimeout = 10 * time.Second
 
-	// minDeregisterAfter is Consul's shortest wait. Programs rely on it, because their checks begin as critical.
+	// minDeregisterAfter is Consul's shortest wait. Applications rely on it, because their checks begin as critical.
 	minDeregisterAfter = time.Minute
 
-	// defaultDeregisterAfter removes the instances that programs leave behind when they return on another host. Consul removes
+	// defaultDeregisterAfter removes the instances that applications leave behind when they return on another host. Consul removes
 	// them with their dead agent, after the same time.
 	defaultDeregisterAfter = 72 * time.Hour
 )

@@ -43,7 +43,7 @@ type wireCheck struct {
 	ModifyIndex uint64
 }
 
-// definition tells other programs how to run a check of the catalog. Neither Consul nor Muster runs it.
+// definition tells other tools how to run a check of the catalog. Neither Consul nor Muster runs it.
 type definition struct {
 	HTTP                           string              `json:",omitzero"`
 	Header                         map[string][]string `json:",omitempty"`
@@ -186,7 +186,7 @@ func addChecks(l *list, checks []wireCheck) {
 	}
 }
 
-// checksInState answers with all checks that have the status in the path.
+// checksInState responds with all checks that have the status in the path.
 func checksInState(c *call) (Response, error) {
 	if c.argument == "" {
 		return Response{}, badRequest("Missing check state")
@@ -208,7 +208,7 @@ func checksInState(c *call) (Response, error) {
 	})
 }
 
-// checksOfNode answers with the checks of the host in the path and of its instances.
+// checksOfNode responds with the checks of the host in the path and of its instances.
 func checksOfNode(c *call) (Response, error) {
 	if c.argument == "" {
 		return Response{}, badRequest("Missing node name")

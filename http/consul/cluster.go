@@ -78,7 +78,7 @@ func self(c *call) (Response, error) {
 	})
 }
 
-// hostInfo answers agent/host, which go-micro uses as a ping. Muster knows only the name of the caller's host.
+// hostInfo serves agent/host, which go-micro uses as a ping. Muster knows only the name of the caller's host.
 func hostInfo(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {
@@ -87,7 +87,7 @@ func hostInfo(c *call) (Response, error) {
 	return c.respond(map[string]any{"Host": map[string]string{"hostname": host.Name}, "CollectionTime": time.Now().UnixNano()})
 }
 
-// leader answers with the peer address of the leader, or with "".
+// leader responds with the peer address of the leader, or with "".
 func leader(c *call) (Response, error) {
 	all, err := c.node.Members(c.caller)
 	if err != nil {
@@ -101,7 +101,7 @@ func leader(c *call) (Response, error) {
 	return c.respond("")
 }
 
-// peers answers with the peer addresses of the voters.
+// peers responds with the peer addresses of the voters.
 func peers(c *call) (Response, error) {
 	all, err := c.node.Members(c.caller)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // Muster does not have Connect. But tools that copy a catalog send these fields with ordinary instances, so the catalog stores them
-// as a description. They have types, because one wrong value would keep clients from decoding the whole answer.
+// as a description. They have types, because one wrong value would keep clients from decoding the whole response.
 
 type connect struct {
 	Native         bool      `json:",omitzero"`
@@ -32,7 +32,7 @@ type upstream struct {
 	Config           settings `json:",omitempty"`
 }
 
-// settings has no lists or objects, because deep nesting would make an indented answer huge.
+// settings has no lists or objects, because deep nesting would make an indented response huge.
 type settings map[string]any
 
 func (s *settings) UnmarshalJSON(b []byte) error {

@@ -23,7 +23,7 @@ const (
 	maxInstructions = 512     // of all compiled regular expressions
 )
 
-// filter is an expression over the fields of the elements of an answer.
+// filter is an expression over the fields of the elements of a response.
 //
 // Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status == passing" holds if any check
 // passes. Newer versions refuse that. So the library only parses the expression, and this file evaluates it.

@@ -104,7 +104,7 @@ func (c client) send(method, path, body string) *httptest.ResponseRecorder {
 	return w
 }
 
-// want expects a status, and a text in the body.
+// want expects a status, and a string in the body.
 func (c client) want(status int, text, method, path, body string) *httptest.ResponseRecorder {
 	c.Helper()
 	w := c.send(method, path, body)
@@ -124,7 +124,7 @@ func (c client) register(body string) {
 	c.put("agent/service/register", body)
 }
 
-// wantValues expects the values at a path in the answer to a read, separated by spaces. A path leads through lists, and "*" stands
+// wantValues expects the values at a path in the response to a read, separated by spaces. A path leads through lists, and "*" stands
 // for the keys of an object.
 func (c client) wantValues(path, selector, want string) {
 	c.Helper()
@@ -212,14 +212,14 @@ func (c client) block(path string) blocked {
 func (b blocked) wantWaiting() {
 	b.Helper()
 	if synctest.Wait(); len(b.response) > 0 {
-		b.Fatalf("%s has answered %s, want it to wait", b.path, (<-b.response).Body)
+		b.Fatalf("%s has responded with %s, want it to wait", b.path, (<-b.response).Body)
 	}
 }
 
 func (b blocked) wantWoken(text string) {
 	b.Helper()
 	if synctest.Wait(); len(b.response) == 0 {
-		b.Fatalf("%s still waits, want an answer", b.path)
+		b.Fatalf("%s still waits, want a response", b.path)
 	}
 	if w := <-b.response; indexOf(w) <= b.index || !strings.Contains(w.Body.String(), text) {
 		b.Fatalf("%s: got %s at index %d, want %q after index %d", b.path, w.Body, indexOf(w), text, b.index)

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// list collects the elements of an answer that match the filter of a call.
+// list collects the elements of a response that match the filter of a call.
 type list struct {
 	call     *call
 	ctx      context.Context
@@ -24,7 +24,7 @@ type element struct {
 	encoded []byte
 }
 
-// failed reports whether the answer has become too large, or has taken too long.
+// failed reports whether the response has become too large, or has taken too long.
 func (l *list) failed() bool {
 	l.err = cmp.Or(l.err, context.Cause(l.ctx))
 	return l.err != nil
@@ -37,7 +37,7 @@ func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.I
 	}
 }
 
-// add adds an element. The keys give the order. An answer repeats hosts and tags, so it can be much larger than the state.
+// add adds an element. The keys give the order. A response repeats hosts and tags, so it can be much larger than the state.
 // It counts for the caller while it grows.
 func (l *list) add(v any, keys ...string) {
 	if !l.failed() && l.call.filter.matches(v) {
@@ -72,7 +72,7 @@ func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
 	return append(b, end)
 }
 
-// serveList answers with what build returns after it has filled a list.
+// serveList responds with what build returns after it has filled a list.
 func (c *call) serveList(build func(*list) []byte) (response Response, err error) {
 	err = c.compute(func(ctx context.Context) error {
 		l := &list{call: c, ctx: ctx}
@@ -82,7 +82,7 @@ func (c *call) serveList(build func(*list) []byte) (response Response, err error
 	return response, err
 }
 
-// serveAll answers a blocking query about all services with a list of elements of type T.
+// serveAll responds to a blocking query about all services with a list of elements of type T.
 func serveAll[T any](c *call, build func(node.View, *list) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
 		return Response{}, err

@@ -111,7 +111,7 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	}
 	for i := range l.from(hosts.AllInstances()) {
 		if _, ok := all[consulhost.Of(i)]; !ok {
-			host := hosts.Named(strings.Clone(consulhost.Of(i))) // The text is a part of the whole instance.
+			host := hosts.Named(strings.Clone(consulhost.Of(i))) // The string is a part of the whole instance.
 			all[host.Key] = host
 		}
 	}
@@ -133,7 +133,7 @@ func catalogNodeServices(c *call) (Response, error) {
 	return c.serveNode((*list).array, `{"Node":null,"Services":null}`)
 }
 
-// serveNode answers with the host in the path and its instances.
+// serveNode responds with the host in the path and its instances.
 func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, error) {
 	if c.argument == "" {
 		return Response{}, badRequest("Missing node name")

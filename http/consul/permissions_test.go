@@ -8,11 +8,12 @@ import (
 
 func writes(services ...string) auth.Permissions { return auth.Permissions{Write: services} }
 
-// Both programs run on the same host, so only their tokens tell them apart.
+// Both applications run on the same host, so only their tokens tell them apart.
 func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		host := c.from("10.0.0.1")
-		owner, other := host.withToken(writes("db")), host.withToken(auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
+		owner := host.withToken(writes("db"))
+		other := host.withToken(auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
 		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", "TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
 		owner.register(db)
 		owner.register(`{"Name": "db", "ID": "db2"}`)
@@ -57,12 +58,12 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		anonymous := c.from("10.0.0.1")
 		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Permissions{Read: auth.Patterns{"web"}})
-		for _, name := range []string{"web", "WEB", "db", "open"} {
+		for _, name := range []string{"web", "WEB", "db", "public"} {
 			all.register(`{"Name": "` + name + `", "Check": {"TTL": "1m"}}`)
 		}
 		all.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"}}`)
 		all.wantValues("health/service/web", "Service.Service", "WEB web")
-		for c, want := range map[*client]string{&reader: "open web", &anonymous: "open"} {
+		for c, want := range map[*client]string{&reader: "public web", &anonymous: "public"} {
 			c.wantValues("catalog/services", "*", want)
 			c.wantValues("agent/services", "*", want)
 			c.wantValues("catalog/node/10.0.0.1", "Services.*", want)
@@ -82,10 +83,10 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 			anonymous.want(403, "", "GET", path, "")
 			anonymous.want(200, "", "GET", path+"?token="+reader.headers["X-Consul-Token"], "")
 		}
-	}, secure("open"))
+	}, secure("public"))
 }
 
-// No other service is on the hosts yet, so a stranger could only harm those that come later.
+// No other service is on the hosts yet, so another tenant could only harm those that come later.
 func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		c.from("10.0.0.1").withToken(writes("db")).put("agent/maintenance?enable=true", "")

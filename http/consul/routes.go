@@ -64,7 +64,7 @@ func (rt Route) withBody() Route {
 	return rt
 }
 
-// routes lists the endpoints. The first one that matches a path answers.
+// routes lists the endpoints. The first one that matches a path is used.
 func routes() []Route {
 	return []Route{
 		put("register", "agent/service/register", registerService).withBody(),
@@ -135,7 +135,7 @@ func (Route) Token(r *http.Request) auth.Secret {
 	return auth.Secret(strings.TrimSpace(token))
 }
 
-// Serve answers the request of an admitted caller, and sets the headers of the answer. Pass its error to [ResponseFor].
+// Serve handles the request of an admitted caller, and sets the headers of the response. Pass its error to [ResponseFor].
 func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Response, error) {
 	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
 	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)

@@ -95,14 +95,14 @@ func showService(i *registry.Instance) wireService {
 	return s
 }
 
-// healthEntry is an element of the answer to health/service.
+// healthEntry is an element of the response to health/service.
 type healthEntry struct {
 	Node    wireNode
 	Service wireService
 	Checks  []wireCheck
 }
 
-// catalogEntry is an element of the answer to catalog/service.
+// catalogEntry is an element of the response to catalog/service.
 type catalogEntry struct {
 	ID                       string
 	Node                     string
@@ -167,8 +167,8 @@ func catalogService(c *call) (Response, error) {
 	})
 }
 
-// serveService answers a blocking query about the service in the path with a list of elements of type T. Calls with the same query
-// share the answer.
+// serveService responds to a blocking query about the service in the path with a list of elements of type T. Calls with the same query
+// share the response.
 func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Response, error) {
 	name := c.argument
 	if name == "" {
@@ -217,7 +217,7 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 	return jsonResponse(shared.Data), err
 }
 
-// encodingKey identifies all that an answer about a service depends on, except the service.
+// encodingKey identifies all that a response about a service depends on, except the service.
 func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 	query := strconv.AppendUint(nil, hosts.Version(), 10)
 	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
@@ -229,7 +229,7 @@ func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 	return catalog.EncodingKey{Kind: c.route, Query: sha256.Sum256(query)}
 }
 
-// catalogServices answers with the tags of each service.
+// catalogServices responds with the tags of each service.
 func catalogServices(c *call) (Response, error) {
 	return serveAll[catalogEntry](c, func(view node.View, l *list) []byte {
 		hosts, tags := view.Hosts(), map[string][]string{}
@@ -263,7 +263,7 @@ func encodeDetails(v any) string {
 	return ""
 }
 
-// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any text, which then counts as empty.
+// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any string, which then counts as empty.
 func decodeDetails[T any](details string) (v T) {
 	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
 		return *new(T)

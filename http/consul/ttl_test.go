@@ -73,7 +73,7 @@ func TestChangeOfLeaderExpiresNoTTLCheckEarly(t *testing.T) {
 		sleep(8 * time.Second)
 		a.at(2).put("agent/check/pass/service:web", "")
 		sleep(time.Second)
-		c.log.SetLeader(c.members[1]) // The first leader hands the age over.
+		c.log.SetLeader(c.members[1]) // The first leader transfers the age.
 		sleep(8900 * time.Millisecond)
 		a.wantHealthy("web", 1)
 		sleep(400 * time.Millisecond)

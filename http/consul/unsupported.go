@@ -2,7 +2,7 @@ package consul
 
 import "net/http"
 
-// What Muster does not have. A write to it must never look as if it had worked: two programs could then hold one lock.
+// What Muster does not have. A write to it must never look as if it had worked: two applications could then hold one lock.
 const (
 	noKeys     = "Muster is a service registry and has no key-value store"
 	noSessions = "Muster is a service registry and has no sessions or locks"
@@ -45,7 +45,7 @@ func missing(what string) func(*call) (Response, error) {
 	}
 }
 
-// alwaysEmpty answers a read with an empty list, and refuses a write.
+// alwaysEmpty responds to a read with an empty list, and refuses a write.
 func alwaysEmpty(what string) func(*call) (Response, error) {
 	return func(c *call) (Response, error) {
 		if c.request.Method != http.MethodGet {
@@ -55,7 +55,7 @@ func alwaysEmpty(what string) func(*call) (Response, error) {
 	}
 }
 
-// readKeys answers as an empty store does, because many programs read optional keys. A program that has kept its configuration
+// readKeys responds as an empty store does, because many applications read optional keys. One that has kept its configuration
 // there starts with its defaults, so the read is logged.
 func readKeys(c *call) (Response, error) {
 	if c.request.Method != http.MethodGet {

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Cluster answers GET /v1/cluster, from the view of the node that answers.
+// Cluster is the response to GET /v1/cluster, from the view of the node that responds.
 type Cluster struct {
 	ID          string `json:"id"`
 	Leader      string `json:"leader,omitempty"` // its name; empty if unknown
@@ -18,7 +18,7 @@ type Cluster struct {
 	Writes      Writes `json:"writes"`
 	Nodes       []Node `json:"nodes"`
 
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that answer the leader
+	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that respond to the leader
 	// and keep up with the log.
 	FailureTolerance int `json:"failure_tolerance"`
 
@@ -35,7 +35,7 @@ type StateCheck struct {
 	Nodes []string  `json:"nodes"` // sorted names of the node and of the voters that had the same hash
 }
 
-// Writes tells whether writes that are sent to the answering node can succeed now.
+// Writes tells whether writes that are sent to the responding node can succeed now.
 type Writes struct {
 	Available bool   `json:"available"`
 	Reason    string `json:"reason,omitempty"` // why not, and what to do; or what else is wrong with the way to the leader
@@ -60,7 +60,7 @@ type Node struct {
 
 	Elections int `json:"elections"` // that the node has won, among the events that are kept
 
-	// The hash of the node's state at an index. Both are missing if the node does not answer.
+	// The hash of the node's state at an index. Both are missing if the node does not respond.
 	StateHash      string `json:"state_hash,omitempty"`
 	StateHashIndex uint64 `json:"state_hash_index,omitempty"`
 
@@ -68,7 +68,7 @@ type Node struct {
 	Health      string    `json:"health"`
 	HealthSince time.Time `json:"health_since,omitzero"` // of a node that is stopped or unreachable
 
-	// The following are missing if the node does not answer.
+	// The following are missing if the node does not respond.
 	StartedAt   time.Time `json:"started_at,omitzero"`
 	DiskFree    uint64    `json:"disk_free,omitempty"`    // bytes in the file system of the data directory
 	DiskSize    uint64    `json:"disk_size,omitempty"`    // bytes
@@ -78,7 +78,7 @@ type Node struct {
 // Values of [Node.State].
 const (
 	StateLeader  = "leader"
-	StateUnknown = "unknown" // the node does not answer
+	StateUnknown = "unknown" // the node does not respond
 )
 
 // The values of [Node.Health].
@@ -89,7 +89,7 @@ const (
 	NodeUnreachable = "unreachable"
 )
 
-// ClusterEventList answers GET /v1/cluster/events.
+// ClusterEventList is the response to GET /v1/cluster/events.
 type ClusterEventList struct {
 	Events []ClusterEvent `json:"events"` // newest first
 }
@@ -114,7 +114,7 @@ type ClusterEvent struct {
 	PreviousCluster string `json:"previous_cluster,omitempty"` // id
 }
 
-// Self answers GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
+// Self is the response to GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
 type Self struct {
 	ID           string            `json:"id"`
 	RaftID       string            `json:"raft_id"`
@@ -128,7 +128,7 @@ type Self struct {
 	Time         time.Time         `json:"time"`                   // by the clock of the node
 }
 
-// Diagnosis answers GET /v1/cluster/self/diagnosis.
+// Diagnosis is the response to GET /v1/cluster/self/diagnosis.
 type Diagnosis struct {
 	DiskFree    uint64            `json:"disk_free"`            // bytes
 	DiskReserve uint64            `json:"disk_reserve"`         // bytes
@@ -137,10 +137,10 @@ type Diagnosis struct {
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes
 
-	Certificates *auth.Expiry `json:"certificates_expire,omitempty"` // nil in an open cluster
+	Certificates *auth.Expiry `json:"certificates_expire,omitempty"` // nil in an insecure cluster
 }
 
-// Link tells whether the answering node reaches the ports of another. The error of a port is empty if it does.
+// Link tells whether the responding node reaches the ports of another. The error of a port is empty if it does.
 type Link struct {
 	ID             string `json:"id"` // name of the other node
 	RaftID         string `json:"raft_id"`
@@ -151,10 +151,10 @@ type Link struct {
 
 // InitClusterRequest is the body of POST /v1/cluster.
 type InitClusterRequest struct {
-	Force bool `json:"force,omitempty"` // form a new cluster beside those that the nodes have heard of
+	Force bool `json:"force,omitempty"` // form a new cluster beside those that the nodes have seen
 }
 
-// InitClusterResponse answers an [InitClusterRequest].
+// InitClusterResponse is the response to an [InitClusterRequest].
 type InitClusterResponse struct {
 	ID     string   `json:"id"`     // of the new cluster
 	Voters []string `json:"voters"` // names of the nodes
@@ -165,12 +165,12 @@ type TransferRequest struct {
 	To string `json:"to,omitempty"` // name or Raft id; empty for any node
 }
 
-// TransferResponse answers a [TransferRequest].
+// TransferResponse is the response to a [TransferRequest].
 type TransferResponse struct {
 	Leader string `json:"leader"` // name of the new leader
 }
 
-// RemoveNodeResponse answers DELETE /v1/cluster/nodes/{id}.
+// RemoveNodeResponse is the response to DELETE /v1/cluster/nodes/{id}.
 type RemoveNodeResponse struct {
 	ID     string `json:"id"` // name of the node
 	RaftID string `json:"raft_id"`
@@ -187,7 +187,7 @@ type NodeAddress struct {
 	HTTP string `json:"http"` // base URL; empty if it is unknown
 }
 
-// RestoreResponse answers PUT /v1/cluster/snapshot.
+// RestoreResponse is the response to PUT /v1/cluster/snapshot.
 type RestoreResponse struct {
 	Index     uint64 `json:"index"` // of all restored instances
 	Instances int    `json:"instances"`

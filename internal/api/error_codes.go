@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Code identifies the kind of a [Problem]. Programs may rely on codes; titles and details can change.
+// Code identifies the kind of a [Problem]. Clients may rely on codes; titles and details can change.
 type Code string
 
 // The codes.
@@ -124,7 +124,7 @@ func (c Code) Status() int { return c.info().status }
 // Title returns a short description, which is the same for all problems with this code.
 func (c Code) Title() string { return c.info().title }
 
-// Retryable reports whether the same request can succeed later or on another node. Whether it is safe to repeat a
+// Retryable reports whether the same request can succeed later or on another node. Whether it is safe to retry a
 // write depends on [Problem.Outcome].
 func (c Code) Retryable() bool { return c.info().retryable }
 
@@ -159,7 +159,7 @@ type Problem struct {
 	Detail   string  `json:"detail,omitempty"`
 	Outcome  Outcome `json:"outcome,omitempty"`
 	Position *int    `json:"position,omitempty"` // of the operation of a batch, the heartbeat or the service of a watch that failed
-	Needs    string  `json:"needs,omitempty"`    // the right that the caller lacks, such as "read on service payments"
+	Needs    string  `json:"needs,omitempty"`    // the permission that the caller lacks, such as "read on service payments"
 }
 
 // NewProblem returns a problem with a code and details.
@@ -168,7 +168,7 @@ func NewProblem(code Code, detail string) *Problem {
 }
 
 // ProblemFromError converts an error into a problem. If err wraps a problem, for example from the leader, the result
-// is a copy of that. The text of an unknown error stays in the log of the node, because it can contain confidential
+// is a copy of that. The message of an unknown error stays in the log of the node, because it can contain confidential
 // details.
 func ProblemFromError(err error) *Problem {
 	var p Problem

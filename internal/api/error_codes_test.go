@@ -156,7 +156,7 @@ func TestInternalErrorHidesDetails(t *testing.T) {
 func TestParseProblemOfAProxy(t *testing.T) {
 	p := ParseProblem(404, []byte("<html>\n  <body>no \xffsuch   page</body></html>"))
 	if errors.Is(p, registry.ErrServiceNotFound) || errors.Is(p, registry.ErrCheckNotFound) {
-		t.Errorf("a proxy's 404 is taken for an answer of the registry: %v", p)
+		t.Errorf("a proxy's 404 is taken for a response of the registry: %v", p)
 	}
 	if p.Status != 404 || p.Detail != "<html> <body>no such page</body></html>" {
 		t.Errorf("got status %d, detail %q, want 404 and the body on one line", p.Status, p.Detail)

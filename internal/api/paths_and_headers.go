@@ -80,15 +80,15 @@ func PathWatchAck(watch string) string {
 
 // Headers. All responses carry the first four.
 const (
-	HeaderNode    = "Muster-Node"    // name of the node that answered
-	HeaderCluster = "Muster-Cluster" // id of its cluster; in a request, the only cluster that may answer
+	HeaderNode    = "Muster-Node"    // name of the node that responded
+	HeaderCluster = "Muster-Cluster" // id of its cluster; in a request, the only cluster that may respond
 	HeaderLeader  = "Muster-Leader"  // base URL of the leader; absent if unknown
 	HeaderIndex   = "Muster-Index"   // index of the state that a read shows, or at which a write was committed
 	HeaderAge     = "Muster-Age"     // of a read: milliseconds since the node last confirmed its state with the leader
 	HeaderDigest  = "Muster-Digest"  // of a registration: digest of the stored document, for heartbeats
 	HeaderCheck   = "Muster-Check"   // marks the request of a health check, which the API refuses
 
-	HeaderIdempotencyKey = "Idempotency-Key" // a write that is repeated with the same key is applied once
+	HeaderIdempotencyKey = "Idempotency-Key" // a write that is retried with the same key is applied once
 	HeaderLastEventID    = "Last-Event-ID"   // position from which a watch continues; browsers send it by themselves
 )
 
@@ -126,8 +126,8 @@ const (
 	ParamAll         = "all"         // of a watch: all services
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
-	ParamCaller      = "caller"      // of a watch: the name of the program, for the list of watchers
-	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that answers
+	ParamCaller      = "caller"      // of a watch: the name of the application, for the list of watchers
+	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that responds
 	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]

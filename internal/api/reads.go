@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ServiceList answers GET /v1/services.
+// ServiceList is the response to GET /v1/services.
 type ServiceList struct {
 	Index    uint64           `json:"index"` // of the whole state
 	Services []ServiceSummary `json:"services"`
@@ -39,7 +39,7 @@ type ZoneSummary struct {
 	Healthy   int `json:"healthy"`
 }
 
-// DiscoverResponse answers GET /v1/services/{service}.
+// DiscoverResponse is the response to GET /v1/services/{service}.
 type DiscoverResponse struct {
 	Index     uint64               `json:"index"` // of the service's last change
 	Service   string               `json:"service"`
@@ -48,17 +48,17 @@ type DiscoverResponse struct {
 	Preserved *Preservation `json:"preserved,omitempty"` // nil if no instance is preserved
 }
 
-// Preservation explains that instances without answers stay healthy, because too many stopped answering at once.
+// Preservation explains that unresponsive instances stay healthy, because too many stopped responding at once.
 type Preservation struct {
 	Reason string `json:"reason"`
 }
 
-// History answers GET .../history of an instance.
+// History is the response to GET .../history of an instance.
 type History struct {
 	Transitions []Transition `json:"transitions"` // newest first
 }
 
-// TransitionList answers GET /v1/transitions.
+// TransitionList is the response to GET /v1/transitions.
 type TransitionList struct {
 	Index       uint64       `json:"index"`          // of the whole state
 	Transitions []Transition `json:"transitions"`    // newest first
@@ -93,7 +93,7 @@ type Cause struct {
 type Origin struct {
 	Address   string `json:"address"`              // IP address
 	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
-	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; empty in an open cluster
+	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; secure clusters only
 }
 
 // CallReport counts the calls of one client to one service in a period that ends now.
@@ -112,11 +112,11 @@ type LatencyBucket struct {
 	Count uint64            `json:"count"`
 }
 
-// CallList answers GET /v1/calls.
+// CallList is the response to GET /v1/calls.
 type CallList struct {
 	Window       string        `json:"window"`        // how long reports are kept
 	Calls        []CallSummary `json:"calls"`         // sorted by From and To
-	MissingNodes []string      `json:"missing_nodes"` // names of the nodes that did not answer
+	MissingNodes []string      `json:"missing_nodes"` // names of the nodes that did not respond
 }
 
 // CallSummary describes the calls of all clients with one name to one service.
@@ -128,11 +128,11 @@ type CallSummary struct {
 	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
 }
 
-// CallSeries answers GET /v1/calls/series.
+// CallSeries is the response to GET /v1/calls/series.
 type CallSeries struct {
 	Step         registry.Duration      `json:"step"`          // the period of a point
 	Services     map[string][]CallPoint `json:"services"`      // the oldest first; steps without a report are left out
-	MissingNodes []string               `json:"missing_nodes"` // names of the nodes that did not answer
+	MissingNodes []string               `json:"missing_nodes"` // names of the nodes that did not respond
 }
 
 // CallPoint describes the calls of all clients to one service in one step.
@@ -144,10 +144,10 @@ type CallPoint struct {
 	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
 }
 
-// WatcherList answers GET /v1/services/{service}/watchers.
+// WatcherList is the response to GET /v1/services/{service}/watchers.
 type WatcherList struct {
 	Watchers     []WatcherCount `json:"watchers"`      // sorted by Name and Node
-	MissingNodes []string       `json:"missing_nodes"` // names of the nodes that did not answer
+	MissingNodes []string       `json:"missing_nodes"` // names of the nodes that did not respond
 }
 
 // WatcherCount counts the open watches of all clients with one name on one node.

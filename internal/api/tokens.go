@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Me answers GET /v1/me.
+// Me is the response to GET /v1/me.
 type Me struct {
 	Name        string           `json:"name"`
 	Identity    string           `json:"identity,omitempty"` // see [Origin]
@@ -30,13 +30,13 @@ type CreateTokenRequest struct {
 	ExpiresIn   registry.Duration `json:"expires_in,omitempty"` // 0 means never
 }
 
-// CreatedToken answers a [CreateTokenRequest]. No other response has the secret.
+// CreatedToken is the response to a [CreateTokenRequest]. No other response has the secret.
 type CreatedToken struct {
 	Token
 	Secret string `json:"secret"`
 }
 
-// TokenList answers GET /v1/tokens.
+// TokenList is the response to GET /v1/tokens.
 type TokenList struct {
 	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
 }

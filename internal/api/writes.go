@@ -20,7 +20,7 @@ type InstanceName struct {
 	ID      string `json:"id"`
 }
 
-// Registrations, health reports and maintenance requests are answered with the [registry.Instance] as stored. It is
+// Registrations, health reports and maintenance requests return the [registry.Instance] as stored. It is
 // also the body of a registration.
 
 // HealthReport is the body of PUT .../health.
@@ -38,7 +38,7 @@ type MaintenanceRequest struct {
 	Reason  string `json:"reason,omitempty"`
 }
 
-// MaintenanceList answers GET /v1/maintenance.
+// MaintenanceList is the response to GET /v1/maintenance.
 type MaintenanceList struct {
 	Index     uint64             `json:"index"`     // of the whole state
 	Instances []MaintenanceEntry `json:"instances"` // ordered by service and id
@@ -53,7 +53,7 @@ type MaintenanceEntry struct {
 	Until      registry.Time `json:"until,omitempty"` // when the maintenance ends unless the instance is registered again
 }
 
-// DeregisterResponse answers DELETE of an instance.
+// DeregisterResponse is the response to DELETE of an instance.
 type DeregisterResponse struct {
 	Index uint64 `json:"index"`
 
@@ -63,10 +63,10 @@ type DeregisterResponse struct {
 // DrainResult tells which watches have acknowledged a deregistration.
 type DrainResult struct {
 	Confirmed   int      `json:"confirmed"`   // number of watches that have acknowledged it
-	Unconfirmed []string `json:"unconfirmed"` // names of the others, and "node:NAME" for silent nodes; never nil
+	Unconfirmed []string `json:"unconfirmed"` // names of the others, and "node:NAME" for unresponsive nodes; never nil
 }
 
-// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may hold [MaxOperations]
+// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may contain [MaxOperations]
 // operations, and one per instance.
 type BatchRequest struct {
 	Operations []BatchOperation `json:"operations"`
@@ -94,7 +94,7 @@ type BatchHealth struct {
 	HealthReport
 }
 
-// BatchResponse answers a batch. Results are in the order of the operations.
+// BatchResponse is the response to a batch. Results are in the order of the operations.
 type BatchResponse struct {
 	Index   uint64        `json:"index"`
 	Results []BatchResult `json:"results"`
@@ -125,7 +125,7 @@ type Heartbeat struct {
 	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
-// HeartbeatResponse answers a [HeartbeatRequest]. The lists are in the order of the request.
+// HeartbeatResponse is the response to a [HeartbeatRequest]. The lists are in the order of the request.
 type HeartbeatResponse struct {
 	Renewed int            `json:"renewed"` // number of registered instances, including those in Differs
 	Missing []InstanceName `json:"missing"` // not registered

@@ -42,7 +42,9 @@ func (q Query) values() url.Values {
 }
 
 func (q Query) read(path string) request {
-	r := request{method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true}
+	r := request{
+		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true,
+	}
 	if q.Linearizable {
 		r.timeout, r.hedgeDelay = leaderTimeout, leaderHedgeDelay
 	}
@@ -91,7 +93,7 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	return Call[api.TransitionList]{r}
 }
 
-// ReportCalls sends call reports without heartbeats. It is not idempotent: a repeated report would count twice.
+// ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := command(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
 	r.timeout = localTimeout
@@ -128,7 +130,7 @@ func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 	})
 }
 
-// Deregister deregisters an instance. If drain is not 0, the node answers when all acknowledging watches have applied
+// Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging watches have applied
 // the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {
 	return DeregisterOwn(service, id, "", drain)
@@ -213,7 +215,7 @@ func registrationOf(i registry.Instance) registration {
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := command(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
 	r.idempotent = true
-	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they overlap as late as possible.
+	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
 
@@ -222,14 +224,13 @@ func GetCluster() Call[api.Cluster] {
 	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster, timeout: leaderTimeout, hedgeDelay: leaderHedgeDelay}}
 }
 
-// getAddresses returns the addresses of the nodes. The node answers from its memory. The tries do not overlap, because the call
-// runs in the background.
+// getAddresses returns the addresses of the nodes. The node serves them from memory. It is a background call, so it is not hedged.
 func getAddresses() Call[api.ClusterAddresses] {
 	query := url.Values{api.ParamAddresses: {"true"}}
 	return Call[api.ClusterAddresses]{request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout}}
 }
 
-// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that answers.
+// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
 func GetSelf(node string) Call[api.Self] {
 	query := queryOf(map[string]string{api.ParamNode: node})
 	return Call[api.Self]{request{method: http.MethodGet, path: api.PathSelf, query: query, timeout: localTimeout}}
@@ -251,8 +252,7 @@ func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList
 	return Call[api.ClusterEventList]{request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout}}
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have heard of another
-// cluster.
+// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have seen another cluster.
 func InitCluster(force bool) Call[api.InitClusterResponse] {
 	return Call[api.InitClusterResponse]{command(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})}
 }

@@ -48,7 +48,7 @@ type Options struct {
 	Addresses []string          // see [New]
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Session   bool              // reads never show older data than the client has already seen, on any node
-	Hedge     bool              // calls that are safe to repeat also ask the next node while one is silent
+	Hedge     bool              // calls that are safe to retry also ask the next node while one is unresponsive
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -61,7 +61,7 @@ type Options struct {
 // http://127.0.0.1:7300, or a host and a port for HTTP. It may be that of a load balancer, and end with a path prefix.
 func New(addresses ...string) (*Client, error) { return NewWith(Options{Addresses: addresses}) }
 
-// NewWith returns a client with options. If they name an authority, an address without a scheme is for HTTPS.
+// NewWith returns a client with options. If they name a CA, an address without a scheme is for HTTPS.
 func NewWith(o Options) (*Client, error) {
 	credentials, err := loadCredentials(o.Credentials, cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	if err != nil {
@@ -70,7 +70,7 @@ func NewWith(o Options) (*Client, error) {
 	return newClient(o, credentials, nil)
 }
 
-// Pin returns a client for questions about the node at one address, with the [Credentials] of c. Other clients turn to the leader if
+// Pin returns a client for requests about the node at one address, with the [Credentials] of c. Other clients fail over to the leader if
 // their nodes fail. The address counts as a discovered one unless c was configured with it.
 func (c *Client) Pin(address string) (*Client, error) {
 	pinned, err := newClient(Options{Addresses: []string{address}}, c.credentials, c.endpoints.configuredURLs())
@@ -80,7 +80,7 @@ func (c *Client) Pin(address string) (*Client, error) {
 	return pinned, err
 }
 
-// NewPinned is like [Client.Pin] for an open cluster.
+// NewPinned is like [Client.Pin] for an insecure cluster.
 func NewPinned(address string) (*Client, error) {
 	c, err := New(address)
 	if err == nil {
@@ -139,7 +139,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	return c, nil
 }
 
-// userAgent names the program, its user and the host, such as "muster (anna@bastion)". The registry shows it in the history
+// userAgent names the application, its user and the host, such as "muster (anna@bastion)". The registry shows it in the history
 // of the instances that the client changes.
 func userAgent() string {
 	host, _ := os.Hostname()
@@ -224,7 +224,7 @@ func (c *Client) roundTripWith(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		// If no node of the client's cluster has answered, the name must be resolved again: it may have another address by now.
+		// If no node of the client's cluster has responded, the name must be resolved again: it may have another address by now.
 		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}

@@ -25,19 +25,19 @@ const (
 	EnvTLSDir    = "MUSTER_TLS_DIR"
 )
 
-// Credentials say who a client is, and which nodes it trusts. The zero value is for an open cluster. A client reads the files again
+// Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure cluster. A client reads the files again
 // when they change.
 type Credentials struct {
 	Token     auth.Secret
 	TokenFile string // takes precedence over Token
-	CAFile    string // the authorities; the default is the ca.crt in TLSDir, or else those of the system
-	TLSDir    string // the folder of an operator
+	CAFile    string // the CAs; the default is the ca.crt in TLSDir, or else those of the system
+	TLSDir    string // the TLS directory of an operator
 }
 
 func (c Credentials) hasToken() bool    { return c.Token != "" || c.TokenFile != "" }
 func (c Credentials) isAnonymous() bool { return !c.hasToken() && c.TLSDir == "" }
 
-// caFile returns the file with the authorities, or "" if there is none.
+// caFile returns the file with the CAs, or "" if there is none.
 func (c Credentials) caFile() string {
 	if c.CAFile == "" && c.TLSDir != "" {
 		return filepath.Join(c.TLSDir, auth.CAFile)
@@ -55,7 +55,7 @@ type credentials struct {
 	caPool    *auth.Files[x509.CertPool]
 	keyPair   *auth.Files[tls.Certificate]
 
-	// clusterName is the name in the certificate of the last node that has answered at a configured address.
+	// clusterName is the name in the certificate of the last node that has responded at a configured address.
 	clusterName atomic.Pointer[string]
 
 	reloading, warning rate.Sometimes
@@ -82,7 +82,7 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 	}
 	if path := source.caFile(); path != "" {
 		if c.caPool, err = auth.OpenCAPool(path); err != nil {
-			return nil, fmt.Errorf("read the authority: %w", err)
+			return nil, fmt.Errorf("read the CA: %w", err)
 		}
 	}
 	if source.TLSDir != "" && !source.hasToken() { // A node ignores the certificate of a client with a token.
@@ -147,7 +147,7 @@ func (c *credentials) checkAddress(node *url.URL) error {
 	if !c.source.hasToken() || node.Scheme == "https" || ip.IsLoopback() || node.Hostname() == "localhost" {
 		return nil
 	}
-	return fmt.Errorf("the token would be sent to %s without encryption: use https://, or no token if the cluster is open", node)
+	return fmt.Errorf("the token would be sent to %s without encryption: use https://, or no token if the cluster is insecure", node)
 }
 
 // CertificateExpiry returns when the client's own certificate expires, or the zero time if it has none.

@@ -27,7 +27,7 @@ type endpoint struct {
 	url          *url.URL
 	failures     int // in a row
 	penaltyUntil time.Time
-	unproven     bool // the address was discovered, and has never answered
+	unproven     bool // the address was discovered, and has never responded
 
 	// lastFailure is nil if the node has not failed since any node has named a leader.
 	lastFailure error
@@ -43,7 +43,7 @@ type endpoints struct {
 
 	mu         sync.Mutex
 	configured []*endpoint // never removed
-	discovered []*endpoint // from answers of the cluster
+	discovered []*endpoint // from responses of the cluster
 	leader     string      // base URL; empty if unknown
 }
 
@@ -84,7 +84,7 @@ func (e *endpoints) rank(n *endpoint) int {
 }
 
 // failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
-// have answered at configured addresses. Any cluster may have got a discovered address.
+// have responded at configured addresses. Any cluster may have got a discovered address.
 func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -93,7 +93,7 @@ func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	n.lastFailure = err
 	n.penaltyUntil = time.Now().Add(penalty/2 + rand.N(penalty))
 	if n.url.String() == e.leader {
-		e.leader = "" // The next answer of another node names the new leader.
+		e.leader = "" // The next response of another node names the new leader.
 	}
 	if slices.ContainsFunc(e.all(), func(n *endpoint) bool { return n.lastFailure == nil }) {
 		return nil
@@ -106,7 +106,7 @@ func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	return others
 }
 
-// responded records an answer of a node and the leader that the answer names.
+// responded records a response of a node and the leader that the response names.
 func (e *endpoints) responded(node *url.URL, leader string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -121,7 +121,7 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	if leader == "" || leader == e.leader {
 		return
 	}
-	// If the named leader has just failed, the node that answered may not have noticed yet.
+	// If the named leader has just failed, the node that responded may not have noticed yet.
 	if n := e.add(leader); n != nil && (n.failures == 0 || time.Now().After(n.penaltyUntil)) {
 		e.leader = n.url.String()
 	}
@@ -187,7 +187,7 @@ const (
 // refresher tells [KeepEndpointsFresh] when to update the endpoints.
 type refresher struct {
 	used   chan struct{} // has an element if a call was made since the last refresh
-	failed chan struct{} // has an element if a node failed and another one answered
+	failed chan struct{} // has an element if a node failed and another one responded
 }
 
 // RefreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
@@ -224,7 +224,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		case err == nil:
 			refreshed = true
 		case errors.Is(err, api.ErrUnauthorized) && c.credentials.source.isAnonymous():
-			return // The client reads public services of a closed cluster, which would refuse and log each further try.
+			return // The client reads public services of a secure cluster, which would refuse and log each further try.
 		}
 		if !refreshed { // Try again soon, because the client may know only one node.
 			concurrent.Notify(c.refresher.used)
@@ -241,7 +241,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	}
 }
 
-// Leader returns the base URL of the leader according to the latest answers, or "" if it is unknown.
+// Leader returns the base URL of the leader according to the latest responses, or "" if it is unknown.
 func (c *Client) Leader() string {
 	c.endpoints.mu.Lock()
 	defer c.endpoints.mu.Unlock()

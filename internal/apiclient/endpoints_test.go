@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// pointing returns a handler whose answers name a leader.
+// pointing returns a handler whose responses name a leader.
 func pointing(leader *string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(api.HeaderLeader, *leader)
@@ -139,7 +139,7 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 		}
 		c.endpoints.responded(n1.url, "")
 		if firstAsked() != "n1" {
-			t.Error("a node that answers is still asked last")
+			t.Error("a node that responds is still asked last")
 		}
 	})
 }
@@ -149,7 +149,7 @@ type responder func(r *http.Request) *http.Response
 
 func (result responder) RoundTrip(r *http.Request) (*http.Response, error) { return result(r), nil }
 
-// Overloaded nodes may still answer this call. Clients must not add to the load.
+// Overloaded nodes may still handle this call. Clients must not add to the load.
 func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
@@ -179,7 +179,7 @@ func TestLastingFailuresDoNotRefreshEndpointsTooOften(t *testing.T) {
 	})
 }
 
-func TestFirstRefreshIsRepeatedSoonUntilItSucceeds(t *testing.T) {
+func TestFirstRefreshIsRetriedSoonUntilItSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		up := time.Now().Add(time.Second)
 		c, err := NewWith(Options{Addresses: []string{"n1"}, Transport: responder(func(*http.Request) *http.Response {
@@ -238,7 +238,7 @@ func TestDiscoveredAddressThatHasNeverRespondedIsNotAskedFirstAgain(t *testing.T
 		e.responded(leader.url, "")
 		e.failed(leader, io.EOF)
 		if got := firstAsked(); got != leader {
-			t.Errorf("after the leader has answered once, %s is asked, want the leader", got.url)
+			t.Errorf("after the leader has responded once, %s is asked, want the leader", got.url)
 		}
 	})
 }

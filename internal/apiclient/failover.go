@@ -19,16 +19,16 @@ import (
 // slowAfter is how long a node may take before the end of the caller's context counts as a failure of the node.
 const slowAfter = 500 * time.Millisecond
 
-// How long a node may be silent before a call that overlaps also asks the next one. A short deadline shortens these times.
+// How long a node may be unresponsive before a hedged call also asks the next one. A short deadline shortens these times.
 const (
-	localHedgeDelay  = 250 * time.Millisecond // reads that a node answers from its memory
+	localHedgeDelay  = 250 * time.Millisecond // reads that a node serves from memory
 	leaderHedgeDelay = time.Second            // calls that need the leader; each try adds to its load
 	minHedgeDelay    = 10 * time.Millisecond
 )
 
-// Do sends a call to one node after the other until one answers. Reads and writes with an idempotency key continue
+// Do sends a call to one node after the other until one responds. Reads and writes with an idempotency key continue
 // after any failure of a node. Other calls continue only if the failed node has certainly not applied them. With
-// [Options.Hedge], a call does not wait for the failure of a silent node.
+// [Options.Hedge], a call does not wait for the failure of an unresponsive node.
 //
 // The error is a [*Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
@@ -57,8 +57,8 @@ type nodeTry[T any] struct {
 	err    error
 }
 
-// tryNodes calls try for one node after the other until one answers or the next node may not be tried. If the call overlaps,
-// the next node is also tried while earlier ones are silent. Their tries continue, because the whole cluster may be slow.
+// tryNodes calls try for one node after the other until one responds or the next node may not be tried. If the call is hedged,
+// the next node is also tried while earlier ones are unresponsive. Their tries continue, because the whole cluster may be slow.
 func tryNodes[T any](
 	ctx context.Context, c *Client, call request, nodes []*endpoint, try func(context.Context, *endpoint) (T, error),
 ) (T, error) {
@@ -66,7 +66,7 @@ func tryNodes[T any](
 	defer decide()
 	ended, open := make(chan *nodeTry[T]), 0
 	hedgeDelay, halfTime := c.hedgeTimes(ctx, call, len(nodes))
-	var silent <-chan time.Time
+	var hedge <-chan time.Time
 	tryNext := func() {
 		if len(nodes) == 0 {
 			return
@@ -74,7 +74,7 @@ func tryNodes[T any](
 		t := &nodeTry[T]{node: nodes[0], start: time.Now()}
 		nodes, open = nodes[1:], open+1
 		if hedgeDelay > 0 {
-			silent = time.After(hedgeDelay)
+			hedge = time.After(hedgeDelay)
 		}
 		go func() {
 			t.result, t.err = try(undecided, t.node)
@@ -88,7 +88,7 @@ func tryNodes[T any](
 	// The loop ends when a try has decided the call. If ctx ends instead, it waits for one try, whose error tells why.
 	for tryNext(); open > 0 && (last == nil || undecided.Err() == nil); {
 		select {
-		case <-silent:
+		case <-hedge:
 			tryNext()
 		case <-halfTime:
 			nodes = append(nodes, again)
@@ -123,22 +123,22 @@ func tryNodes[T any](
 	}
 	if last.err == nil {
 		c.latencyOf(call).Store(int64(time.Since(last.start)))
-		// A node has failed and another one has answered. If all nodes fail, the refreshes of all clients would overload them.
+		// A node has failed and another one has responded. If all nodes fail, the refreshes of all clients would overload them.
 		if len(failedTries) > 1 {
 			concurrent.Notify(c.refresher.failed)
 		}
 		return last.result, nil
 	}
 	err := mostSpecific(failedTries)
-	unknown := func(a FailedTry) bool { return fault.IsUnknown(a.Err) }
+	unknown := func(t FailedTry) bool { return fault.IsUnknown(t.Err) }
 	if !fault.IsUnknown(err) && slices.ContainsFunc(failedTries, unknown) && !isFinal(last.err) {
-		err = fault.Unknown(err) // Another attempt may have been applied.
+		err = fault.Unknown(err) // Another try may have been applied.
 	}
 	return last.result, err
 }
 
-// hedgeTimes returns how long a node may be silent before the next one is tried, and a channel that receives after half of
-// the time of the call. By then all nodes are tried. Both results are zero if the tries of the call must not overlap.
+// hedgeTimes returns how long a node may be unresponsive before the next one is tried, and a channel that receives after half of
+// the time of the call. By then all nodes are tried. Both results are zero if the call must not be hedged.
 func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (hedgeDelay time.Duration, halfTime <-chan time.Time) {
 	if !c.hedge || call.hedgeDelay == 0 {
 		return 0, nil
@@ -190,18 +190,18 @@ func canTryNext(call request, err error) bool {
 	problem, ok := errors.AsType[*api.Problem](err)
 	switch {
 	case !ok || problem.Code == "":
-		return call.isRepeatable()
+		return call.isSafeToRetry()
 	case problem.Code == api.CodeUnauthorized:
 		return true // A node without a leader may lack a new token.
 	case !problem.Code.Retryable():
 		return false
 	default:
-		return call.isRepeatable() || problem.Outcome == api.NotApplied
+		return call.isSafeToRetry() || problem.Outcome == api.NotApplied
 	}
 }
 
 // isFinal reports whether the replicated state has refused a write. With the same idempotency key, this is the result
-// of all attempts.
+// of all tries.
 func isFinal(err error) bool {
 	refusals := []error{
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
@@ -210,7 +210,7 @@ func isFinal(err error) bool {
 	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 }
 
-// FailedTry is a failed attempt to reach a node.
+// FailedTry is a try of a call that has failed at one node.
 type FailedTry struct {
 	Node string // base URL
 	Err  error
@@ -229,7 +229,7 @@ func (e *UnreachableError) Error() string {
 	return "no node reachable (" + strings.Join(reasons, "; ") + ")"
 }
 
-// Unwrap returns the errors of all attempts.
+// Unwrap returns the errors of all tries.
 func (e *UnreachableError) Unwrap() []error {
 	errs := make([]error, len(e.Tries))
 	for i, failedTry := range e.Tries {
@@ -245,7 +245,7 @@ func (e *notSentError) Error() string { return e.err.Error() }
 
 func (e *notSentError) Unwrap() error { return e.err }
 
-// mostSpecific returns the most useful error of several attempts: the last problem that a node returned, or else the
+// mostSpecific returns the most useful error of several tries: the last problem that a node returned, or else the
 // last error after the request was sent.
 func mostSpecific(failedTries []FailedTry) error {
 	for _, failedTry := range slices.Backward(failedTries) {
@@ -261,14 +261,14 @@ func mostSpecific(failedTries []FailedTry) error {
 	return &UnreachableError{Tries: failedTries}
 }
 
-// Delays between the rounds of [Retry].
+// Delays between the tries of [Retry].
 const (
 	defaultTimeout = 10 * time.Second
 	minRetryDelay  = 50 * time.Millisecond
 	maxRetryDelay  = time.Second
 )
 
-// Retry repeats [Do] until it succeeds, another attempt is useless or unsafe, or the context reaches its deadline. If
+// Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
 // the context has no deadline, the timeout of the client applies.
 //
 // If no node has reached the index that the session has seen, Retry asks a majority. If the majority has not reached
@@ -282,7 +282,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 	deadline, _ := ctx.Deadline()
 	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with much time can wait for slow nodes.
 
-	unknown := false  // whether an earlier round may have been applied
+	unknown := false  // whether an earlier try may have been applied
 	var problem error // the last one that a node returned
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		response, err := Do(ctx, c, call)
@@ -292,8 +292,8 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		unknown = unknown || fault.IsUnknown(err)
 		if is[*api.Problem](err) {
 			problem = err
-		} else if problem != nil && call.isRepeatable() && errors.Is(err, fault.ErrTimeout) {
-			err = problem // The last rounds are too short for a node to tell what is wrong.
+		} else if problem != nil && call.isSafeToRetry() && errors.Is(err, fault.ErrTimeout) {
+			err = problem // The last tries are too short for a node to tell what is wrong.
 		}
 		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
 			err = fault.Unknown(err)

@@ -17,7 +17,7 @@ import (
 
 func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		unresponsive := serve(t, func(_ http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body) // otherwise the server does not notice that the client has gone
 			<-r.Context().Done()
 		})
@@ -29,13 +29,13 @@ func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 			}
 			_, _ = io.WriteString(w, `{"renewed": 1}`)
 		})
-		c := client(t, silent.url, broken.url, leaderless.url, good.url)
+		c := client(t, unresponsive.url, broken.url, leaderless.url, good.url)
 		began := time.Now()
 		if _, err := Do(t.Context(), c, SendHeartbeats(200*time.Millisecond, api.Heartbeat{Service: "payments", ID: "p1"})); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("it took %s, and the silent node had 200 ms, want at most %v", took, 5*time.Second)
+			t.Errorf("it took %s, and the unresponsive node had 200 ms, want at most %v", took, 5*time.Second)
 		}
 		if good.asked.Load() != 1 {
 			t.Errorf("the last node was asked %d times", good.asked.Load())
@@ -45,8 +45,8 @@ func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 
 func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 	for name, c := range map[string]struct {
-		first               http.HandlerFunc
-		repeatable, command bool // the call continues on the second node
+		first              http.HandlerFunc
+		retryable, command bool // the call continues on the second node
 	}{
 		"no leader, not applied":     {failing(api.CodeNoLeader, api.NotApplied), true, true},
 		"no leader, outcome unknown": {failing(api.CodeNoLeader, api.OutcomeUnknown), true, false},
@@ -60,7 +60,7 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 		"a code of the future":       {failing("brand_new", api.NotApplied), false, false},
 		"hangs up":                   {hangingUp, true, false},
 		"cuts off":                   {cuttingOff, true, false},
-		"silent":                     {silent, true, false},
+		"unresponsive":               {unresponsive, true, false},
 		"a proxy's error":            {strange, true, false},
 		"a redirect":                 {redirecting, true, false},
 	} {
@@ -82,8 +82,8 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 						)
 					}
 				}
-				asks("read", ListServices(Query{}).request, c.repeatable)
-				asks("write", Deregister("payments", "p1", 0).request, c.repeatable)
+				asks("read", ListServices(Query{}).request, c.retryable)
+				asks("write", Deregister("payments", "p1", 0).request, c.retryable)
 				asks("command", RemoveNode("n2", false).request, c.command)
 			})
 		})
@@ -110,11 +110,11 @@ func TestRetriedWriteKeepsItsIdempotencyKey(t *testing.T) {
 	}
 }
 
-// The last node knows nothing of earlier attempts, unless the replicated state has decided.
+// The last node knows nothing of earlier tries, unless the replicated state has decided.
 func TestUnknownOutcomeLastsUntilTheStateHasDecided(t *testing.T) {
 	for name, c := range map[string]struct {
-		second http.HandlerFunc
-		open   bool
+		second  http.HandlerFunc
+		unknown bool
 	}{
 		"no leader":           {failing(api.CodeNoLeader, api.NotApplied), true},
 		"disk full":           {failing(api.CodeDiskFull, api.NotApplied), true},
@@ -127,8 +127,8 @@ func TestUnknownOutcomeLastsUntilTheStateHasDecided(t *testing.T) {
 				client(t, serve(t, hangingUp).url, serve(t, c.second).url),
 				Deregister("payments", "p1", 0),
 			)
-			if err == nil || fault.IsUnknown(err) != c.open {
-				t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.open)
+			if err == nil || fault.IsUnknown(err) != c.unknown {
+				t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.unknown)
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func TestUnknownOutcomeOfWrites(t *testing.T) {
 	}{
 		"hangs up":        {hangingUp, true},
 		"cuts off":        {cuttingOff, true},
-		"silent":          {silent, true},
+		"unresponsive":    {unresponsive, true},
 		"a proxy's error": {strange, true},
 		"no JSON":         {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }, true},
 		"unknown":         {failing(api.CodeTimeout, api.OutcomeUnknown), true},
@@ -207,7 +207,7 @@ func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
 
 func TestContextDeadlineIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, respondOK)
+		first, second := serve(t, unresponsive), serve(t, respondOK)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
@@ -239,14 +239,16 @@ func TestRetryUntilANodeResponds(t *testing.T) {
 		}
 		asked = 0
 		if _, err := Retry(t.Context(), client(t, node.url), RemoveNode("n2", false)); err != nil || asked != 4 {
-			t.Errorf("command that was not applied: %v after %d attempts", err, asked)
+			t.Errorf("command that was not applied: %v after %d tries", err, asked)
 		}
 	})
 }
 
 func TestRetryStopsIfUselessOrUnsafe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, handle := range map[string]http.HandlerFunc{"invalid": failing(api.CodeInvalidRequest, api.NotApplied), "hangs up": hangingUp} {
+		for name, handle := range map[string]http.HandlerFunc{
+			"invalid": failing(api.CodeInvalidRequest, api.NotApplied), "hangs up": hangingUp,
+		} {
 			node := serve(t, handle)
 			_, err := Retry(t.Context(), client(t, node.url), RemoveNode("n2", false))
 			if err == nil || node.asked.Load() != 1 {
@@ -256,7 +258,7 @@ func TestRetryStopsIfUselessOrUnsafe(t *testing.T) {
 	})
 }
 
-// Only reads have a minimum index, so this answer to a write is an error of the node.
+// Only reads have a minimum index, so this response to a write is an error of the node.
 func TestRetriedWriteDoesNotBecomeLinearizable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var query string
@@ -287,7 +289,7 @@ func TestRetryStopsAtTheDeadline(t *testing.T) {
 	})
 }
 
-// A node waits for an election before it answers. The last rounds have less time than that.
+// A node waits for an election before it responds. The last tries have less time than that.
 func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -300,22 +302,22 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 	})
 }
 
-func TestHedgedWriteLeavesASilentNodeBehind(t *testing.T) {
+func TestHedgedWriteLeavesAnUnresponsiveNodeBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, respondOK)
+		first, second := serve(t, unresponsive), serve(t, respondOK)
 		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true}), time.Now()
 		for range 3 {
 			do(t, c, Deregister("payments", "p1", 0))
 		}
 		if took := time.Since(began); took != leaderHedgeDelay || first.asked.Load() != 1 {
-			t.Errorf("three writes took %s and asked the silent node %d times, want 1s and once", took, first.asked.Load())
+			t.Errorf("three writes took %s and asked the unresponsive node %d times, want 1s and once", took, first.asked.Load())
 		}
 	})
 }
 
 func TestCommandsAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, silent), serve(t, respondOK)
+		first, second := serve(t, unresponsive), serve(t, respondOK)
 		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
 		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) || first.asked.Load()+second.asked.Load() != 1 {
 			t.Errorf("got %v, want an unknown outcome after one request", err)
@@ -323,10 +325,10 @@ func TestCommandsAreNotHedged(t *testing.T) {
 	})
 }
 
-// The silent node may still apply the write.
+// The unresponsive node may still apply the write.
 func TestRefusalOfANodeDoesNotDecideAHedgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		addresses := []string{serve(t, silent).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
+		addresses := []string{serve(t, unresponsive).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
 		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0))
 		if api.ErrorCode(err) != api.CodeUnauthorized || !fault.IsUnknown(err) {
 			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
@@ -348,8 +350,8 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 			return n.url
 		}
 		for name, addresses := range map[string][]string{
-			"a load balancer": {recovering(silent)},
-			"an election":     {serve(t, silent).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t)},
+			"a load balancer": {recovering(unresponsive)},
+			"an election":     {serve(t, unresponsive).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t)},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0)); err != nil {

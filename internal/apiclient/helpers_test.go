@@ -36,7 +36,7 @@ func respondOK(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, `{"index": 7}`)
 }
 
-// failing returns a handler that answers with a problem.
+// failing returns a handler that responds with a problem.
 func failing(code api.Code, outcome api.Outcome) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		p := api.NewProblem(code, "said so")
@@ -46,7 +46,7 @@ func failing(code api.Code, outcome api.Outcome) http.HandlerFunc {
 	}
 }
 
-// hangingUp closes the connection without an answer.
+// hangingUp closes the connection without a response.
 func hangingUp(w http.ResponseWriter, _ *http.Request) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err == nil {
@@ -60,7 +60,7 @@ func cuttingOff(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, `{"index":`)
 }
 
-func silent(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+func unresponsive(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 
 func strange(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, "bad gateway", http.StatusBadGateway)

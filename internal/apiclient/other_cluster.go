@@ -9,17 +9,17 @@ import (
 	"github.com/musterhq/muster/internal/api"
 )
 
-// replacedAfter is how long another cluster must answer at a configured address before the client takes it for the replacement
+// replacedAfter is how long another cluster must respond at a configured address before the client takes it for the replacement
 // of its own. A name may still have the address of a node that is gone, and another cluster may have got that address.
 const replacedAfter = 30 * time.Second
 
-// otherCluster is a cluster that has answered a client at a configured address.
+// otherCluster is a cluster that has responded to a client at a configured address.
 type otherCluster struct {
 	id       string
 	endpoint *endpoint
 }
 
-// chooseCluster decides whether the client switches to one of the other clusters, which have answered while all nodes have
+// chooseCluster decides whether the client switches to one of the other clusters, which have responded while all nodes have
 // failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was recovered from its own,
 // because its leases run there.
 func (s *session) chooseCluster(others []otherCluster) *endpoint {

@@ -28,7 +28,7 @@ import (
 // Time limits for a single node. Those for the leader and for writes are longer than the node's own, so that the node
 // can report the reason of a timeout.
 const (
-	localTimeout   = 3 * time.Second  // reads that a node answers from its memory
+	localTimeout   = 3 * time.Second  // reads that a node serves from memory
 	leaderTimeout  = 12 * time.Second // reads for which a node asks the leader
 	writeTimeout   = 20 * time.Second
 	restoreTimeout = 15 * time.Minute
@@ -46,7 +46,7 @@ func (c Call[T]) WithTimeout(timeout time.Duration) Call[T] {
 // Key returns the idempotency key of a write, or an empty string if the call has none.
 func (c Call[T]) Key() string { return c.key }
 
-// WithKey returns the write with the idempotency key of an earlier one, which it repeats. The write is applied once.
+// WithKey returns the write with the idempotency key of an earlier one, which it retries. The write is applied once.
 // Only the drain time may differ.
 func (c Call[T]) WithKey(key string) Call[T] {
 	c.key = key
@@ -78,17 +78,16 @@ type request struct {
 	snapshotSize int64     // bytes
 
 	sessionRead bool // the response must not be older than what the session has seen
-	idempotent  bool // it is safe to repeat the call without a key, although it is not a read
+	idempotent  bool // it is safe to retry the call without a key, although it is not a read
 
-	validate func(body any) bool // reports whether the body of a successful response answers this call; nil accepts any
+	validate func(body any) bool // reports whether the body of a successful response matches this call; nil accepts any
 }
 
 func (r request) isRead() bool { return r.method == http.MethodGet }
 
 func (r request) isLinearizable() bool { return r.query.Get(api.ParamConsistency) == api.Linearizable }
 
-// isRepeatable reports whether it is safe to send the call several times.
-func (r request) isRepeatable() bool { return r.isRead() || r.idempotent || r.key != "" }
+func (r request) isSafeToRetry() bool { return r.isRead() || r.idempotent || r.key != "" }
 
 func (r request) url(node *url.URL) string {
 	u := node.String() + r.path
@@ -247,10 +246,10 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf("a proxy at %s got no answer from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
+		return fmt.Errorf("a proxy at %s got no response from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
 			node, response.StatusCode, problem)
 	}
-	return fmt.Errorf("%s answered HTTP %d, but not like a Muster node; is it one? %w", node, response.StatusCode, problem)
+	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w", node, response.StatusCode, problem)
 }
 
 func readBody(ctx context.Context, node *url.URL, call request, response *http.Response) ([]byte, error) {
@@ -264,7 +263,7 @@ func readBody(ctx context.Context, node *url.URL, call request, response *http.R
 	return body, nil
 }
 
-// noResponse returns the error of a call that was sent, but not answered completely.
+// noResponse returns the error of a call that was sent, but got no complete response.
 func noResponse(ctx context.Context, node *url.URL, call request, err error) error {
 	return withUnknownOutcome(call, fmt.Errorf("no response from %s: %w", node, rootCause(ctx, err)))
 }

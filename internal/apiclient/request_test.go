@@ -75,7 +75,7 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 		} {
 			if err == nil || !strings.Contains(err.Error(), "is it a Muster node?") ||
 				fault.IsUnknown(err) == (what == "discovery") {
-				t.Errorf("%s, answered %q: %v, want an error that asks whether this is a Muster node", what, body, err)
+				t.Errorf("%s, with the response %q: %v, want an error that asks whether this is a Muster node", what, body, err)
 			}
 		}
 	}

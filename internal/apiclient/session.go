@@ -15,23 +15,23 @@ import (
 // localTimeout, so that a node that is behind can say so.
 const sessionWait = time.Second
 
-// session keeps all calls of a client in one cluster: the first that answers, until [session.chooseCluster] changes it. If ordered is
+// session keeps all calls of a client in one cluster: the first that responds, until [session.chooseCluster] changes it. If ordered is
 // set, it also ensures that reads never show older data than the client has already seen.
 type session struct {
 	ordered bool
 
 	mu      sync.Mutex
-	cluster string // empty before the first answer
-	assumed bool   // cluster is from a file, and has not answered yet
+	cluster string // empty before the first response
+	assumed bool   // cluster is from a file, and has not responded yet
 	index   uint64 // highest index seen; 0 unless ordered
 	written uint64 // highest index of the client's own writes; 0 unless ordered
-	other   string // the cluster that answers in place of the client's, since otherSince
+	other   string // the cluster that responds in place of the client's, since otherSince
 
 	otherSince time.Time
 	replacedAt time.Time // see [Client.ReplacedAt]
 }
 
-// requirement is what a call requires of the node that answers it.
+// requirement is what a call requires of the node that handles it.
 type requirement struct {
 	cluster string
 	index   uint64
@@ -107,7 +107,7 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 	defer s.mu.Unlock()
 	s.cluster = cmp.Or(s.cluster, actual)
 	if actual == s.cluster {
-		s.assumed, s.other = false, "" // An error such as "no leader" is an answer, too.
+		s.assumed, s.other = false, "" // An error such as "no leader" is a response, too.
 	}
 	// The session may have changed its cluster since the request was sent.
 	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual

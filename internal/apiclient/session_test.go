@@ -31,7 +31,7 @@ func TestWriteStaysInTheClusterThatRespondedFirst(t *testing.T) {
 	}
 }
 
-// A program that starts with an old cache file must be able to register in the cluster that exists now.
+// An application that starts with an old cache file must be able to register in the cluster that exists now.
 func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 	node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(api.HeaderCluster, "C2")

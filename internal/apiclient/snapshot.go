@@ -14,7 +14,7 @@ import (
 )
 
 // SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another node only if the
-// first one does not answer at all. It fails if a read waits for idleTimeout. For stale, see [api.ParamStale].
+// first one does not respond at all. It fails if a read waits for idleTimeout. For stale, see [api.ParamStale].
 //
 // The caller must verify the checksums of the snapshot, because the connection can end early without an error.
 func SaveSnapshot(
@@ -34,7 +34,7 @@ func SaveSnapshot(
 				}
 				return n, err
 			}))
-			return nil // The node has answered, so do not try another one.
+			return nil // The node has responded, so do not try another one.
 		})
 		return saveErr, err
 	})

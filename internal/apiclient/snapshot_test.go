@@ -106,7 +106,7 @@ func TestSaveSnapshotFailsWithoutProgress(t *testing.T) {
 		stuck := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprint(w, "part")
 			_ = http.NewResponseController(w).Flush()
-			silent(w, r)
+			unresponsive(w, r)
 		})
 		if got, err := save(t, stall, stuck.url); !errors.Is(err, fault.ErrTimeout) {
 			t.Errorf("got %q, error %v, want %v", got, err, fault.ErrTimeout)
@@ -136,7 +136,7 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 				}
 				if want := (api.RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
 					(result.Body != want || result.Index != 42) {
-					t.Errorf("answered %+v, want %+v", result, want)
+					t.Errorf("got %+v, want %+v", result, want)
 				}
 			})
 		})
@@ -173,7 +173,7 @@ func TestRestoreMayTakeLongerThanTheIdleTimeout(t *testing.T) {
 			fmt.Fprint(w, `{"index": 42}`)
 		})
 		if result, err := restore(t, slow.url); err != nil || result.Body.Index != 42 {
-			t.Errorf("answered %+v, error %v, want index 42", result, err)
+			t.Errorf("got %+v, error %v, want index 42", result, err)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func newTransport(secure *tls.Config) *http.Transport {
 //
 // It verifies a configured address by its name, as usual. It verifies a discovered address by the identity in the certificate: a node
 // of the same cluster as those at the configured addresses. The certificate of a node need not contain the address that it advertises,
-// and another cluster with the same authority may have got that address.
+// and another cluster with the same CA may have got that address.
 type tlsTransport struct {
 	base        *http.Transport
 	credentials *credentials
@@ -80,7 +80,7 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	config.NextProtos = nil                                     // A configuration that another transport has used may offer HTTP/2.
 	config.RootCAs = cmp.Or(files.caPool, config.RootCAs)
 	if files.keyPair != nil {
-		// With Certificates, Go would send none if the node has another authority, and the node's refusal would not say why.
+		// With Certificates, Go would send none if the node has another CA, and the node's refusal would not say why.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return files.keyPair, nil }
 	}
 	t.byName.TLSClientConfig, t.byIdentity.TLSClientConfig = config, t.verifyingIdentity(config)
@@ -131,7 +131,7 @@ func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 
 func (e *TLSError) Unwrap() error { return e.Err }
 
-var errPlainHTTP = &TLSError{errors.New("the node is closed"), "use https:// with --ca-file, and a token or --tls-dir"}
+var errPlainHTTP = &TLSError{errors.New("the node is secure"), "use https:// with --ca-file, and a token or --tls-dir"}
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
@@ -141,9 +141,9 @@ func explainTLS(err error) error {
 	case is[x509.HostnameError](err):
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return &TLSError{err, "the node is open, so use http://"}
+		return &TLSError{err, "the node is insecure, so use http://"}
 	case alert != nil && alert.Op == "remote error":
-		return &TLSError{err, "the node may not trust the authority of this client's certificate"}
+		return &TLSError{err, "the node may not trust the CA of this client's certificate"}
 	default:
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// serveTLS serves with the certificate in a folder, and counts the requests.
+// serveTLS serves with the certificate in a directory, and counts the requests.
 func serveTLS(t *testing.T, dir string) (url string, requests *atomic.Int64) {
 	t.Helper()
 	pair, err := auth.OpenKeyPair(dir)
@@ -63,9 +63,9 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 		t.Errorf("a node of the cluster whose certificate lacks its address: %v", err)
 	}
 	for name, dir := range map[string]string{
-		"another cluster":   testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
-		"another authority": testutil.NewPKI(t) + "/n1",
-		"an operator":       pki + "/operator",
+		"another cluster": testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
+		"another CA":      testutil.NewPKI(t) + "/n1",
+		"an operator":     pki + "/operator",
 	} {
 		if url, requests := serveTLS(t, dir); ask(c, url) == nil || requests.Load() > 0 {
 			t.Errorf("the token was sent to a server with the certificate of %s", name)
@@ -97,9 +97,10 @@ func TestTokenStaysOnThisMachineWithoutTLS(t *testing.T) {
 func TestRefusedTokenIsTriedOnceAtEachNode(t *testing.T) {
 	cutOff, other := serve(t, failing(api.CodeUnauthorized, "")), serve(t, failing(api.CodeUnauthorized, ""))
 	if _, err := Retry(t.Context(), client(t, cutOff.url, serve(t, respondOK).url), GetSelf("")); err != nil {
-		t.Errorf("got %v, want the answer of the second node", err)
+		t.Errorf("got %v, want the response of the second node", err)
 	}
-	if _, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf("")); !errors.Is(err, api.ErrUnauthorized) || other.asked.Load() != 1 {
+	_, err := Retry(t.Context(), client(t, cutOff.url, other.url), GetSelf(""))
+	if !errors.Is(err, api.ErrUnauthorized) || other.asked.Load() != 1 {
 		t.Errorf("got %v after %d requests to the second node, want ErrUnauthorized after one", err, other.asked.Load())
 	}
 }
@@ -112,7 +113,7 @@ func TestErrorsNameTheProxy(t *testing.T) {
 			named       bool
 		}{
 			"down":              {unreachable(t), "http://n1:7300", true},
-			"silent":            {serve(t, silent).url, "http://n1:7300", true},
+			"unresponsive":      {serve(t, unresponsive).url, "http://n1:7300", true},
 			"forbidden":         {serve(t, forbidding).url, "http://n1:7300", true},
 			"forbidden tunnel":  {serve(t, forbidding).url, "https://n1:7300", true},
 			"error of the node": {serve(t, failing(api.CodeNoLeader, api.NotApplied)).url, "http://n1:7300", false},

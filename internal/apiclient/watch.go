@@ -33,7 +33,7 @@ const (
 	maxEventSize = 64 << 20
 
 	// The delay before another node is tried is random, up to a limit that starts at minWatchDelay and doubles with
-	// each round of all nodes. Many clients lose their watches at the same moment.
+	// each pass over all nodes. Many clients lose their watches at the same moment.
 	minWatchDelay = 100 * time.Millisecond
 	maxWatchDelay = 5 * time.Second
 
@@ -50,7 +50,7 @@ type WatchRequest struct {
 	All      bool   // all services instead
 	Query    Query  // an empty status selects all instances; watches cannot be linearizable
 	Ack      string // name under which the client acknowledges events; empty if it does not
-	Caller   string // name of the program in the list of watchers; can be empty
+	Caller   string // name of the application in the list of watchers; can be empty
 	MinIndex uint64 // minimum index of the first events; applies if the position names a cluster
 }
 
@@ -119,7 +119,7 @@ func (w *Watcher) Run(ctx context.Context, handle func(api.Event) error) error {
 	concurrent.Notify(w.client.refresher.used)
 	w.node, w.next = w.nextNode(), nil
 	var started time.Time
-	err := w.readPastSilentNode(ctx, func(e api.Event) error {
+	err := w.readPastUnresponsiveNode(ctx, func(e api.Event) error {
 		concurrent.Notify(w.client.refresher.used)
 		if started.IsZero() {
 			started = time.Now()
@@ -129,7 +129,7 @@ func (w *Watcher) Run(ctx context.Context, handle func(api.Event) error) error {
 		}
 		if e.ID != nil && w.failures > 0 {
 			w.failures = 0
-			concurrent.Notify(w.client.refresher.failed) // A node has failed, and the registry answers again.
+			concurrent.Notify(w.client.refresher.failed) // A node has failed, and the registry responds again.
 		}
 		return w.checkAge(ctx, e)
 	})
@@ -196,9 +196,9 @@ func (w *Watcher) Delay() time.Duration {
 	return rand.N(limit)
 }
 
-// readPastSilentNode is like read, but changes to another node if that answers before w.node does. It asks the others with a
+// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node does. It asks the others with a
 // read: a second stream would be one more watch for drains to wait for.
-func (w *Watcher) readPastSilentNode(ctx context.Context, handle func(api.Event) error) error {
+func (w *Watcher) readPastUnresponsiveNode(ctx context.Context, handle func(api.Event) error) error {
 	if !w.client.hedge {
 		return w.read(ctx, func() {}, handle)
 	}
@@ -222,7 +222,7 @@ func (w *Watcher) readPastSilentNode(ctx context.Context, handle func(api.Event)
 	return w.read(ctx, func() {}, handle)
 }
 
-// otherNode returns the first node besides w.node that answers a read, or nil.
+// otherNode returns the first node besides w.node that responds to a read, or nil.
 func (w *Watcher) otherNode(ctx context.Context) *endpoint {
 	call := w.Request.probe(0).request
 	others := slices.DeleteFunc(w.client.nodesFor(call), func(n *endpoint) bool { return n == w.node })
@@ -320,7 +320,7 @@ type Interruption struct {
 // last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches to
 // another cluster, the events start again after an [api.EventReset].
 //
-// The last element has an error if the watch would fail on every node, or if no node answered at the start.
+// The last element has an error if the watch would fail on every node, or if no node responded at the start.
 func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption)) iter.Seq2[api.Event, error] {
 	return func(yield func(api.Event, error) bool) {
 		err := watchAll(ctx, NewWatcher(c, request), interrupted, func(e api.Event) bool { return yield(e, nil) })

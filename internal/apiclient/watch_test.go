@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// script is a transport with one prepared answer per attempt. It works in virtual time.
+// script is a transport with one prepared response per try. It works in virtual time.
 type script struct {
 	tries []func() (*http.Response, error)
 	asked []string // hosts and queries of the requests
@@ -45,7 +45,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// sends returns an answer with these lines, which ends with an error, or normally if end is nil.
+// sends returns a response with these lines, which ends with an error, or normally if end is nil.
 func sends(end error, lines ...string) func() (*http.Response, error) {
 	return func() (*http.Response, error) {
 		body := strings.NewReader(strings.Join(lines, "\n") + "\n")
@@ -65,8 +65,8 @@ func (f failingReader) Read([]byte) (int, error) {
 	return 0, f.err
 }
 
-// goesSilent returns an answer with these lines that never ends.
-func goesSilent(lines ...string) func() (*http.Response, error) {
+// stallsAfter returns a response with these lines that never ends.
+func stallsAfter(lines ...string) func() (*http.Response, error) {
 	return drips(0, func(yield func(string) bool) {
 		for _, line := range lines {
 			if !yield(line + "\n") {
@@ -76,7 +76,7 @@ func goesSilent(lines ...string) func() (*http.Response, error) {
 	})
 }
 
-// drips returns an answer that sends parts with a pause before each, and never ends.
+// drips returns a response that sends parts with a pause before each, and never ends.
 func drips(pause time.Duration, parts iter.Seq[string]) func() (*http.Response, error) {
 	return func() (*http.Response, error) {
 		from, to := io.Pipe()
@@ -137,7 +137,7 @@ func follow(t *testing.T, most int, tries ...func() (*http.Response, error)) *fo
 				break
 			}
 		}
-		time.Sleep(time.Minute) // until all answers have noticed that the client has gone
+		time.Sleep(time.Minute) // until all responses have noticed that the client has gone
 	})
 	return f
 }
@@ -219,9 +219,9 @@ func TestInvalidWatchEnds(t *testing.T) {
 	}
 }
 
-func TestWatchLeavesSilentNode(t *testing.T) {
+func TestWatchLeavesUnresponsiveNode(t *testing.T) {
 	for _, said := range [][]string{{snapshot4}, {}} {
-		f := follow(t, len(said)+1, goesSilent(said...), sends(nil, delta5))
+		f := follow(t, len(said)+1, stallsAfter(said...), sends(nil, delta5))
 		if len(f.events) != len(said)+1 || f.err != nil {
 			t.Fatalf("events %v, error %v, want %d events", f.events, f.err, len(said)+1)
 		}
@@ -272,7 +272,7 @@ func TestWatchAcceptsSlowProgress(t *testing.T) {
 func TestSlowConsumerDoesNotEndTheWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client(t, "http://n1")
-		c.http.Transport = &script{tries: []func() (*http.Response, error){goesSilent(snapshot4, delta5)}}
+		c.http.Transport = &script{tries: []func() (*http.Response, error){stallsAfter(snapshot4, delta5)}}
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		taken := 0

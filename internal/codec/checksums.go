@@ -99,7 +99,7 @@ type Reader struct {
 func NewReader(r io.Reader, limit int) *Reader { return &Reader{r: r, limit: limit} }
 
 // Next returns the payload of the next record, which is valid until the next call. It returns [io.EOF] at the end of the
-// stream, and [ErrCorrupt] if a record is damaged, cut off or too large. The memory depends on the bytes that arrive, not on
+// stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The memory depends on the bytes that arrive, not on
 // the stored length.
 func (r *Reader) Next() ([]byte, error) {
 	var header [headerSize]byte

@@ -76,7 +76,7 @@ func TestReaderDetectsFlippedBits(t *testing.T) {
 			t.Fatalf("got error %v, want an ErrCorrupt", err)
 		}
 		if len(got) >= len(want) || !cmp.Equal(want[:len(got)], got, cmpopts.EquateEmpty()) {
-			t.Fatalf("read %x before the damage, written were %x", got, want)
+			t.Fatalf("read %x before the corruption, written were %x", got, want)
 		}
 	})
 }

@@ -17,7 +17,7 @@ var ErrCorrupt = errors.New("corrupt record")
 // Coder encodes or decodes a record in the protobuf wire format. One function describes the record for both directions:
 //
 //	func (p *point) fields(c *codec.Coder) {
-//		codec.Text(c, 1, "name", &p.name)
+//		codec.String(c, 1, "name", &p.name)
 //		codec.Number(c, 2, "height", &p.height)
 //	}
 //
@@ -43,8 +43,8 @@ type cursor struct {
 	start, end int // of the field's value
 	limit      int // the end of the message
 
-	texts      string // see [Coder.ShareStrings]
-	textsStart int
+	strings      string // see [Coder.ShareStrings]
+	stringsStart int
 }
 
 // coders avoids an allocation for each record: a coder can't be on the stack, because it is passed to function values.
@@ -73,11 +73,11 @@ func Decode(b []byte, fields func(*Coder)) (err error) {
 	return err
 }
 
-// ShareStrings makes the decoder copy the rest of the current message once for all its texts, instead of each text by itself.
-// That is faster, but each text keeps the whole copy in memory.
+// ShareStrings makes the decoder copy the rest of the current message once for all its strings, instead of each string by itself.
+// That is faster, but each string keeps the whole copy in memory.
 func (c *Coder) ShareStrings() {
-	if c.at.number != 0 && c.at.texts == "" {
-		c.at.texts, c.at.textsStart = string(c.in[c.at.start:c.at.limit]), c.at.start
+	if c.at.number != 0 && c.at.strings == "" {
+		c.at.strings, c.at.stringsStart = string(c.in[c.at.start:c.at.limit]), c.at.start
 	}
 }
 
@@ -164,8 +164,8 @@ func (c *Coder) checkType(name string, wireType protowire.Type) bool {
 func (c *Coder) value() []byte { return c.in[c.at.start:c.at.end] }
 
 func (c *Coder) text() string {
-	if at := &c.at; at.texts != "" {
-		return at.texts[at.start-at.textsStart : at.end-at.textsStart]
+	if at := &c.at; at.strings != "" {
+		return at.strings[at.start-at.stringsStart : at.end-at.stringsStart]
 	}
 	return string(c.value())
 }

@@ -38,7 +38,7 @@ func Bool(c *Coder, number protowire.Number, name string, yes *bool) {
 	}
 }
 
-// String describes a field with a text.
+// String describes a field with a string.
 func String[T ~string](c *Coder, number protowire.Number, name string, text *T) {
 	switch {
 	case !c.decoding && *text != "":
@@ -49,7 +49,7 @@ func String[T ~string](c *Coder, number protowire.Number, name string, text *T) 
 	}
 }
 
-// Strings describes a list with a field for each text.
+// Strings describes a list with a field for each string.
 func Strings(c *Coder, number protowire.Number, name string, list *[]string) {
 	if !c.decoding {
 		for _, text := range *list {

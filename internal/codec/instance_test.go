@@ -170,12 +170,13 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 	}{
 		{"a field that is cut off", []byte{1<<3 | 2, 5, 'a'}, "byte 1: the value of field 1 is cut off"},
 		{"a number that is cut off", []byte{4<<3 | 0, 0x80}, "byte 1: the value of field 4 is cut off"},
-		{"a number that is too long", append([]byte{4<<3 | 0}, bytes.Repeat([]byte{0xff}, 11)...), "byte 1: the value of field 4 is malformed"},
+		{"a number that is too long", append([]byte{4<<3 | 0}, bytes.Repeat([]byte{0xff}, 11)...),
+			"byte 1: the value of field 4 is malformed"},
 		{"no field at all", []byte{0}, "byte 0: the start of a field is malformed"},
-		{"a number where text belongs", []byte{1<<3 | 0, 5}, "service: byte 1: the value has wire type 0 instead of 2"},
-		{"text where a number belongs", []byte{1<<3 | 2, 0, 4<<3 | 2, 0}, "port: byte 4: the value has wire type 2 instead of 0"},
+		{"a number where a string belongs", []byte{1<<3 | 0, 5}, "service: byte 1: the value has wire type 0 instead of 2"},
+		{"a string where a number belongs", []byte{1<<3 | 2, 0, 4<<3 | 2, 0}, "port: byte 4: the value has wire type 2 instead of 0"},
 		{"a number where a message belongs", []byte{9<<3 | 0, 5}, "lease: byte 1: the value has wire type 0 instead of 2"},
-		{"text where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...), "checks: tls: byte 6: the value"},
+		{"a string where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...), "checks: tls: byte 6: the value"},
 		{"a pair that is cut off", []byte{8<<3 | 2, 3, 1<<3 | 2, 5, 'a'}, "metadata: byte 3: the value of field 1 is cut off"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

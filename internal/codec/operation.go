@@ -126,7 +126,7 @@ func Cause(c *Coder, number protowire.Number, name string, cause *operation.Caus
 type Client struct {
 	Address   string // the IP address
 	UserAgent string // what the client says about itself
-	Identity  string // its token or certificate, such as "token shop (5d41402abc4b2a76)"; "" in an open cluster
+	Identity  string // its token or certificate, such as "token shop (5d41402abc4b2a76)"; "" in an insecure cluster
 }
 
 // String describes the client for people.
@@ -134,14 +134,14 @@ func (c Client) String() string {
 	return strings.TrimSpace(c.Identity + " " + c.UserAgent + " " + c.Address)
 }
 
-// maxClientBytes limits each text of a [Client].
+// maxClientBytes limits each string of a [Client].
 const maxClientBytes = 256
 
 // Validate returns a [registry.InvalidError] unless the history and the events of the cluster can store the client.
 func (c Client) Validate() error {
 	for _, text := range [...]string{c.Address, c.UserAgent, c.Identity} {
 		if len(text) > maxClientBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-			reason := fmt.Sprintf("must have texts of at most %d bytes, in UTF-8 and without control characters", maxClientBytes)
+			reason := fmt.Sprintf("must have strings of at most %d bytes, in UTF-8 and without control characters", maxClientBytes)
 			return &registry.InvalidError{Field: "by", Reason: reason}
 		}
 	}

@@ -41,7 +41,7 @@ func anyOperation() *rapid.Generator[operation.Operation] {
 			return operation.UpdateCheck{
 				Service: service, ID: id, Incarnation: lease.Index, Check: text().Draw(t, "check"),
 				Report:    registry.Report{Status: status().Draw(t, "status"), Output: text().Draw(t, "output")},
-				Preserved: rapid.Bool().Draw(t, "preserved"), TimedOut: rapid.Bool().Draw(t, "silent"), Cause: cause,
+				Preserved: rapid.Bool().Draw(t, "preserved"), TimedOut: rapid.Bool().Draw(t, "timed out"), Cause: cause,
 			}
 		default:
 			maintenance := registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled"), Reason: text().Draw(t, "reason")}

@@ -21,7 +21,7 @@ func Start(ctx context.Context, tasks ...func(context.Context)) (stop func()) {
 	}
 }
 
-// AskAll asks all nodes at the same time, waits for all, and returns the answers that came without an error.
+// AskAll asks all nodes at the same time, waits for all, and returns the responses that came without an error.
 func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T {
 	responses := make(map[ID]T, len(nodes))
 	var mu sync.Mutex

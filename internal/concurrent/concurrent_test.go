@@ -31,12 +31,12 @@ func TestAskAllAsksAtTheSameTimeAndOmitsErrors(t *testing.T) {
 		got := AskAll([]int{1, 2, 3}, func(n int) (int, error) {
 			time.Sleep(time.Second)
 			if n == 2 {
-				return 0, errors.New("no answer")
+				return 0, errors.New("no response")
 			}
 			return 10 * n, nil
 		})
 		if want := map[int]int{1: 10, 3: 30}; !maps.Equal(got, want) || time.Since(began) != time.Second {
-			t.Errorf("the answers are %v after %s, want %v after 1s", got, time.Since(began), want)
+			t.Errorf("the responses are %v after %s, want %v after 1s", got, time.Since(began), want)
 		}
 	})
 }

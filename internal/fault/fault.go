@@ -1,4 +1,4 @@
-// Package fault defines the errors of a cluster that cannot answer. Server and clients use the same values: package api
+// Package fault defines the errors of a cluster that cannot respond. Server and clients use the same values: package api
 // translates them to HTTP responses and back, so [errors.Is] also works in a client.
 //
 // Errors about invalid requests are in package registry.

@@ -45,7 +45,7 @@ type UpdateCheck struct {
 
 	Report    registry.Report // normalized
 	Preserved bool            // see [registry.Check.Preserved]
-	TimedOut  bool            // the check is unhealthy because the instance does not answer
+	TimedOut  bool            // the check is unhealthy because the instance does not respond
 
 	Cause Cause
 }

@@ -70,7 +70,7 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 	}
 }
 
-// TestRegisterDetectsChangeOfAnyField changes each field in turn, so that a new field can't be forgotten in the comparison.
+// TestRegisterDetectsChangeOfAnyField changes one field at a time, so that a new field can't be forgotten in the comparison.
 func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 	full := sample.Instance(func(i *registry.Instance) {
 		i.Zone, i.Tags, i.Metadata = "eu-1a", []string{"v1"}, map[string]string{"version": "1"}
@@ -259,7 +259,8 @@ func TestDeregisterReturnsLastVersion(t *testing.T) {
 	before := stateAfter(t, sample.Register(sample.Instance()))
 	old, _ := before.Instance("payments", "p1")
 	after, result := apply(t, before, operation.Deregister{Service: "payments", ID: "p1"})
-	if !reflect.DeepEqual(result.Instance, old) || result.Created || !result.Changed || after.Service("payments") != nil || after.Len() != 0 {
+	if !reflect.DeepEqual(result.Instance, old) || result.Created || !result.Changed ||
+		after.Service("payments") != nil || after.Len() != 0 {
 		t.Errorf("got %+v, %d instances; want the last version and no instances", result, after.Len())
 	}
 	if _, result = apply(t, after, sample.Register(sample.Instance())); !result.Created || result.Instance.CreateIndex != 3 {

@@ -1,4 +1,4 @@
-// Package ratelog limits the rate of log lines that strangers can cause.
+// Package ratelog limits the rate of log lines that unauthenticated clients can cause.
 package ratelog
 
 import (

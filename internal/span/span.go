@@ -37,7 +37,7 @@ func Child(ctx context.Context, name string) (context.Context, trace.Span) {
 // None returns a span that does nothing.
 func None() trace.Span { return trace.SpanFromContext(context.Background()) }
 
-// End ends a span. The failure is the code of an error, or "" after a success. It must not be the text of an error, which may repeat a
+// End ends a span. The failure is the code of an error, or "" after a success. It must not be an error message, which may contain a
 // secret that a caller has sent.
 func End(s trace.Span, failure string) {
 	if failure != "" && s.IsRecording() {

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// NewPKI returns a folder as 'muster tls init' writes it, with the folders "operator" and "n1" to "n3" for the loopback interface.
+// NewPKI returns a directory as 'muster tls init' writes it, with the TLS directories "operator" and "n1" to "n3" for loopback.
 func NewPKI(t testing.TB) string {
 	t.Helper()
 	dir, subjects := t.TempDir(), []auth.Subject{{Role: auth.RoleOperator, Name: "operator"}}
@@ -21,17 +21,17 @@ func NewPKI(t testing.TB) string {
 	return dir
 }
 
-// Issue issues a certificate for a cluster with the authority in a folder, and returns the folder of the holder.
-func Issue(t testing.TB, pki, cluster string, h auth.Subject) string {
+// Issue issues a certificate for a cluster with the CA in a directory, and returns the TLS directory of the subject.
+func Issue(t testing.TB, pki, cluster string, subject auth.Subject) string {
 	t.Helper()
 	ca, err := auth.OpenCA(pki, cluster)
 	if err == nil {
-		_, err = ca.Issue(h)
+		_, err = ca.Issue(subject)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(pki, h.Name)
+	return filepath.Join(pki, subject.Name)
 }
 
 // Concatenate replaces a file with the contents of others.

@@ -42,7 +42,7 @@ func NewWatchers(t testing.TB) *Watchers {
 	return &Watchers{t: t, Client: &http.Client{Transport: transport}}
 }
 
-// Start starts to watch a service on the node with a base URL, after an index. It returns before the node has answered. The
+// Start starts to watch a service on the node with a base URL, after an index. It returns before the node has responded. The
 // watch ends with the test at the latest.
 func (ws *Watchers) Start(node, service, name string, index uint64) *Watcher {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -128,7 +128,7 @@ func (w *Watcher) acknowledge(ctx context.Context, index uint64) error {
 	if err != nil {
 		return err
 	}
-	request.Header.Set("X-Idempotency-Key", w.id) // lets net/http repeat the request if the connection was just closed
+	request.Header.Set("X-Idempotency-Key", w.id) // lets net/http retry the request if the connection was just closed
 	response, err := w.client.Do(request)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Package tracing exports the spans of a program by OTLP, as the standard variables of OpenTelemetry say, and adds trace IDs to its log.
+// Package tracing exports the spans of a process by OTLP, as the standard variables of OpenTelemetry say, and adds trace IDs to its log.
 // It links the exporters, so only commands import it.
 package tracing
 
@@ -23,7 +23,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// flushTime limits how long a program that stops waits for the collector.
+// flushTime limits how long a process that exits waits for the collector.
 const flushTime = 2 * time.Second
 
 // Start returns a provider that exports spans in the background, or nil if the environment does not ask for traces.

@@ -212,7 +212,7 @@ type pairSlots struct {
 	overdue time.Time
 }
 
-// add stores valid reports, and drops what exceeds the budget of a registry with a number of instances.
+// add stores valid reports, and drops what exceeds the size limit for a registry with a number of instances.
 func (c *callStore) add(reports []api.CallReport, instances int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

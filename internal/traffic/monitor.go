@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// The calls between nodes. The request is the name of a service, or several names for a series, and the answer is JSON.
+// The calls between nodes. The request is the name of a service, or several names for a series, and the response is JSON.
 const (
 	CallCalls    = "traffic-calls"    // see [Monitor.HandleCalls]
 	CallSeries   = "traffic-series"   // see [Monitor.HandleSeries]
@@ -86,12 +86,12 @@ func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
 	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
 }
 
-// HandleCalls answers [CallCalls].
+// HandleCalls handles [CallCalls].
 func (m *Monitor) HandleCalls(_ context.Context, service []byte, to io.Writer) error {
 	return json.NewEncoder(to).Encode(m.calls.of(string(service)))
 }
 
-// AddWatch counts a watch of a program until remove is called. The services must be sorted. None means all.
+// AddWatch counts a watch of an application until remove is called. The services must be sorted. None means all.
 func (m *Monitor) AddWatch(name string, services []string) (remove func()) {
 	w := &watch{name, services}
 	m.mu.Lock()
@@ -132,12 +132,12 @@ func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList 
 	return list
 }
 
-// HandleWatchers answers [CallWatchers].
+// HandleWatchers handles [CallWatchers].
 func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer) error {
 	return json.NewEncoder(to).Encode(m.watchesOf(string(service)))
 }
 
-// askAll returns the answers of the nodes by name, and the sorted names of the nodes that did not answer in time.
+// askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.
 func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func() (T, error)) (map[string]T, []string) {
 	missing := []string{}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)

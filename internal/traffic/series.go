@@ -21,8 +21,8 @@ const (
 	// MaxSeries is how many services a query for series may name.
 	MaxSeries = 30
 
-	// maxSeriesSlots limits the answer of a node, and so the memory of a query to about 30 MB for each node. It is more than the budget
-	// of a small registry holds.
+	// maxSeriesSlots limits the response of a node, and so the memory of a query to about 30 MB for each node. It is more than the size
+	// limit of a small registry allows.
 	maxSeriesSlots = 8_000
 
 	// reportDelay is how much later than expected a report may arrive.
@@ -61,7 +61,7 @@ func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
 	return all, nil
 }
 
-// HandleSeries answers [CallSeries].
+// HandleSeries handles [CallSeries].
 func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer) error {
 	response, err := m.calls.seriesOf(string(services))
 	if err != nil {
@@ -73,7 +73,7 @@ func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer)
 // Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
 // the calls between names for which include returns true.
 //
-// Queries take turns, because one can need far more memory than its client has reserved. The error is that of ctx.
+// Queries run one at a time, because one can need far more memory than its client has reserved. The error is that of ctx.
 func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) (api.CallSeries, error) {
 	if err := m.seriesQueue.Acquire(ctx, 1); err != nil {
 		return api.CallSeries{}, err

@@ -52,8 +52,10 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 						continue // The clients began one after the other.
 					}
 					points := paymentsOf(t, m)
-					if len(points) < 17 || slices.ContainsFunc(points, func(p api.CallPoint) bool { return math.Abs(p.Rate-clients) > 0.001 }) {
-						t.Fatalf("interval %s, %d other pairs: got %v, want 3 minutes or more of the rate %d", interval, otherPairs, points, clients)
+					if len(points) < 17 ||
+						slices.ContainsFunc(points, func(p api.CallPoint) bool { return math.Abs(p.Rate-clients) > 0.001 }) {
+						t.Fatalf("interval %s, %d other pairs: got %v, want 3 minutes or more of the rate %d",
+							interval, otherPairs, points, clients)
 					}
 				}
 			})
@@ -63,7 +65,7 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 
 // twoNodes has a second node with a monitor. Without one, it is of a version that has no series.
 type twoNodes struct {
-	silentCluster
+	unresponsiveCluster
 	other *Monitor
 }
 
@@ -134,13 +136,13 @@ func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
 
 func TestSeriesQueriesRunOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, start := NewMonitor(silentCluster{}), time.Now()
+		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
 		var queries sync.WaitGroup
 		for range 3 {
 			queries.Go(func() { _, _ = m.Series(t.Context(), []string{"payments"}, everyName) })
 		}
 		if queries.Wait(); time.Since(start) != 3*responseTimeout {
-			t.Errorf("three queries of a silent node took %s, want %s", time.Since(start), 3*responseTimeout)
+			t.Errorf("three queries of an unresponsive node took %s, want %s", time.Since(start), 3*responseTimeout)
 		}
 	})
 }
@@ -161,7 +163,9 @@ func BenchmarkSeries(b *testing.B) {
 	for n := range 2000 {
 		names = append(names, fmt.Sprint("service-", n))
 		for caller := range 5 {
-			other.Report([]api.CallReport{{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(Window), Count: 1}}, 100_000)
+			other.Report([]api.CallReport{
+				{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(Window), Count: 1},
+			}, 100_000)
 		}
 	}
 	m := NewMonitor(twoNodes{other: other})

@@ -80,7 +80,7 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 }
 
 func TestManyClientsReportLessOften(t *testing.T) {
-	m := NewMonitor(silentCluster{})
+	m := NewMonitor(unresponsiveCluster{})
 	for instances, want := range map[int]time.Duration{0: 5 * time.Second, 400: 20 * time.Second, 100_000: time.Minute} {
 		if got := m.NextReport(instances); got != want {
 			t.Errorf("with %d instances: got %s, want %s", instances, got, want)
@@ -94,24 +94,26 @@ func TestManyClientsReportLessOften(t *testing.T) {
 	}
 }
 
-// silentCluster has a second node that never answers.
-type silentCluster struct{}
+// unresponsiveCluster has a second node that never responds.
+type unresponsiveCluster struct{}
 
-func (silentCluster) RaftID() string               { return "r1" }
-func (silentCluster) NodeNames() map[string]string { return map[string]string{"r1": "n1", "r2": "n2"} }
+func (unresponsiveCluster) RaftID() string { return "r1" }
+func (unresponsiveCluster) NodeNames() map[string]string {
+	return map[string]string{"r1": "n1", "r2": "n2"}
+}
 
-func (silentCluster) Stream(ctx context.Context, _, _ string, _ []byte) (io.ReadCloser, error) {
+func (unresponsiveCluster) Stream(ctx context.Context, _, _ string, _ []byte) (io.ReadCloser, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-type singleNode struct{ silentCluster }
+type singleNode struct{ unresponsiveCluster }
 
 func (singleNode) NodeNames() map[string]string { return map[string]string{"r1": "n1"} }
 
-func TestQueryNamesSilentNode(t *testing.T) {
+func TestQueryNamesUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, start := NewMonitor(silentCluster{}), time.Now()
+		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
 		m.Report(reportOf("payments", 1), 0)
 		got := m.Calls(t.Context(), "")
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {

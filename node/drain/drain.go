@@ -22,11 +22,11 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// CallProgress is the call that [Drainer.HandleProgress] answers.
+// CallProgress is the call that [Drainer.HandleProgress] handles.
 const CallProgress = "drain-progress"
 
 const (
-	// maxWait limits how long a node waits for its watches before it answers. So an unreachable node is noticed.
+	// maxWait limits how long a node waits for its watches before it responds. So an unreachable node is noticed.
 	maxWait = time.Second
 
 	// The pause between two rounds of requests grows from minPause to maxPause. The second round often completes the drain: it
@@ -34,7 +34,7 @@ const (
 	minPause = 5 * time.Millisecond
 	maxPause = 100 * time.Millisecond
 
-	// responseTimeout is how long the answer of another node may take in addition to its wait.
+	// responseTimeout is how long the response of another node may take in addition to its wait.
 	responseTimeout = 250 * time.Millisecond
 )
 
@@ -59,7 +59,7 @@ func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Cont
 	return &Drainer{cluster: cluster, watchers: watchers, waitForIndex: waitForIndex}
 }
 
-// progressRequest is the request of [CallProgress]. The answer is a [Progress].
+// progressRequest is the request of [CallProgress]. The response is a [Progress].
 type progressRequest struct {
 	Service string        `json:"service"`
 	Index   uint64        `json:"index"`
@@ -146,7 +146,7 @@ func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (p Prog
 	return p, json.Unmarshal(response, &p)
 }
 
-// HandleProgress answers [CallProgress].
+// HandleProgress handles [CallProgress].
 func (d *Drainer) HandleProgress(ctx context.Context, request []byte) ([]byte, error) {
 	var r progressRequest
 	if err := json.Unmarshal(request, &r); err != nil {
@@ -172,7 +172,7 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (Progress, er
 	return p, nil
 }
 
-// result returns the answer to the client that deregistered the instance.
+// result returns the response to the client that deregistered the instance.
 func result(nodes map[string]*nodeStatus) api.DrainResult {
 	acknowledged := 0
 	clients, unsure := map[string]bool{}, map[string]bool{}

@@ -252,6 +252,6 @@ func TestDrainReturnsWhenTheCallerGivesUp(t *testing.T) {
 		ctx, cancel := context.WithCancel(c.Context())
 		time.AfterFunc(1500*time.Millisecond, cancel)
 		c.wantDrainedAt(ctx, 7, time.Minute, 1500*time.Millisecond, 1, "pending")
-		c.wantDrainedAt(ctx, 7, time.Minute, 0, 0, "node:n2", "node:n3") // Only n1 has answered.
+		c.wantDrainedAt(ctx, 7, time.Minute, 0, 0, "node:n2", "node:n3") // Only n1 has responded.
 	})
 }

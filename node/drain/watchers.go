@@ -81,7 +81,7 @@ func NewWatchers(started time.Time) *Watchers {
 
 // Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
 // before reading the first state for the client, so that no drain misses the watch. The error is a [registry.InvalidError]
-// for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an open cluster.
+// for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an insecure cluster.
 func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err

@@ -99,13 +99,13 @@ func (l *Log) leadership() (leader *Member, term uint64) {
 var errNoLeader = fmt.Errorf("%w is elected", fault.ErrNoLeader)
 
 // commit appends an entry and lets the members apply it. The caller holds the lock.
-func (l *Log) commit(op fsm.Command) (fsm.Result, error) {
+func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
 	l.entries = append(l.entries, &raft.Log{
 		Index: uint64(len(l.entries)) + 1, Term: l.term, Type: raft.LogCommand,
-		Data: l.leader.Machine.EncodeEntry(op.MinVersion(), l.leader.name, [][]byte{op.Encode()}),
+		Data: l.leader.Machine.EncodeEntry(command.MinVersion(), l.leader.name, [][]byte{command.Encode()}),
 	})
 	results, applied := l.leader.catchUp()[0].([]any)
 	for _, m := range l.members {
@@ -158,25 +158,25 @@ func (m *Member) Resume() {
 }
 
 // Propose implements [node.Log].
-func (m *Member) Propose(_ context.Context, op fsm.Command) (fsm.Result, error) {
+func (m *Member) Propose(_ context.Context, command fsm.Command) (fsm.Result, error) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
 	if leader := m.log.leader; leader != nil && leader != m {
-		if _, _, err := leader.Machine.CheckCommand(op.Encode()); err != nil {
+		if _, _, err := leader.Machine.CheckCommand(command.Encode()); err != nil {
 			return fsm.Result{}, err
 		}
 	}
-	return m.log.commit(op)
+	return m.log.commit(command)
 }
 
 // ProposeAsLeader implements [node.Log].
-func (m *Member) ProposeAsLeader(_ context.Context, op fsm.Command) (fsm.Result, error) {
+func (m *Member) ProposeAsLeader(_ context.Context, command fsm.Command) (fsm.Result, error) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
 	if m.log.leader != m {
 		return fsm.Result{}, fault.ErrNotLeader
 	}
-	return m.log.commit(op)
+	return m.log.commit(command)
 }
 
 // ReadIndex implements [node.Log].
@@ -282,7 +282,7 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 			return h.(handler)(ctx, request)
 		}
 	}
-	return nil, fmt.Errorf("%w: no node %q answers the call %q", fault.ErrNodeNotFound, raftID, name)
+	return nil, fmt.Errorf("%w: no node %q handles the call %q", fault.ErrNodeNotFound, raftID, name)
 }
 
 // Stream implements [node.Peers].
@@ -291,7 +291,7 @@ func (m *Member) Stream(ctx context.Context, raftID, name string, request []byte
 	return io.NopCloser(bytes.NewReader(response)), err
 }
 
-// CallLeaderIdempotent implements [node.Peers]. It repeats the call until a new leader has noticed its election.
+// CallLeaderIdempotent implements [node.Peers]. It retries the call until a new leader has noticed its election.
 func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	for {
 		leader, _ := m.log.leadership()

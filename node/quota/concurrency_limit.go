@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in the
-// queue of all clients. So a client with a long queue delays the others only by its own limit. A Gate is safe for concurrent use.
+// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in
+// the queue of all clients. So a client with a long queue delays the others only by its own limit. It is safe for concurrent use.
 type ConcurrencyLimit struct {
 	Name string // of the limit, for errors and metrics
 
@@ -31,7 +31,7 @@ type clientQueue struct {
 	users int // in progress or waiting
 }
 
-// NewConcurrencyLimit returns a gate with a name. The limits are sums of weights.
+// NewConcurrencyLimit returns a concurrency limit with a name. The limits are sums of weights.
 func NewConcurrencyLimit(name string, perClient, all int) *ConcurrencyLimit {
 	return &ConcurrencyLimit{Name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
 }
@@ -39,7 +39,7 @@ func NewConcurrencyLimit(name string, perClient, all int) *ConcurrencyLimit {
 // Refusals returns how often work has waited too long.
 func (l *ConcurrencyLimit) Refusals() uint64 { return l.refusals.Load() }
 
-// Do waits for its turn and calls work. A weight above the limit of a client counts as that limit. After maxWait, the error is
+// Do waits in the queue and calls work. A weight above the limit of a client counts as that limit. After maxWait, the error is
 // [api.ErrRateLimited] if the work has waited for its own client, and otherwise [fault.ErrOverloaded]. A maxWait of 0 waits until
 // ctx ends.
 func (l *ConcurrencyLimit) Do(ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error) error {

@@ -29,7 +29,7 @@ const (
 	// the usual headers.
 	freeHeader = 3 << 10
 
-	// The connections of an address take turns if it has more than this many; see [Conn.acquireSlot]. A turn costs processor time, so
+	// The connections of an address queue for slots if it has more than this many; see [Conn.acquireSlot]. That costs CPU time, so
 	// cheaper work has a higher threshold.
 	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
 	someConnections = 256   // for later requests
@@ -40,7 +40,7 @@ const (
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
-// time, and then those of the address that has most. The connections of a busy address take turns. It is safe for concurrent use.
+// time, and then those of the address that has most. The connections of a busy address are queued. It is safe for concurrent use.
 type Connections struct {
 	limit   int
 	memory  *Memory
@@ -60,7 +60,7 @@ type address struct {
 	slots       chan struct{} // see [Conn.acquireSlot]
 }
 
-// NewConnections returns a limit for a number of connections. Long headers count in the pool until [Conn.Admitted].
+// NewConnections returns a limit for a number of connections. Long headers count in the memory quota until [Conn.Admitted].
 func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
@@ -181,11 +181,11 @@ type Conn struct {
 // A closed connection no longer counts, so a request that continued would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// acquireSlot takes one of the turns of the address, and lets all other goroutines that are ready run first. The caller must end the
-// turn. The result is false if the connection is closed first.
+// acquireSlot takes one of the slots of the address, and lets all other goroutines that are ready run first. The caller must release the
+// slot. The result is false if the connection is closed first.
 //
 // Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
-// its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each processor enters it at
+// its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each CPU enters it at
 // a time. On an idle node, acquireSlot returns at once.
 func (c *Conn) acquireSlot() bool {
 	select {
@@ -197,14 +197,14 @@ func (c *Conn) acquireSlot() bool {
 	}
 }
 
-// yield waits for a turn and ends it at once.
+// yield waits for a slot and releases it at once.
 func (c *Conn) yield() {
 	if c.acquireSlot() {
 		<-c.address.slots
 	}
 }
 
-// releaseSlot ends the turn that [Conn.Read] has kept, if any.
+// releaseSlot releases the slot that [Conn.Read] has kept, if any.
 func (c *Conn) releaseSlot() {
 	if c.keepsSlot.CompareAndSwap(true, false) {
 		<-c.address.slots
@@ -235,9 +235,9 @@ func (c *Conn) Admitted() {
 	c.header.Release()
 }
 
-// Read implements [net.Conn]. It closes the connection if its client holds too much memory in headers.
+// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers.
 //
-// Before its first request, a connection keeps its turn until the next call of Read, Write, SetIdle or Close. So the turn includes the
+// Before its first request, a connection keeps its slot until the next call of Read, Write, SetIdle or Close. So it has the slot during the
 // computation of a TLS handshake. The caller must not wait for anything else meanwhile.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.releaseSlot()
@@ -256,7 +256,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// BeforeWrite waits for a turn if the address is busy, and ends it at once. The front end calls it for an answer or events, before it
+// BeforeWrite waits for a slot if the address is busy, and releases it at once. The front end calls it for a response or events, before it
 // copies or encrypts the bytes. So waiting connections hold no buffers.
 func (c *Conn) BeforeWrite(bytes int) {
 	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && bytes > smallWrite {

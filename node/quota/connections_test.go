@@ -54,7 +54,7 @@ func TestWhichConnectionIsClosed(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			cs := NewConnections(4, newPool(), slog.New(slog.NewTextHandler(&log, nil)))
+			cs := NewConnections(4, newMemory(), slog.New(slog.NewTextHandler(&log, nil)))
 			var fakes []*fakeConn
 			for _, letter := range connections {
 				if time.Sleep(time.Millisecond); letter == '-' {
@@ -76,8 +76,8 @@ func TestWhichConnectionIsClosed(t *testing.T) {
 }
 
 func TestUnfinishedHeadersCount(t *testing.T) {
-	p := NewMemory("test", func() int { return 8 << 20 }, 0)
-	cs := NewConnections(100, p, slog.New(slog.DiscardHandler))
+	m := NewMemory("test", func() int { return 8 << 20 }, 0)
+	cs := NewConnections(100, m, slog.New(slog.DiscardHandler))
 	receive := func(c *Conn, kibibytes int) (err error) {
 		for n := 0; n < kibibytes && err == nil; n++ {
 			_, err = c.Read(make([]byte, 1<<10))
@@ -96,22 +96,22 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 	if err := receive(other, 100); err != nil {
 		t.Errorf("headers of another address: %v", err)
 	}
-	before := p.Used()
-	if first.SetIdle(false); p.Used() != before {
+	before := m.Used()
+	if first.SetIdle(false); m.Used() != before {
 		t.Error("the headers of a request that was not admitted no longer count")
 	}
 	first.Admitted()
-	if err := errors.Join(receive(first, 10_000), other.Close()); err != nil || p.Used() != 0 {
-		t.Errorf("after the headers: %v and %d bytes, want neither", err, p.Used())
+	if err := errors.Join(receive(first, 10_000), other.Close()); err != nil || m.Used() != 0 {
+		t.Errorf("after the headers: %v and %d bytes, want neither", err, m.Used())
 	}
 }
 
 func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cs := NewConnections(1000, newPool(), slog.New(slog.DiscardHandler))
+		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
 		c, _ := connect(cs, "127.0.0.1")
 		waits := func(f func()) bool {
-			for range cap(c.address.slots) { // Other connections have all turns.
+			for range cap(c.address.slots) { // Other connections have all slots.
 				c.address.slots <- struct{}{}
 			}
 			var done atomic.Bool
@@ -126,35 +126,35 @@ func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 		}
 		read := func() { _, _ = c.Read(make([]byte, 100)) }
 		if waits(func() { read(); c.SetIdle(false) }) {
-			t.Error("the only connection of an address waits for a turn")
+			t.Error("the only connection of an address waits for a slot")
 		}
 		if !waits(func() { c.SetIdle(true); c.SetIdle(false) }) {
-			t.Error("a pipelined request does not wait for a turn")
+			t.Error("a pipelined request does not wait for a slot")
 		}
 		for range fewConnections {
 			connect(cs, "127.0.0.1")
 		}
 		write := func(bytes int) func() { return func() { c.BeforeWrite(bytes) } }
 		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
-			t.Error("want that only a large write waits for a turn")
+			t.Error("want that only a large write waits for a slot")
 		}
 		if waits(read) {
-			t.Error("a later request waits for a turn, although the address has few connections")
+			t.Error("a later request waits for a slot, although the address has few connections")
 		}
 		for range someConnections {
 			connect(cs, "127.0.0.1")
 		}
 		if !waits(read) {
-			t.Error("one of many connections does not wait for a turn")
+			t.Error("one of many connections does not wait for a slot")
 		}
 		if _ = c.Close(); waits(read) {
-			t.Error("a closed connection waits for a turn")
+			t.Error("a closed connection waits for a slot")
 		}
 	})
 }
 
 func TestHandshakeIsComputedInItsSlot(t *testing.T) {
-	cs := NewConnections(100, newPool(), slog.New(slog.DiscardHandler))
+	cs := NewConnections(100, newMemory(), slog.New(slog.DiscardHandler))
 	for range fewConnections {
 		connect(cs, "127.0.0.1")
 	}
@@ -166,10 +166,10 @@ func TestHandshakeIsComputedInItsSlot(t *testing.T) {
 	} {
 		c, _ := connect(cs, "127.0.0.1")
 		if _, _ = c.Read(make([]byte, 100)); len(c.address.slots) != 1 {
-			t.Fatal("a new connection has not kept its turn after Read")
+			t.Fatal("a new connection has not kept its slot after Read")
 		}
 		if next(c); len(c.address.slots) != 0 {
-			t.Fatalf("the connection still has a turn after %s", name)
+			t.Fatalf("the connection still has a slot after %s", name)
 		}
 	}
 }

@@ -17,12 +17,12 @@ type Client struct {
 	Credential string // names the token or the certificate; "" without one
 }
 
-// Memory limits the bytes that clients hold. A client may hold as much as remains free afterwards. So a single client gets half of
-// the pool, the client that holds most is refused first, and nothing is taken away. This is the dynamic threshold of Choudhury and
-// Hahne (IEEE/ACM Transactions on Networking, 1998).
+// Memory is a quota for the bytes that clients reserve. A client may reserve as much as remains free afterwards. So a single client gets
+// half of the capacity, the client that has reserved most is refused first, and nothing is taken away. This is the dynamic threshold of
+// Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
 //
-// A single answer can be larger than that. So a client that holds little else may grow one claim to most of the capacity, unless the
-// pool is full without it. A Pool is safe for concurrent use.
+// A single response can be larger than that. So a client that has reserved little else may grow one reservation to most of the capacity,
+// unless the quota is full without it. A Memory is safe for concurrent use.
 type Memory struct {
 	Name string // of the limit, for errors and metrics
 
@@ -35,16 +35,16 @@ type Memory struct {
 	clients map[Client]account
 }
 
-// account is what a client holds, or all clients together.
+// account is what a client has reserved, or all clients together.
 type account struct {
 	bytes   int
 	buffers map[any]sharedBuffer
 }
 
-// sharedBuffer counts the claims that hold a shared buffer.
+// sharedBuffer counts the reservations of a shared buffer.
 type sharedBuffer struct{ reservations, bytes int }
 
-// cost returns by how much the account grows if it holds a buffer once more. A nil buffer is not shared.
+// cost returns by how much the account grows if it reserves a buffer once more. A nil buffer is not shared.
 func (a *account) cost(buffer any, bytes int) int {
 	if buffer != nil && a.buffers[buffer].reservations > 0 {
 		return 0
@@ -61,39 +61,39 @@ func (a *account) reserve(buffer any, bytes int) {
 	if a.buffers == nil {
 		a.buffers = map[any]sharedBuffer{}
 	}
-	h := a.buffers[buffer]
-	a.buffers[buffer] = sharedBuffer{h.reservations + 1, h.bytes + bytes}
+	b := a.buffers[buffer]
+	a.buffers[buffer] = sharedBuffer{b.reservations + 1, b.bytes + bytes}
 }
 
-func (a *account) release(c *Reservation) {
-	a.bytes -= c.bytes
-	for _, buffer := range c.buffers {
-		if h := a.buffers[buffer]; h.reservations > 1 {
-			a.buffers[buffer] = sharedBuffer{h.reservations - 1, h.bytes}
+func (a *account) release(r *Reservation) {
+	a.bytes -= r.bytes
+	for _, buffer := range r.buffers {
+		if b := a.buffers[buffer]; b.reservations > 1 {
+			a.buffers[buffer] = sharedBuffer{b.reservations - 1, b.bytes}
 		} else {
-			a.bytes -= h.bytes
+			a.bytes -= b.bytes
 			delete(a.buffers, buffer)
 		}
 	}
 }
 
-// NewMemory returns a pool with a name. The capacity in bytes may change. The first exempt bytes of each claim do not
-// count, so that small claims take no lock.
+// NewMemory returns a memory quota with a name. The capacity in bytes may change. The first exempt bytes of each reservation do not
+// count, so that small reservations take no lock.
 func NewMemory(name string, capacity func() int, exempt int) *Memory {
 	return &Memory{Name: name, capacity: capacity, exempt: exempt, clients: map[Client]account{}}
 }
 
-// Refusals returns how often the pool has refused a claim.
+// Refusals returns how many reservations were refused.
 func (m *Memory) Refusals() uint64 { return m.refusals.Load() }
 
-// Used returns the bytes that all clients hold.
+// Used returns the bytes that all clients have reserved.
 func (m *Memory) Used() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.all.bytes
 }
 
-// Reservation is what one request or watch holds in a pool. It must not be used concurrently.
+// Reservation is what one request or watch has reserved in a [Memory]. It must not be used concurrently.
 type Reservation struct {
 	memory  *Memory
 	client  Client
@@ -103,39 +103,39 @@ type Reservation struct {
 	buffers []any
 }
 
-// NewReservation returns an empty claim of a client.
+// NewReservation returns an empty reservation of a client.
 func (m *Memory) NewReservation(c Client) Reservation { return Reservation{memory: m, client: c} }
 
-// Add adds bytes to the claim. The error is [api.ErrRateLimited] if the client would hold too much, and [fault.ErrOverloaded] if
-// other clients have filled the pool. After an error the claim is unchanged.
-func (c *Reservation) Add(bytes int) error { return c.AddShared(nil, bytes) }
+// Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve too much, and [fault.ErrOverloaded] if
+// other clients have used up the quota. After an error the reservation is unchanged.
+func (r *Reservation) Add(bytes int) error { return r.AddShared(nil, bytes) }
 
-// AddShared is like [NewReservation.Add] for a buffer that other claims may hold too. It counts once in the pool, and once for each client. A
-// pointer identifies the buffer. The claim keeps the pointer until it is released.
-func (c *Reservation) AddShared(buffer any, bytes int) error {
-	m := c.memory
-	if c.exempt+bytes <= m.exempt {
-		c.exempt += bytes
+// AddShared is like [Reservation.Add] for a buffer that other reservations may include too. It counts once in the total, and once for each
+// client. A pointer identifies the buffer. The reservation keeps the pointer until it is released.
+func (r *Reservation) AddShared(buffer any, bytes int) error {
+	m := r.memory
+	if r.exempt+bytes <= m.exempt {
+		r.exempt += bytes
 		return nil
 	}
 	capacity := m.capacity()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	client := m.clients[c.client]
+	client := m.clients[r.client]
 	wanted, free := client.bytes+client.cost(buffer, bytes), capacity-m.all.bytes-m.all.cost(buffer, bytes)
-	onlyLargeReservation := client.bytes-c.total <= capacity/16 && c.total+bytes <= capacity*7/8 && m.all.bytes-c.total <= capacity
+	onlyLargeReservation := client.bytes-r.total <= capacity/16 && r.total+bytes <= capacity*7/8 && m.all.bytes-r.total <= capacity
 	if wanted > client.bytes && wanted > free && !onlyLargeReservation {
 		m.refusals.Add(1)
 		return m.refusal(client.bytes, wanted, capacity)
 	}
 	client.reserve(buffer, bytes)
 	m.all.reserve(buffer, bytes)
-	m.clients[c.client] = client
-	c.total += bytes
+	m.clients[r.client] = client
+	r.total += bytes
 	if buffer == nil {
-		c.bytes += bytes
+		r.bytes += bytes
 	} else {
-		c.buffers = append(c.buffers, buffer)
+		r.buffers = append(r.buffers, buffer)
 	}
 	return nil
 }
@@ -143,26 +143,26 @@ func (c *Reservation) AddShared(buffer any, bytes int) error {
 func (m *Memory) refusal(reserved, wanted, capacity int) error {
 	size := func(bytes int) string { return humanize.IBytes(uint64(bytes)) }
 	if reserved == 0 && m.all.bytes > capacity {
-		return fmt.Errorf("%w: limit %s: other clients hold all %s of this node; retry later or ask another node",
+		return fmt.Errorf("%w: limit %s: other clients have reserved all %s of this node; retry later or ask another node",
 			fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w: limit %s: this client would hold %s of %s on this node, and must leave as much for others; use less at once",
+	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, and must leave as much for others; use less at once",
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 
-// Release empties the claim. It can be used again.
-func (c *Reservation) Release() {
-	if m := c.memory; c.total > 0 {
+// Release empties the reservation. It can be used again.
+func (r *Reservation) Release() {
+	if m := r.memory; r.total > 0 {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		client := m.clients[c.client]
-		client.release(c)
-		m.all.release(c)
+		client := m.clients[r.client]
+		client.release(r)
+		m.all.release(r)
 		if client.bytes > 0 {
-			m.clients[c.client] = client
+			m.clients[r.client] = client
 		} else {
-			delete(m.clients, c.client)
+			delete(m.clients, r.client)
 		}
 	}
-	*c = Reservation{memory: c.memory, client: c.client}
+	*r = Reservation{memory: r.memory, client: r.client}
 }

@@ -14,11 +14,11 @@ import (
 
 const capacity = 16_000
 
-func newPool() *Memory { return NewMemory("test", func() int { return capacity }, 0) }
+func newMemory() *Memory { return NewMemory("test", func() int { return capacity }, 0) }
 
 func client(n int) Client { return Client{Address: strconv.Itoa(n)} }
 
-// fill makes claims of one byte until the pool refuses, and returns the bytes and the refusal.
+// fill makes reservations of one byte until one is refused, and returns the bytes and the refusal.
 func fill(m *Memory, c Client) (bytes int, err error) {
 	for ; ; bytes++ {
 		if err := new(m.NewReservation(c)).Add(1); err != nil {
@@ -28,7 +28,7 @@ func fill(m *Memory, c Client) (bytes int, err error) {
 }
 
 func TestClientThatReservesMostIsRefusedFirst(t *testing.T) {
-	m := newPool()
+	m := newMemory()
 	bytes, err := fill(m, client(1))
 	if bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
 		t.Errorf("one client got %d bytes, then %v; want half, then a refusal that names the limit", bytes, err)
@@ -39,7 +39,7 @@ func TestClientThatReservesMostIsRefusedFirst(t *testing.T) {
 }
 
 func TestClientMayReserveOneLargeResponse(t *testing.T) {
-	m := newPool()
+	m := newMemory()
 	_, _ = fill(m, client(1))
 	response := m.NewReservation(client(2))
 	for range 14 { // the services in the first events of a watch
@@ -59,7 +59,7 @@ func TestClientMayReserveOneLargeResponse(t *testing.T) {
 
 func TestOneClientNeverLocksOutAnother(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := newPool()
+		m := newMemory()
 		reservations := []Reservation{m.NewReservation(client(1)), m.NewReservation(client(1)), m.NewReservation(client(1))}
 		for _, bytes := range rapid.SliceOf(rapid.IntRange(1, capacity)).Draw(t, "bytes") {
 			_ = reservations[bytes%len(reservations)].Add(bytes)
@@ -71,7 +71,7 @@ func TestOneClientNeverLocksOutAnother(t *testing.T) {
 }
 
 func TestSharedBufferCountsOnce(t *testing.T) {
-	m, buffer := newPool(), new(int)
+	m, buffer := newMemory(), new(int)
 	for n := range 5_000 {
 		if err := new(m.NewReservation(client(n%2))).AddShared(buffer, 3_000); err != nil {
 			t.Fatalf("reader %d: %v", n, err)
@@ -91,7 +91,7 @@ func TestMemoryCountsReservations(t *testing.T) {
 			reservations[n] = m.NewReservation(client(n % 3))
 		}
 		reservation := func(t *rapid.T) *Reservation {
-			return &reservations[rapid.IntRange(0, len(reservations)-1).Draw(t, "claim")]
+			return &reservations[rapid.IntRange(0, len(reservations)-1).Draw(t, "reservation")]
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"share": func(t *rapid.T) {
@@ -108,7 +108,7 @@ func TestMemoryCountsReservations(t *testing.T) {
 			reservations[n].Release()
 		}
 		if m.Used() != 0 || len(m.clients) != 0 || len(m.all.buffers) != 0 {
-			t.Fatalf("without claims the pool has %+v and %+v; want nothing", m.all, m.clients)
+			t.Fatalf("without reservations the quota has %+v and %+v; want nothing", m.all, m.clients)
 		}
 	})
 }

@@ -221,7 +221,8 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 		return c.snapshot(ctx, s)
 	case !c.synced || c.position < state.ChangeLogFloor():
 		// The service does not exist. The client may still have instances if they disappeared before the change log begins.
-		return NewEvent(api.EventSnapshot, api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
+		return NewEvent(api.EventSnapshot,
+			api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
 	default:
 		return Event{}, nil
 	}
@@ -309,7 +310,7 @@ func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) boo
 		slices.ContainsFunc(versions, func(i *registry.Instance) bool { return filtered && ctx.Err() != nil || c.Query.Match(i) })
 }
 
-// Discover returns the answer to a discovery: the instances of a service that match a query, as one line of JSON. Clients with the
+// Discover returns the response to a discovery: the instances of a service that match a query, as one line of JSON. Clients with the
 // same query share it. A filter stops when ctx ends.
 func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*catalog.Encoding, error) {
 	return s.EncodedAs(catalog.EncodingKey{Kind: "discover", Query: hashOf(query)}, func() ([]byte, error) {

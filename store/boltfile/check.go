@@ -69,7 +69,7 @@ type meta struct {
 	transaction uint64
 }
 
-// readMeta returns the newer meta page. Transactions write the two pages in turn. If one is corrupted, bbolt uses the other
+// readMeta returns the newer meta page. Transactions write the two pages alternately. If one is corrupted, bbolt uses the other
 // one and silently returns to the state before the last transaction. So both must be valid here. An interrupted transaction
 // corrupts neither, because a meta page fits into one sector of the disk.
 func readMeta(file io.ReaderAt) (meta, error) {

@@ -146,7 +146,7 @@ func (t *Txn) setChangeLog(s *Service, log changeLog[instanceChange]) {
 	s.changes = log
 }
 
-// resetChangeLog begins the change log of a restored service anew.
+// resetChangeLog begins the change log of a restored service again.
 func (t *Txn) resetChangeLog(s *Service, index uint64) {
 	s.index = max(s.index, index)
 	t.setChangeLog(s, changeLog[instanceChange]{floor: s.index})
@@ -154,14 +154,14 @@ func (t *Txn) resetChangeLog(s *Service, index uint64) {
 
 // logChange adds a visible change to the change log of its service.
 func (t *Txn) logChange(s *Service, id string, old record) {
-	const entryBytes = 64                                     // without the content of the texts
+	const entryBytes = 64                                     // without the content of the strings
 	change := instanceChange{id: strings.Clone(id), old: old} // The ID is a part of a whole registration.
 	size := max(entryBytes+len(id)+len(old), minChangeBytes)
 	t.setChangeLog(s, s.changes.add(s.index, change, size, limit{count: max(s.len/2, 1), bytes: generationBytes}))
 }
 
-// limitChangeLogs shortens the change logs if they exceed their budget, first those of the services that have not changed for
-// the longest time. It frees a quarter of the budget, because it has to visit all services.
+// limitChangeLogs shortens the change logs if they exceed their size limit, first those of the services that have not changed for
+// the longest time. It frees a quarter of the size limit, because it has to visit all services.
 func (s *State) limitChangeLogs() {
 	limit := memlimit.ChangeLogs.Bytes(s.instances)
 	if s.log.bytes <= limit {

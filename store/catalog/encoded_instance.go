@@ -18,7 +18,7 @@ type record string
 // encode returns the record of an instance and its ID. The ID is a part of the record, so it needs no memory of its own.
 func encode(i *registry.Instance) (id string, r record) {
 	encoded := string(codec.AppendInstance(make([]byte, 0, 512), i))
-	start := strings.Index(encoded, i.ID) // The encoding contains every text as it is.
+	start := strings.Index(encoded, i.ID) // The encoding contains every string as it is.
 	return encoded[start : start+len(i.ID)], record(encoded)
 }
 

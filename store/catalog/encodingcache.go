@@ -29,7 +29,7 @@ func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 }
 
 // Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The value should
-// keep no texts of instances: each is a part of a whole registration.
+// keep no strings of instances: each is a part of a whole registration.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
 	summary, ok := s.summary.Load().(T)
 	if !ok {

@@ -10,10 +10,10 @@ import (
 )
 
 // lookups finds services and instances by the names that Consul's API and DNS use. It follows from the services, so it is not stored.
-// A key consists of its kind and of texts. Each part ends with a zero byte, which no valid text contains.
+// A key consists of its kind and of strings. Each part ends with a zero byte, which no valid string contains.
 type lookups = *tree[struct{}]
 
-// The kinds of keys, and their texts. Only instances of Consul's API have keys.
+// The kinds of keys, and their strings. Only instances of Consul's API have keys.
 const (
 	bySpelling = "s" // the name of a service or tombstone in lower case, and the name if it differs
 	byHost     = "h" // host, service, ID

@@ -15,7 +15,7 @@ import (
 )
 
 // RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in
-// time, so that the restart of a program does not undo the decision of an operator.
+// time, so that the restart of an application does not undo the decision of an operator.
 type RetainedMaintenance struct {
 	Service, ID string
 	Reason      string
@@ -74,7 +74,7 @@ func (t *Txn) updateRetained(c operation.Change) {
 	case c.Old == nil:
 		t.release(c.Op)
 	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Consul == nil:
-		m := &RetainedMaintenance{ // The texts may be parts of a whole registration.
+		m := &RetainedMaintenance{ // The strings may be parts of a whole registration.
 			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
 			Until: t.now + registry.Time(cmp.Or(t.retention, registry.DefaultMaintenanceRetention).Milliseconds()),
 		}
@@ -86,8 +86,8 @@ func (t *Txn) updateRetained(c operation.Change) {
 	}
 }
 
-// makeRoomFor removes the retained maintenances that end first, until one more fits into the budget. Those that have ended stay
-// until then. If the time decided, a leader whose clock is ahead would remove them all for good.
+// makeRoomFor removes the retained maintenances that end first, until one more fits into the size limit. Those that have ended stay
+// until then. If the time decided, a leader whose clock is ahead would remove them all permanently.
 func (t *Txn) makeRoomFor(added *RetainedMaintenance) {
 	size := added.size()
 	for _, m := range t.next.retained {

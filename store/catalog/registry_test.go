@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// Users test their programs with a [registry.Registry], so it must behave like a server.
+// Users test their applications with a [registry.Registry], so it must behave like a server.
 func TestRegistryAgreesWithCatalog(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {

@@ -14,7 +14,7 @@ const (
 	lookupBytes   = 32
 )
 
-// instanceSize returns the estimated memory of an instance. The record counts twice, because the answer to a discovery is kept too.
+// instanceSize returns the estimated memory of an instance. The record counts twice, because the response to a discovery is kept too.
 // The snapshot that a watched service keeps does not count.
 func instanceSize(i *registry.Instance, r record) int {
 	if i == nil {

@@ -79,7 +79,7 @@ func readFile(path string) (store.State, error) {
 	return s, errors.Join(err, c.Close())
 }
 
-// requireError checks that an error is one line with the given texts.
+// requireError checks that an error is one line with the given strings.
 func requireError(t testing.TB, err, want error, texts ...string) {
 	t.Helper()
 	if err == nil || want != nil && !errors.Is(err, want) || strings.Contains(err.Error(), "\n") {
@@ -197,7 +197,10 @@ func requireParts(t interface{ Fatalf(string, ...any) }, got, want store.State) 
 		return lines
 	}
 	parts := func(s store.State) []any {
-		return []any{s.Hash(), s.Restore(), recordKeys(s.Idempotency()), s.Idempotency().Next(), history(s.History()), s.History().Next(), s.Events().All()}
+		return []any{
+			s.Hash(), s.Restore(), recordKeys(s.Idempotency()), s.Idempotency().Next(),
+			history(s.History()), s.History().Next(), s.Events().All(),
+		}
 	}
 	if diff := cmp.Diff(parts(want), parts(got), cmp.AllowUnexported(store.RestoreStaging{})); diff != "" {
 		t.Fatalf("state (-want +got):\n%s", diff)
@@ -325,7 +328,8 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	nothing := pagesWritten(c, func() { save(t, c, after) })
 	requireState(t, mustLoad(t, c), after)
 	if nothing >= difference || difference > all/4 {
-		t.Errorf("pages written: %d for everything, %d for the difference, %d for nothing; want at most a quarter for the difference, and less for nothing", all, difference, nothing)
+		t.Errorf("pages written: %d for everything, %d for the difference, %d for nothing; "+
+			"want at most a quarter for the difference, and less for nothing", all, difference, nothing)
 	}
 
 	var restore store.RestoreStaging
@@ -558,7 +562,7 @@ func saveUntilKilled(t *testing.T, path string, state int, wait func(save time.D
 		}
 	}
 	if err := saver.Wait(); err == nil || reported < state {
-		t.Fatalf("the process ended by itself after state %d: %v", reported, err)
+		t.Fatalf("the process exited by itself after state %d: %v", reported, err)
 	}
 	return reported
 }
@@ -668,7 +672,7 @@ func TestUnfinishedCompaction(t *testing.T) {
 	c, _ := open(t, path)
 	c.compactSize = 256 << 10
 	save(t, c, newState(5_000))
-	if err := os.MkdirAll(path+compactSuffix+"/folder", 0o700); err != nil {
+	if err := os.MkdirAll(path+compactSuffix+"/directory", 0o700); err != nil {
 		t.Fatal(err)
 	}
 	small := newState(1)

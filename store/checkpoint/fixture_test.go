@@ -71,7 +71,7 @@ func randomOperation(random *rand.Rand, service, id string) operation.Operation 
 	case 0, 1:
 		return operation.Deregister{Service: service, ID: id}
 	case 2:
-		report := registry.Report{Status: registry.Unhealthy, Output: "no answer"}
+		report := registry.Report{Status: registry.Unhealthy, Output: "timed out"}
 		return operation.ReportHealth{Service: service, ID: id, Report: report}
 	case 3:
 		maintenance := registry.Maintenance{Enabled: true, Reason: "deploy"}

@@ -75,7 +75,7 @@ func BecomeOwner(path string) error {
 	return nil
 }
 
-// hasLinks reports whether there is a symbolic link in a folder or below it.
+// hasLinks reports whether there is a symbolic link in a directory or below it.
 func hasLinks(dir string) bool {
 	entries, _ := os.ReadDir(dir) // What root can't read, it can't follow.
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
@@ -142,7 +142,7 @@ func (d *Dir) Exposed() (mode fs.FileMode, exposed bool, err error) {
 // Close unlocks the directory. All files in it must be closed.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// Quarantine moves a file or folder of the data directory dir to its quarantine, and adds the time to its name. It returns
+// Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the time to its name. It returns
 // the new path. Muster never reads the quarantine. Operators can inspect and delete its content.
 func Quarantine(dir, path string) (moved string, err error) {
 	quarantine := filepath.Join(dir, quarantineName)
@@ -169,7 +169,7 @@ func WriteFile(path string, content []byte) error {
 	return Rename(path+".new", path)
 }
 
-// Rename renames a file within its folder, durably.
+// Rename renames a file within its directory, durably.
 func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err

@@ -93,6 +93,6 @@ func TestQuarantine(t *testing.T) {
 		t.Errorf("the quarantine has %v, %v; want 3 entries", entries, err)
 	}
 	if _, err := Quarantine(dir, directory); err == nil {
-		t.Error("a missing folder was moved")
+		t.Error("a missing directory was moved")
 	}
 }

@@ -113,7 +113,7 @@ func (m *Monitor) Err() error {
 
 func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
-// Measure returns the free space for unprivileged users and the size of the file system of a folder, in bytes.
+// Measure returns the free space for unprivileged users and the size of the file system of a directory, in bytes.
 func Measure(dir string) (free, total uint64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

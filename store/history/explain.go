@@ -23,8 +23,8 @@ const (
 	RuleLeaseRevived
 	RuleLeaseReaped // the instance was deregistered because its lease expired or a check failed long ago
 	RuleCheckPassed
-	RuleCheckFailed  // the instance answered that it is unhealthy, or refused the connection
-	RuleCheckTimeout // the instance did not answer
+	RuleCheckFailed  // the instance responded that it is unhealthy, or refused the connection
+	RuleCheckTimeout // the instance did not respond
 	RuleRestored     // an operator replaced the whole state with a snapshot
 	RuleHost         // a check of the instance's host has changed
 
@@ -70,7 +70,7 @@ func Explain(change operation.Change) (cause Cause) {
 			}
 		}
 	}
-	// The texts are parts of the whole operation, which must not stay in memory.
+	// The strings are parts of the whole operation, which must not stay in memory.
 	cause.Check, cause.Evidence = strings.Clone(cause.Check), truncate(cause.Evidence, MaxEvidenceBytes)
 	cause.SeenBy = slices.Clone(cause.SeenBy)
 	for n, node := range cause.SeenBy {
@@ -152,7 +152,7 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// truncate shortens a text without cutting a character into pieces. It returns a copy, because the text may be a part of a whole
+// truncate shortens a string without cutting a character into pieces. It returns a copy, because the string may be a part of a whole
 // registration.
 func truncate(text string, maxBytes int) string {
 	if len(text) > maxBytes {

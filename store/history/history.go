@@ -1,5 +1,5 @@
 // Package history records how and why instances have changed. A [Transition] is one change, and [Explain] finds its cause.
-// [History] is the table of transitions in the replicated state. An [Index] keeps it within its limits and answers queries.
+// [History] is the table of transitions in the replicated state. An [Index] keeps it within its limits and serves queries.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -80,7 +80,7 @@ type Transition struct {
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
 
-	// Truncated means that the budget has removed older changes of conditions. Each transition copies it from the one before, so it
+	// Truncated means that the size limit has removed older changes of conditions. Each transition copies it from the one before, so it
 	// survives a snapshot.
 	Truncated bool
 

@@ -94,7 +94,9 @@ func TestTransitionRoundTrip(t *testing.T) {
 				By:    codec.Client{Address: rapid.String().Draw(t, "address"), UserAgent: rapid.String().Draw(t, "user agent")},
 				Term:  rapid.Uint64().Draw(t, "term"),
 				Check: rapid.String().Draw(t, "check"),
-				Cause: operation.Cause{Evidence: rapid.String().Draw(t, "evidence"), SeenBy: rapid.SliceOfN(rapid.String(), 0, 3).Draw(t, "seen by")},
+				Cause: operation.Cause{
+					Evidence: rapid.String().Draw(t, "evidence"), SeenBy: rapid.SliceOfN(rapid.String(), 0, 3).Draw(t, "seen by"),
+				},
 			},
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "changes") {

@@ -72,7 +72,7 @@ type Origin struct {
 	Index, Term uint64
 	ProposedAt  time.Time
 	By          codec.Client
-	Instances   int // in the registry after the change, for the budgets
+	Instances   int // in the registry after the change, for the size limits
 }
 
 // Record adds a change to the newest history if it changes the condition of the instance, its registration or the reason

@@ -14,7 +14,7 @@ const (
 	// their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
-	// transitionBytes is the memory of a transition without its texts, with a cause and an entry in the [Index] of its own.
+	// transitionBytes is the memory of a transition without its strings, with a cause and an entry in the [Index] of its own.
 	transitionBytes = 384
 )
 
@@ -42,7 +42,7 @@ var historyLimits = [numKinds]struct {
 	kindUpdate:    {MaxUpdatesPerInstance, memlimit.Updates},
 }
 
-// maxRecords returns how many transitions can fit into the largest budgets.
+// maxRecords returns how many transitions can fit into the largest size limits.
 func maxRecords() int {
 	return (memlimit.Transitions.Bytes(memlimit.MaxInstances) + memlimit.Updates.Bytes(memlimit.MaxInstances)) / transitionBytes
 }
@@ -61,12 +61,12 @@ func sizeOf(t *Transition, c *Cause) int {
 }
 
 // addWithinLimits adds a transition to the history of a registry with a number of instances. It removes the oldest transitions
-// that exceed a budget, and one of the same instance if that has too many.
+// that exceed a size limit, and one of the same instance if that has too many.
 func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
 	k := kindOf(&t)
 	t.Truncated = history.truncated()
 	x.totals[k].bytes += sizeOf(&t, &cause)
-	for each := range numKinds { // Both budgets shrink with the registry.
+	for each := range numKinds { // Both size limits shrink with the registry.
 		for x.totals[each].bytes > historyLimits[each].total.Bytes(instances) {
 			oldest := x.oldest(history, each)
 			if oldest+1 >= history.Next() {

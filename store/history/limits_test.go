@@ -113,7 +113,7 @@ func TestHistoryRemovesOldestTransitions(t *testing.T) {
 	r.instances = 1000
 	r.record(operation.Register{}, nil, version(fit, 1))
 	if got := r.index.Select(r.history, Query{}).CompleteSince; !got.Equal(begin) {
-		t.Errorf("with a larger budget, the history is complete since %s, want %s", got, begin)
+		t.Errorf("with a larger size limit, the history is complete since %s, want %s", got, begin)
 	}
 }
 

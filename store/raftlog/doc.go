@@ -6,12 +6,12 @@
 //   - Every log entry, the record of the term and vote, and every snapshot has a checksum and belongs to one node.
 //   - A node refuses to start if its files may lack a vote that it gave or a write that it acknowledged. The error says what
 //     to do: the node can always join again with an empty disk.
-//   - After the first failed write, nothing more is written or read, and the process must end. The content of a disk is
+//   - After the first failed write, nothing more is written or read, and the process must exit. The content of a disk is
 //     unknown after a failed sync.
 //
-// A corrupted snapshot is moved to the quarantine folder, and an older one is used instead.
+// A corrupted snapshot is moved to the quarantine directory, and an older one is used instead.
 //
-// The files are in the folder raft of the data directory: raft.db holds the log, the term and the vote; the folder snapshots
+// The files are in the directory raft of the data directory: raft.db holds the log, the term and the vote; the directory snapshots
 // holds the snapshots.
 //
 // This package is part of the Muster server. It is not a stable API.

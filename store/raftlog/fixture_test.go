@@ -115,7 +115,7 @@ func (n *testNode) requireRefusal(want error, texts ...string) {
 	requireError(n.t, err, want, texts...)
 }
 
-// requireError checks that an error is one line with the given texts.
+// requireError checks that an error is one line with the given strings.
 func requireError(t testing.TB, err, want error, texts ...string) {
 	t.Helper()
 	if !errors.Is(err, want) || strings.Contains(err.Error(), "\n") {

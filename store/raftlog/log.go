@@ -139,9 +139,9 @@ func (s *logStore) index(get func() (uint64, error)) (index uint64, err error) {
 
 // failStopStore is the log and the stable store as Raft sees them.
 //
-// hashicorp/raft panics if it can't read an entry or write its term. The process would then end with pages of stack traces
+// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit with pages of stack traces
 // instead of one line that says what to do. failStopStore ends only the goroutine that called it. Raft does nothing more in
-// this node's name, and the process ends because the error was reported to [Config.OnFailure].
+// this node's name, and the process exits because the error was reported to [Config.OnFailure].
 type failStopStore struct {
 	raft.LogStore
 	raft.StableStore

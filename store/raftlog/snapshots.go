@@ -29,7 +29,7 @@ const (
 	checksumName = "checksum"
 	metaName     = "meta.json" // of hashicorp/raft
 	contentName  = "state.bin" // of hashicorp/raft
-	tmpSuffix    = ".tmp"      // of the folder of an unfinished snapshot, by hashicorp/raft
+	tmpSuffix    = ".tmp"      // of the directory of an unfinished snapshot, by hashicorp/raft
 )
 
 // snapshotStore stores snapshots in a [raft.FileSnapshotStore], and adds a file with a checksum to each.
@@ -329,7 +329,7 @@ func (s *snapshotSink) remove(cause error) error {
 }
 
 // Spool copies a snapshot of size bytes to a file, and returns that file for reading. The file has no name, so that it disappears
-// when it is closed or the process ends. Spool returns a [fault.ErrDiskFull] unless the disk has room for the file, and for the
+// when it is closed or the process exits. Spool returns a [fault.ErrDiskFull] unless the disk has room for the file, and for the
 // snapshot that Raft makes of it. It can be called concurrently.
 func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	if err := s.snapshots.checkFreeSpace(2 * size); err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// requireSnapshots checks which snapshots are listed, and that the folder has no others.
+// requireSnapshots checks which snapshots are listed, and that the directory has no others.
 func (n *testNode) requireSnapshots(s *Store, want ...uint64) {
 	n.t.Helper()
 	snapshots, err := s.Snapshots().List()

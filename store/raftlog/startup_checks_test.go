@@ -213,7 +213,7 @@ func TestOpenRefusesMissingLog(t *testing.T) {
 			n.use(func(*Store) {})
 			n.must(lose(n.path("raft.db")))
 			n.requireRefusal(ErrLogLost, n.path("raft.db"), "missing or empty", joinAgain)
-			n.requireRefusal(ErrLogLost) // The first attempt must not have created it.
+			n.requireRefusal(ErrLogLost) // The first try must not have created it.
 		})
 	}
 }

@@ -33,7 +33,7 @@ type Config struct {
 	// New means that this node has just received its Raft ID. Only then may the log be missing.
 	New bool
 
-	// OnFailure is called once, with the first error after which the process must end. It must not block.
+	// OnFailure is called once, with the first error after which the process must exit. It must not block.
 	OnFailure func(error)
 
 	Stalls *diskstall.Monitor // watches all writes; may be nil
@@ -59,7 +59,7 @@ type Store struct {
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("create the folder for Raft: %w", err)
+		return nil, fmt.Errorf("create the directory for Raft: %w", err)
 	}
 	s := &Store{config: c, fatal: &fatalError{report: c.OnFailure}}
 	defer func() {

@@ -22,7 +22,7 @@ const (
 // stableKey is the only key that stableStore uses in bbolt.
 var stableKey = []byte("muster")
 
-// errNotFound has the text by which hashicorp/raft recognizes a missing value.
+// errNotFound has the message by which hashicorp/raft recognizes a missing value.
 var errNotFound = errors.New("not found")
 
 // stableRecord is what a stableStore writes.

@@ -18,7 +18,7 @@ const (
 	root   = "../.."
 )
 
-// layers lists the top-level folders from the top to the bottom. A package may import its own folder and folders in lower rows.
+// layers lists the top-level directories from top to bottom. A package may import its own directory and those in lower rows.
 // Tests may import everything. docs/architecture.md has the same table.
 var layers = [][]string{
 	{"cmd", "clienttest", "examples"},
@@ -42,7 +42,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// checkImports returns an error if a package is in no layer, or imports another folder that is not in a lower layer.
+// checkImports returns an error if a package is in no layer, or imports another directory that is not in a lower layer.
 func checkImports(pkg string, imports []string) error {
 	dir, layer := layerOf(pkg)
 	if layer < 0 {
@@ -57,7 +57,7 @@ func checkImports(pkg string, imports []string) error {
 	return nil
 }
 
-// layerOf returns the top-level folder of a package and its row in layers, or -1.
+// layerOf returns the top-level directory of a package and its row in layers, or -1.
 func layerOf(pkg string) (dir string, layer int) {
 	dir, _, _ = strings.Cut(pkg, "/")
 	return dir, slices.IndexFunc(layers, func(row []string) bool { return slices.Contains(row, dir) })
@@ -91,7 +91,7 @@ func TestPublicPackagesDoNotDependOnTheServer(t *testing.T) {
 		module+"/store", "github.com/hashicorp/raft", "github.com/hashicorp/memberlist", "go.etcd.io/bbolt")
 }
 
-// A program that uses the SDK chooses its own exporter, or none.
+// An application that uses the SDK chooses its own exporter, or none.
 func TestPublicPackagesLinkNoExporter(t *testing.T) {
 	wantNoDependency(t, []string{"./client/...", "./clienttest"}, "go.opentelemetry.io/otel/sdk", "go.opentelemetry.io/otel/exporters")
 }
@@ -176,7 +176,7 @@ func TestCheckGuarantees(t *testing.T) {
 	}
 }
 
-// testsIn returns a function that reports whether a folder of the repository has a test of a name.
+// testsIn returns a function that reports whether a directory of the repository has a test of a name.
 func testsIn(t *testing.T) func(dir, name string) bool {
 	functions := map[string][]string{}
 	return func(dir, name string) bool {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// The program and the tests of `make test` must compile for macOS, and the SDK for Windows. The test only checks the types, because
-// compiling all dependencies for two more platforms takes minutes. `make packages` builds the program for macOS.
+// The binary and the tests of `make test` must compile for macOS, and the SDK for Windows. The test only checks the types, because
+// compiling all dependencies for two more platforms takes minutes. `make packages` builds the binary for macOS.
 func TestCodeCompilesForOtherPlatforms(t *testing.T) {
 	for _, c := range []struct {
 		os, arch, dir string

@@ -121,7 +121,7 @@ func (r *run) observeLeaders() {
 	for _, name := range r.names {
 		leading := false
 		r.background(func() {
-			ctx, cancel := context.WithTimeout(r.t.Context(), time.Second) // A paused node does not answer.
+			ctx, cancel := context.WithTimeout(r.t.Context(), time.Second) // A paused node does not respond.
 			defer cancel()
 			status, err := testcluster.NodeStatus(ctx, r.addresses.url(name))
 			isLeader := err == nil && status.State == "leader"

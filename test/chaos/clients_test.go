@@ -79,7 +79,7 @@ func (r *run) newClient() *apiclient.Client {
 // clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
 func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *apiclient.Client {
 	options := apiclient.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
-	if r.token != "" { // The authority makes the client use HTTPS.
+	if r.token != "" { // The CA makes the client use HTTPS.
 		options.Credentials = apiclient.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.CAFile)}
 	}
 	client, err := apiclient.NewWith(options)
@@ -166,18 +166,18 @@ func (c *clients) readNodes() func(context.Context, *apiclient.Client, *rand.Ran
 		query := fmt.Sprintf("?status=any&wait=1s&min_index=%d", index)
 		response, err := testcluster.DoWithToken(ctx, c.run.token, http.MethodGet, url+api.PathService(service)+query, "")
 		if response.Status == http.StatusUnauthorized || response.Status == http.StatusForbidden {
-			c.run.t.Errorf("%s answers %s, want that the token is accepted", url, response.Body)
+			c.run.t.Errorf("%s responds with %s, want that the token is accepted", url, response.Body)
 		}
 		if err != nil || response.Status != http.StatusOK && response.Status != http.StatusNotFound {
 			return
 		}
-		responded, err := strconv.ParseUint(response.Index(), 10, 64)
-		if err != nil || responded < index {
-			c.run.t.Errorf("client %d has seen index %d, and %s answers with index %q, want no lower one",
+		got, err := strconv.ParseUint(response.Index(), 10, 64)
+		if err != nil || got < index {
+			c.run.t.Errorf("client %d has seen index %d, and %s responds with index %q, want no lower one",
 				number, index, url, response.Index())
 			return
 		}
-		index = responded
+		index = got
 		if response.Status == http.StatusNotFound {
 			return
 		}
@@ -213,7 +213,7 @@ func (r *run) startWatchers(n int) {
 			for e, err := range apiclient.Watch(r.t.Context(), client, apiclient.WatchRequest{All: true}, interrupted) {
 				if err != nil {
 					r.checkAccepted(err)
-					break // No node has answered yet.
+					break // No node has responded yet.
 				}
 				r.events.Add(1)
 				if err := w.replica.Receive(e); err != nil {
@@ -249,11 +249,11 @@ func (w *watcher) dial(ctx context.Context, network, address string) (net.Conn, 
 type throttledConn struct {
 	net.Conn
 	speed  *atomic.Int32
-	secure atomic.Bool
+	closed atomic.Bool
 }
 
 func (c *throttledConn) Read(b []byte) (int, error) {
-	for c.speed.Load() == stopped && !c.secure.Load() {
+	for c.speed.Load() == stopped && !c.closed.Load() {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if c.speed.Load() == byteByByte && len(b) > 0 {
@@ -264,6 +264,6 @@ func (c *throttledConn) Read(b []byte) (int, error) {
 }
 
 func (c *throttledConn) Close() error {
-	c.secure.Store(true)
+	c.closed.Store(true)
 	return c.Conn.Close()
 }

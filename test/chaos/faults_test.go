@@ -37,7 +37,7 @@ type cluster struct {
 	faults    []fault // that this machine allows and MUSTER_CHAOS_ONLY selects
 	addresses addressBook
 
-	// For the clients of a closed cluster.
+	// For the clients of a secure cluster.
 	token string
 	tls   *tls.Config
 }
@@ -77,7 +77,7 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 		c.NamespaceCluster = testcluster.StartInNamespaces(t, 3, flags...)
 	}
 	if secure {
-		t.Log("the cluster is closed")
+		t.Log("the cluster is secure")
 		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos", auth.Permissions{Write: auth.Patterns{"r*"}}).Secret
 		var err error
 		if c.tls, err = testcluster.ClientTLS(c.Nodes[0].PKI); err != nil {
@@ -98,17 +98,17 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 	return c
 }
 
-// selectFaults keeps the faults whose names have a word that begins with one of the texts.
-func (c *cluster) selectFaults(texts []string) {
+// selectFaults keeps the faults whose names have a word that begins with one of the prefixes.
+func (c *cluster) selectFaults(prefixes []string) {
 	c.t.Helper()
-	matches := func(f fault, text string) bool { return strings.Contains(" "+f.name, " "+text) }
-	for _, text := range texts {
-		if !slices.ContainsFunc(c.faults, func(f fault) bool { return matches(f, text) }) {
-			c.t.Fatalf("%q in MUSTER_CHAOS_ONLY selects no fault that this machine allows", text)
+	matches := func(f fault, prefix string) bool { return strings.Contains(" "+f.name, " "+prefix) }
+	for _, prefix := range prefixes {
+		if !slices.ContainsFunc(c.faults, func(f fault) bool { return matches(f, prefix) }) {
+			c.t.Fatalf("%q in MUSTER_CHAOS_ONLY selects no fault that this machine allows", prefix)
 		}
 	}
 	c.faults = slices.DeleteFunc(c.faults, func(f fault) bool {
-		return !slices.ContainsFunc(texts, func(text string) bool { return matches(f, text) })
+		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return matches(f, prefix) })
 	})
 }
 
@@ -191,7 +191,7 @@ func startAll(c *cluster, nodes []*testcluster.Process) func() {
 	}
 }
 
-// stopOrKill ends a process with SIGTERM or SIGKILL.
+// stopOrKill stops a process with SIGTERM or SIGKILL.
 func (c *cluster) stopOrKill(p *testcluster.Process) {
 	c.t.Helper()
 	if c.random.IntN(2) == 0 {

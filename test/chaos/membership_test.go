@@ -102,7 +102,7 @@ func requireRejection(ctx context.Context, p *testcluster.Process) error {
 	}
 	for _, response := range []testcluster.Response{local, linearizable, write} {
 		if response.Status != http.StatusServiceUnavailable {
-			return fmt.Errorf("%s was removed and answers with status %d: %s", p.Name, response.Status, response.Body)
+			return fmt.Errorf("%s was removed and responds with status %d: %s", p.Name, response.Status, response.Body)
 		}
 	}
 	return nil

@@ -63,7 +63,7 @@ func (v *Versions) Len() (observations, versions int) {
 	return v.observations, len(v.contents)
 }
 
-// Format returns a text that is equal for equal instances.
+// Format returns a string that is equal for equal instances.
 func Format(instances []*registry.Instance) string {
 	var b strings.Builder
 	byID := func(a, b *registry.Instance) int { return cmp.Compare(a.ID, b.ID) }

@@ -56,7 +56,7 @@ func newBrowser(t testing.TB) *browser {
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
 		chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("host-resolver-rules", "MAP remote.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*"),
-		chromedp.Flag("ignore-certificate-errors", true), // Each closed node has an authority of its own.
+		chromedp.Flag("ignore-certificate-errors", true), // Each secure node has its own CA.
 	)...)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	messages := chromedp.Console(ctx)

@@ -18,7 +18,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.open(testutil.StartBalancer(t, n1.HTTP, n2.HTTP, n3.HTTP) + "/ui#/cluster")
 	b.await("h1", `Yes, one more node\.$`)
 	b.click("#transfer")
-	b.await(".feed", `became the leader n\d handed over`)
+	b.await(".feed", `became the leader n\d transferred leadership`)
 	// Behind a balancer, the page must ask for the age of the node that serves its watch.
 	testutil.Eventually(t, timeout, func() error {
 		if !eval[bool](b, `performance.getEntriesByType('resource').some(e => e.name.includes('cluster/self?node=n'))`) {
@@ -28,7 +28,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	})
 
 	b.open(n2.HTTP + "/ui/#/cluster")
-	b.await(".questions", `Each node is in a zone of its own\. Do all hold the same\? Yes`)
+	b.await(".questions", `Each node is in a zone of its own\. Same state everywhere\? Yes`)
 	b.inspect("cluster")
 
 	n3.Kill()
@@ -36,10 +36,10 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.await(".questions", "n3 is unreachable")
 	b.inspect("state-node-down")
 	b.show("services")
-	b.await("#notice", `^n3 does not answer\. The cluster works`)
+	b.await("#notice", `^n3 does not respond\. The cluster works`)
 
 	n1.Kill()
-	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not answer`)
+	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not respond`)
 	b.await("#fresh", `^As of \d\d:\d\d:\d\d from n2$`)
 	b.inspect("state-no-leader")
 	b.show("services/web")
@@ -49,7 +49,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.inspect("state-no-leader-cluster")
 
 	n2.Kill()
-	b.await("#notice", `^n2 does not answer\..*Open on n1 Open on n3$`)
+	b.await("#notice", `^n2 does not respond\..*Open on n1 Open on n3$`)
 	b.await("h1", "Unknown")
 	b.show("services")
 	b.inspect("state-disconnected")

@@ -43,7 +43,7 @@ func startNode(t testing.TB) string {
 	return p.HTTP
 }
 
-// instances returns n instances that take turns in the zones. Those of "payments" have the ids p1, p2 and so on.
+// instances returns n instances that alternate between the zones. Those of "payments" have the ids p1, p2 and so on.
 func instances(service string, n int) []registry.Instance {
 	all := make([]registry.Instance, n)
 	for k := range all {
@@ -91,11 +91,11 @@ func report(t testing.TB, node, service, id string, status registry.Status, outp
 		encode(t, api.HealthReport{Status: status, Output: output}))
 }
 
-// machine answers the health checks at one address, until it is closed or silent.
+// machine responds to the health checks at one address, until it is closed or unresponsive.
 type machine struct {
 	http.Server
-	address *net.TCPAddr
-	silent  atomic.Bool
+	address      *net.TCPAddr
+	unresponsive atomic.Bool
 }
 
 func newMachine(t testing.TB, ip string, status int) *machine {
@@ -106,7 +106,7 @@ func newMachine(t testing.TB, ip string, status int) *machine {
 	}
 	m := &machine{address: listener.Addr().(*net.TCPAddr)}
 	m.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if m.silent.Load() {
+		if m.unresponsive.Load() {
 			<-r.Context().Done()
 		}
 		w.WriteHeader(status)
@@ -149,7 +149,7 @@ func registerShop(t testing.TB, node string) (fail func()) {
 	register(t, node, slices.Concat(all, payments, refunds, ledger, sms, booking, scanners)...)
 	return func() {
 		_ = failing.Close()
-		cutOff.silent.Store(true)
+		cutOff.unresponsive.Store(true)
 	}
 }
 

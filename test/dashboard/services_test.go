@@ -24,7 +24,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	node := startNode(t)
 	b.open(node)
 	b.await("h1", `^Nothing is registered yet\.$`)
-	b.await("header", `Cluster Live from n1 \?$`) // An open cluster has no user.
+	b.await("header", `Cluster Live from n1 \?$`) // An insecure cluster has no user.
 	b.await("#curl code", "^curl 'http")
 	b.inspect("state-empty")
 
@@ -91,7 +91,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	}
 	b.await(".feed", "p2 no longer registered removed by the restore")
 
-	// The user returns to the tab, and the new watch gets no answer.
+	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")
 	b.await("h1", "^payments is healthy")
 	eval[bool](b, "fetch = () => new Promise(() => {}), document.dispatchEvent(new Event('visibilitychange'))")
@@ -142,7 +142,7 @@ func TestOutageIsExplained(t *testing.T) {
 	b.show("services")
 	b.await("h1", `^refunds is down\. 5 more have lost instances\.$`)
 	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Look at that machine first\.$`)
-	b.await(".services", "[23] silent, but kept")
+	b.await(".services", "[23] unresponsive, but kept")
 	b.await(".feed", `7 instances failed all at 127\.2\.0\.31`)
 	b.inspect("overview")
 	b.click(".lead button")
@@ -162,8 +162,8 @@ func TestOutageIsExplained(t *testing.T) {
 	b.inspect("state-all-unhealthy")
 
 	b.show("services/gate-scanner")
-	b.await(".lead", "fell silent at once. That looks like a broken network")
-	b.await(".feed", "fell silent")
+	b.await(".lead", "stopped responding at the same time. That looks like a broken network")
+	b.await(".feed", "stopped responding")
 	b.inspect("state-kept")
 }
 
@@ -233,7 +233,7 @@ func TestLargeServiceListsOnlyTrouble(t *testing.T) {
 	b.await(".instances [data-step]", "^u4711$")
 }
 
-// A proxy with its own access control refuses some requests to an open node, and serves the node under a prefix.
+// A proxy with its own access control refuses some requests to an insecure node, and serves the node under a prefix.
 func TestNoPermission(t *testing.T) {
 	b := newBrowser(t)
 	node := startNode(t)
@@ -242,13 +242,13 @@ func TestNoPermission(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	response := func(status int, body string) http.HandlerFunc {
+	respondWith := func(status int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, status) }
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
-	mux.Handle("GET /muster/v1/me", response(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
-	mux.Handle("PUT /", response(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
+	mux.Handle("GET /muster/v1/me", respondWith(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("PUT /", respondWith(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)
 	defer proxy.Close()
 	defer proxy.Config.Close() // ends the watch

@@ -27,7 +27,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// secureNode is a closed cluster of one node with the services fares and payments.
+// secureNode is a secure cluster of one node with the services fares and payments.
 type secureNode struct {
 	t        *testing.T
 	url      string
@@ -99,7 +99,8 @@ func (n *secureNode) createToken(name string, permissions auth.Permissions) api.
 		n.t.Fatal(err)
 	}
 	defer client.Close()
-	created, err := apiclient.Retry(n.t.Context(), client, apiclient.CreateToken(api.CreateTokenRequest{Name: name, Permissions: permissions}))
+	request := api.CreateTokenRequest{Name: name, Permissions: permissions}
+	created, err := apiclient.Retry(n.t.Context(), client, apiclient.CreateToken(request))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -112,7 +113,7 @@ func (b *browser) signIn(secret string) {
 	b.press(secret + kb.Enter)
 }
 
-// expectNowhere fails the test if the document, its URL or a request's URL has a text.
+// expectNowhere fails the test if the document, its URL or a request's URL contains a string.
 func (b *browser) expectNowhere(text string) {
 	b.t.Helper()
 	const all = `[document.documentElement.outerHTML, location.href, ...performance.getEntries().map(e => e.name)].join()`

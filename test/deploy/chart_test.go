@@ -41,12 +41,12 @@ func TestChart(t *testing.T) {
 	k := startKubelet(t, startKubernetes(t))
 	k.env = append(k.env, "IMAGE=muster")
 
-	var others sync.WaitGroup // Parallel subtests would wait for each other on a machine with few processors.
+	var others sync.WaitGroup // Parallel subtests would wait for each other on a machine with few CPUs.
 	defer others.Wait()
 	others.Go(func() {
 		t.Run("Pod Security refuses a variant", k.testPodSecurity)
 		t.Run("spread", k.testSpread)
-		t.Run("open cluster and rollback", k.testInsecureCluster)
+		t.Run("insecure cluster and rollback", k.testInsecureCluster)
 	})
 
 	r := install(t, k)
@@ -54,7 +54,7 @@ func TestChart(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{"closed", r.testSecure},
+		{"secure", r.testSecure},
 		{"rolling update", r.testRollingUpdate},
 		{"renewed certificate", r.testRenewal},
 		{"no leader", r.testNoLeader},
@@ -115,13 +115,13 @@ func (k *kubelet) machines(t *testing.T, namespace string) (machines []string) {
 
 // An update with a wrong flag stops at the first pod, and the rollback of the guide replaces only that pod.
 func (k *kubelet) testInsecureCluster(t *testing.T) {
-	k.installVariant(t, "open", "--wait")
-	w := startWriter(t, caller{}, "http://"+k.serveAPI(t, "open").Addr().String())
+	k.installVariant(t, "insecure", "--wait")
+	w := startWriter(t, caller{}, "http://"+k.serveAPI(t, "insecure").Addr().String())
 	w.wantNoLoss(t)
-	const others = "kubectl -n open get pod muster-0 muster-1 -o jsonpath='{..metadata.uid}'"
+	const others = "kubectl -n insecure get pod muster-0 muster-1 -o jsonpath='{..metadata.uid}'"
 	before := k.run(t, others)
 
-	k.run(t, "helm upgrade muster deploy/helm/muster -n open --reuse-values --set 'extraArgs={--wrong}'")
+	k.run(t, "helm upgrade muster deploy/helm/muster -n insecure --reuse-values --set 'extraArgs={--wrong}'")
 	await(t, func() error {
 		if !strings.Contains(k.log.String(), "unknown flag: --wrong") {
 			return errors.New("no pod has refused the wrong flag")
@@ -129,8 +129,9 @@ func (k *kubelet) testInsecureCluster(t *testing.T) {
 		return nil
 	})
 	w.wantNoLoss(t)
-	k.run(t, strings.ReplaceAll(guide(t, "Rolling back"), "-n muster", "-n open")+"kubectl -n open rollout status statefulset/muster")
-	if spec := k.run(t, "kubectl -n open get statefulset muster -o jsonpath={.spec}"); strings.Contains(spec, "--wrong") ||
+	k.run(t, strings.ReplaceAll(guide(t, "Rolling back"), "-n muster", "-n insecure")+
+		"kubectl -n insecure rollout status statefulset/muster")
+	if spec := k.run(t, "kubectl -n insecure get statefulset muster -o jsonpath={.spec}"); strings.Contains(spec, "--wrong") ||
 		!strings.Contains(spec, `"partition":0`) {
 		t.Errorf("the rollback is not complete: %s", spec)
 	}
@@ -140,7 +141,7 @@ func (k *kubelet) testInsecureCluster(t *testing.T) {
 	}
 }
 
-// release is the closed cluster that the guide installs.
+// release is the secure cluster that the guide installs.
 type release struct {
 	*kubelet
 	caller caller
@@ -304,7 +305,7 @@ func (r *release) testNoLeader(t *testing.T) {
 	r.pod("muster-1").kill()
 	await(t, func() error {
 		if err := evict("muster-0"); !strings.Contains(fmt.Sprint(err), "disruption budget") {
-			return fmt.Errorf("the eviction of a second voter: got %v, want that the budget refuses it", err)
+			return fmt.Errorf("the eviction of a second voter: got %v, want that the disruption budget refuses it", err)
 		}
 		return nil
 	})
@@ -316,7 +317,7 @@ func (r *release) testNoLeader(t *testing.T) {
 		return nil
 	})
 
-	// A node that starts now can't answer reads.
+	// A node that starts now can't serve reads.
 	old := r.pod("muster-replica-0")
 	r.run(t, "kubectl -n muster delete pod muster-replica-0 --wait=false")
 	await(t, func() error {

@@ -82,7 +82,7 @@ func TestComposeCluster(t *testing.T) {
 	e := newEngine(t, composeServices(t, "monitoring"))
 	jaeger := otlp.Start(t)
 	e.addresses.Store("jaeger", e.bridge.Address)
-	forward(t, e.bridge.Address+":4318", func() string { return strings.TrimPrefix(jaeger.URL, "http://") })
+	portForward(t, e.bridge.Address+":4318", func() string { return strings.TrimPrefix(jaeger.URL, "http://") })
 
 	e.up(t, "muster1")
 	await(t, func() error { return caller{}.get(t.Context(), "http://127.0.0.1:7300/healthz", nil) })
@@ -195,7 +195,7 @@ func (e *engine) up(t *testing.T, names ...string) {
 		for _, port := range s.Ports {
 			if port.Protocol == "tcp" {
 				target := fmt.Sprint(c.link.Address, ":", port.Target)
-				ports = append(ports, forward(t, port.HostIP+":"+port.Published, func() string { return target }))
+				ports = append(ports, portForward(t, port.HostIP+":"+port.Published, func() string { return target }))
 			}
 		}
 		e.running[name] = composeContainer{c, p, ports}
@@ -223,7 +223,7 @@ func (e *engine) create(t *testing.T, s composeService) *container {
 		c.env = append(c.env, name+"="+value)
 	}
 	for _, v := range s.Volumes {
-		if v.Type == "volume" { // A new volume gets the owner of the folder in the image.
+		if v.Type == "volume" { // A new volume gets the owner of the directory in the image.
 			v.Source = filepath.Join(e.volumes, v.Source)
 			must(t, errors.Join(os.MkdirAll(v.Source, 0o755), os.Chown(v.Source, user, user)))
 		}

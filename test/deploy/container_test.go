@@ -24,11 +24,11 @@ const (
 	imageUser       = 65532
 )
 
-// container is what a container engine gives to a program: a network, a host name, a user, and a root with nothing but the mounts.
+// container is what a container engine gives to a process: a network, a host name, a user, and a root with nothing but the mounts.
 type container struct {
 	link       testcluster.Link
 	hostname   string
-	dir        string // an empty folder for the root and the files in /etc
+	dir        string // an empty directory for the root and the files in /etc
 	resolvConf string
 	mounts     []mount
 	readOnly   bool
@@ -41,13 +41,13 @@ type mount struct {
 	readOnly       bool
 }
 
-// process is a program in a container.
+// process runs in a container.
 type process struct {
 	command *exec.Cmd
 	exited  chan struct{}
 }
 
-// start starts a program as PID 1.
+// start starts a process as PID 1.
 func (c *container) start(output io.Writer, line ...string) (*process, error) {
 	p := &process{command: &exec.Cmd{Path: line[0], Args: line}, exited: make(chan struct{})}
 	p.command.Dir, p.command.Env, p.command.Stdout, p.command.Stderr = "/", c.env, output, output
@@ -57,7 +57,7 @@ func (c *container) start(output io.Writer, line ...string) (*process, error) {
 	started := make(chan error)
 	go func() {
 		defer close(p.exited)
-		runtime.LockOSThread() // The program inherits the namespaces of this thread, which ends with the goroutine.
+		runtime.LockOSThread() // The process inherits the namespaces of this thread, which ends with the goroutine.
 		err := c.enter()
 		if err == nil {
 			err = p.command.Start()
@@ -138,7 +138,7 @@ func (p *process) kill() {
 	<-p.exited
 }
 
-// wait kills the program if it does not exit in time. It returns an error unless the exit status is 0.
+// wait kills the process if it does not exit in time. It returns an error unless the exit status is 0.
 func (p *process) wait(limit time.Duration) error {
 	select {
 	case <-p.exited:

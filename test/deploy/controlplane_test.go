@@ -134,11 +134,11 @@ func (k *kubernetes) serveNames(t *testing.T, ip string) {
 	})
 }
 
-// serveAPI replaces kube-proxy for the Service of the API. It uses the endpoints in turn.
+// serveAPI replaces kube-proxy for the Service of the API. It uses the endpoints round robin.
 func (k *kubernetes) serveAPI(t *testing.T, namespace string) net.Listener {
 	t.Helper()
 	var connections atomic.Int64
-	return forward(t, "127.0.0.1:0", func() string {
+	return portForward(t, "127.0.0.1:0", func() string {
 		endpoints := k.endpoints(t.Context(), namespace, "muster", "api")
 		if len(endpoints) == 0 {
 			return ""

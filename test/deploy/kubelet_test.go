@@ -219,7 +219,7 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 	return err
 }
 
-// prepareVolume returns the folder of a volume. That of a claim is like a new file system to which fsGroup was applied.
+// prepareVolume returns the directory of a volume. That of a claim is like a new file system to which fsGroup was applied.
 func (k *kubelet) prepareVolume(ctx context.Context, p *pod, v volumeSpec) (string, error) {
 	name := v.PersistentVolumeClaim.ClaimName
 	if name == "" {

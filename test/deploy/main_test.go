@@ -51,8 +51,8 @@ func require(t *testing.T, err error) {
 
 func requireTools(t *testing.T, tools ...string) {
 	t.Helper()
-	for _, binary := range tools {
-		if _, err := exec.LookPath(binary); err != nil {
+	for _, tool := range tools {
+		if _, err := exec.LookPath(tool); err != nil {
 			require(t, fmt.Errorf("%w; scripts/install-interop.sh installs it", err))
 		}
 	}
@@ -71,7 +71,7 @@ func await(t *testing.T, check func() error) {
 	testutil.Eventually(t, timeout, func() error {
 		err := check()
 		if err != nil {
-			time.Sleep(pollInterval) // leaves the processors to the programs
+			time.Sleep(pollInterval) // leaves the CPUs to the other processes
 		}
 		return err
 	})
@@ -84,7 +84,7 @@ func repeat(ctx context.Context, f func()) {
 	}
 }
 
-// shell runs commands in a temporary folder that has the folder deploy, like a clone.
+// shell runs commands in a temporary directory that contains deploy/, like a clone.
 type shell struct {
 	dir string
 	env []string
@@ -100,7 +100,7 @@ func newShell(t *testing.T) *shell {
 }
 
 func (s *shell) execute(ctx context.Context, script string, stdout, stderr io.Writer) error {
-	// Pdeathsig kills the program when this thread ends, so no container may take the thread.
+	// Pdeathsig kills the process when this thread ends, so no container may take the thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	c := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
@@ -127,7 +127,7 @@ func (s *shell) run(t *testing.T, script string) string {
 	return output
 }
 
-// wantError fails the test unless a script fails with an error that contains a text.
+// wantError fails the test unless a script fails with an error that contains a string.
 func (s *shell) wantError(t *testing.T, script, want string) {
 	t.Helper()
 	if _, err := s.try(t.Context(), script); err == nil || !strings.Contains(strings.TrimPrefix(err.Error(), script), want) {
@@ -135,7 +135,7 @@ func (s *shell) wantError(t *testing.T, script, want string) {
 	}
 }
 
-// awaitOutput waits until the output of a script contains a text.
+// awaitOutput waits until the output of a script contains a string.
 func (s *shell) awaitOutput(t *testing.T, script, want string) {
 	t.Helper()
 	await(t, func() error {
@@ -147,7 +147,7 @@ func (s *shell) awaitOutput(t *testing.T, script, want string) {
 	})
 }
 
-// start runs a program until the end of the test.
+// start runs a process until the end of the test.
 func (s *shell) start(t *testing.T, line string) {
 	t.Helper()
 	t.Cleanup(concurrent.Start(context.WithoutCancel(t.Context()), func(ctx context.Context) {

@@ -31,21 +31,21 @@ func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name st
 	}
 	var mu sync.Mutex
 	cache := map[string]result{}
-	response := func(w dns.ResponseWriter, request *dns.Msg) {
+	handle := func(w dns.ResponseWriter, request *dns.Msg) {
 		mu.Lock()
 		defer mu.Unlock()
-		query, response := request.Question[0], new(dns.Msg).SetReply(request)
+		question, response := request.Question[0], new(dns.Msg).SetReply(request)
 		response.Authoritative = true
-		if time.Since(cache[query.Name].at) >= keep {
-			cache[query.Name] = result{lookup(strings.TrimSuffix(query.Name, ".")), time.Now()}
+		if time.Since(cache[question.Name].at) >= keep {
+			cache[question.Name] = result{lookup(strings.TrimSuffix(question.Name, ".")), time.Now()}
 		}
-		addresses := cache[query.Name].addresses
+		addresses := cache[question.Name].addresses
 		if len(addresses) == 0 {
 			response.Rcode = dns.RcodeNameError
 		}
 		for _, address := range addresses {
-			if query.Qtype == dns.TypeA {
-				header := dns.RR_Header{Name: query.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
+			if question.Qtype == dns.TypeA {
+				header := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
 				response.Answer = append(response.Answer, &dns.A{Hdr: header, A: net.ParseIP(address)})
 			}
 		}
@@ -54,15 +54,15 @@ func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name st
 	conn, err := net.ListenPacket("udp", ip+":53")
 	must(t, err)
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = dns.ActivateAndServe(nil, conn, dns.HandlerFunc(response)) })
+	serving.Go(func() { _ = dns.ActivateAndServe(nil, conn, dns.HandlerFunc(handle)) })
 	t.Cleanup(func() {
 		_ = conn.Close()
 		serving.Wait()
 	})
 }
 
-// forward passes each TCP connection to the address that choose returns, until the test ends or the listener is closed.
-func forward(t *testing.T, address string, choose func() string) net.Listener {
+// portForward passes each TCP connection to the address that choose returns, until the test ends or the listener is closed.
+func portForward(t *testing.T, address string, choose func() string) net.Listener {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
 	must(t, err)
@@ -97,7 +97,7 @@ func forward(t *testing.T, address string, choose func() string) net.Listener {
 	return listener
 }
 
-// caller sends HTTP requests. By default it opens a connection for each, and repeats none, like curl.
+// caller sends HTTP requests. By default it opens a connection for each, and retries none, like curl.
 type caller struct {
 	tls       *tls.Config
 	token     string
@@ -151,7 +151,7 @@ type writer struct {
 	acknowledged []string
 }
 
-// startWriter sends the writes to the base URLs in turn.
+// startWriter sends the writes to the base URLs round robin.
 func startWriter(t *testing.T, c caller, urls ...string) *writer {
 	w, sent := &writer{caller: c, urls: urls}, 0
 	w.stop = sync.OnceFunc(concurrent.Start(t.Context(), func(ctx context.Context) {

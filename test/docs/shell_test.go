@@ -69,7 +69,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 	defer log.Close()
 	bash := exec.CommandContext(t.Context(), "bash")
 	bash.Dir, bash.Stderr, bash.Env = dir, log, slices.Concat(os.Environ(), env, []string{"TMPDIR=" + sh.scratch})
-	// When the first process of a PID namespace ends, the kernel kills all others.
+	// When the first process of a PID namespace exits, the kernel kills all others.
 	bash.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	sh.input, _ = bash.StdinPipe() // The pipes can only fail after the start.
 	output, _ := bash.StdoutPipe()
@@ -86,7 +86,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 	return sh
 }
 
-// startShellWithMuster is for pages that expect the program on the path.
+// startShellWithMuster is for pages that expect the binary on the path.
 func startShellWithMuster(t *testing.T, dir string) *shell {
 	t.Helper()
 	return startShell(t, dir, "PATH="+filepath.Dir(testcluster.Binary(t))+":"+os.Getenv("PATH"))
@@ -119,7 +119,7 @@ func (sh *shell) runPage(page string) {
 	}
 }
 
-// run returns the standard output of a script, and whether all of its commands have succeeded. A folder of the test replaces /tmp/muster.
+// run returns the standard output of a script, and whether all its commands succeeded. A directory of the test replaces /tmp/muster.
 func (sh *shell) run(script string) (output string, ok bool) {
 	sh.t.Helper()
 	script = strings.ReplaceAll(script, "/tmp/muster", sh.scratch)
@@ -127,7 +127,7 @@ func (sh *shell) run(script string) (output string, ok bool) {
 	output, err := sh.output.ReadString(0)
 	result, _ := sh.output.ReadString('\n')
 	if err != nil {
-		sh.t.Fatalf("the shell has ended at:\n%s", script)
+		sh.t.Fatalf("the shell has exited at:\n%s", script)
 	}
 	return strings.TrimSuffix(output, "\x00"), result == "true\n"
 }
@@ -139,7 +139,7 @@ func (sh *shell) must(script string) {
 	}
 }
 
-// expect repeats a command until it prints want. A script, unlike a reader, can be faster than a build in another terminal, an
+// expect retries a command until it prints want. A script, unlike a reader, can be faster than a build in another terminal, an
 // election or a follower.
 func (sh *shell) expect(command, want string) {
 	sh.t.Helper()

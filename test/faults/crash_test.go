@@ -102,7 +102,7 @@ func TestPowerFailureLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Logf("%d power failures: %s", n, l)
 }
 
-// Nodes are stopped with SIGTERM and restarted, one after the other. Clients may have to repeat a write: the kernel resets a
+// Nodes are stopped with SIGTERM and restarted, one after the other. Clients may have to retry a write: the kernel resets a
 // connection that arrives at the moment at which a node closes its listener.
 func TestRollingRestartFailsNoWrite(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)

@@ -85,7 +85,7 @@ func TestDoctorFindsLagAndFullDisk(t *testing.T) {
 	longDoctorTest(t)
 	disk := testcluster.NewDisk(t, 128)
 	data := []string{filepath.Join(t.TempDir(), "n1"), filepath.Join(t.TempDir(), "n2"), filepath.Join(disk.Path, "n3")}
-	c := testcluster.StartProcessesWithData(t, data, "--disk-reserve", "32MiB", "--raft-multiplier=6") // A stalled node ends only after a minute.
+	c := testcluster.StartProcessesWithData(t, data, "--disk-reserve", "32MiB", "--raft-multiplier=6") // A stalled node runs for a minute.
 
 	free, _, err := diskspace.Measure(disk.Path)
 	if err != nil {

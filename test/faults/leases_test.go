@@ -45,7 +45,7 @@ type leases struct {
 type lease struct {
 	id            string
 	lastAck       time.Time // when the last acknowledged heartbeat was sent
-	lastHeartbeat time.Time // end of the last attempt to send a heartbeat
+	lastHeartbeat time.Time // end of the last try to send a heartbeat
 	stopped       bool
 }
 
@@ -174,9 +174,9 @@ func (l *leases) recordFault() {
 // monitor reads the expired instances from the memory of a node again and again.
 func (l *leases) monitor(ctx context.Context, node string) {
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		try, cancel := context.WithTimeout(ctx, 2*time.Second)
+		tryCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		start := time.Now()
-		response, err := testcluster.Get(try, node+"/v1/services/leases?status=unhealthy")
+		response, err := testcluster.Get(tryCtx, node+"/v1/services/leases?status=unhealthy")
 		cancel()
 		if err != nil || response.Status != http.StatusOK {
 			continue
@@ -251,7 +251,7 @@ func (l *leases) stopAndVerify() {
 			l.t.Errorf("%s has shown %d of %d stopped instances as expired, want all", node, shown, stopped)
 		}
 	}
-	l.t.Logf("%d leases: %d heartbeats acknowledged, %d batches repeated", len(l.all), l.heartbeats, l.retries)
+	l.t.Logf("%d leases: %d heartbeats acknowledged, %d batches retried", len(l.all), l.heartbeats, l.retries)
 	l.t.Logf("%d instances stopped, shown as expired at most %s after their last heartbeat, and at most %s near faults",
 		stopped, l.slowest.Round(time.Millisecond), l.slowestNear.Round(time.Millisecond))
 }

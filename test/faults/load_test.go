@@ -28,7 +28,7 @@ type load struct {
 	writers []*writer
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	retries atomic.Int64 // repeated writes whose outcome was unknown
+	retries atomic.Int64 // retried writes whose outcome was unknown
 
 	mu         sync.Mutex
 	lastAck    time.Time
@@ -69,7 +69,7 @@ func (l *load) stop() {
 }
 
 // write writes the next version, first to the node with a number. If the write was not applied or its outcome is unknown, it
-// repeats the write on the next node with the same idempotency key. It returns an error if the write must not be repeated.
+// retries the write on the next node with the same idempotency key. It returns an error if the write must not be retried.
 func (l *load) write(ctx context.Context, w *writer, node int) error {
 	version := w.sent.Add(1)
 	unknown := false
@@ -127,7 +127,7 @@ func (w *writer) put(node string, version int64) error {
 	return api.ParseProblem(response.StatusCode, content)
 }
 
-// outcomeOf reports whether a failed write may be repeated, and whether it is unknown if the write was applied.
+// outcomeOf reports whether a failed write may be retried, and whether it is unknown if the write was applied.
 func outcomeOf(err error) (retryable, unknown bool) {
 	p, ok := errors.AsType[*api.Problem](err)
 	if !ok { // There was no response.
@@ -203,11 +203,11 @@ func (l *load) stopAndVerify() {
 func (l *load) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return fmt.Sprintf("%d writes acknowledged, %d repeated with unknown outcome, at most %s without an acknowledged write",
+	return fmt.Sprintf("%d writes acknowledged, %d retried with unknown outcome, at most %s without an acknowledged write",
 		l.acknowledged(), l.retries.Load(), l.longestGap.Round(time.Millisecond))
 }
 
-// discover returns the instances of a service with a linearizable read. It repeats the read for up to a minute.
+// discover returns the instances of a service with a linearizable read. It retries the read for up to a minute.
 func discover(t *testing.T, node *testcluster.Process, service string) (instances []*registry.Instance) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

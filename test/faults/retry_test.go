@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// Clients create instances that must not exist yet. Proxies discard most responses, and leaders are killed. Clients then repeat
+// Clients create instances that must not exist yet. Proxies discard most responses, and leaders are killed. Clients then retry
 // the write on the next node with the same idempotency key. If a write was applied twice, the second would be rejected or would
 // change the instance.
 func TestRetriedWriteIsAppliedOnce(t *testing.T) {
@@ -32,12 +32,12 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	for _, p := range c.Nodes {
 		nodes = append(nodes, discardResponses(t, p.HTTP, random.Uint64(), &discarded))
 	}
-	want := int64(trials(t, 40)) // repeated writes
+	want := int64(trials(t, 40)) // retried writes
 	kills := want / 20
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
-	var created, repeated atomic.Int64
+	var created, retried atomic.Int64
 	for client := range 8 {
 		clients.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
@@ -48,7 +48,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 				}
 				created.Add(1)
 				if tries > 1 {
-					repeated.Add(1)
+					retried.Add(1)
 				}
 			}
 		})
@@ -66,8 +66,8 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 		c.AwaitReady()
 	}
 	testutil.Eventually(t, time.Minute, func() error {
-		if n := repeated.Load(); n < want {
-			return fmt.Errorf("%d writes were repeated, want %d", n, want)
+		if n := retried.Load(); n < want {
+			return fmt.Errorf("%d writes were retried, want %d", n, want)
 		}
 		return nil
 	})
@@ -83,11 +83,11 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 				i.ID, i.CreateIndex, i.ModifyIndex)
 		}
 	}
-	t.Logf("%d instances created, %d of them with repeated writes; %d responses discarded, %d leaders killed",
-		created.Load(), repeated.Load(), discarded.Load(), kills)
+	t.Logf("%d instances created, %d of them with retried writes; %d responses discarded, %d leaders killed",
+		created.Load(), retried.Load(), discarded.Load(), kills)
 }
 
-// create creates an instance, and repeats the write on the next node until there is a response.
+// create creates an instance, and retries the write on the next node until there is a response.
 func create(ctx context.Context, nodes []string, id string, first int) (tries int, err error) {
 	key := rand.Text()
 	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
@@ -106,7 +106,7 @@ func create(ctx context.Context, nodes []string, id string, first int) (tries in
 			continue
 		}
 		if response.Status != http.StatusCreated {
-			return tries, fmt.Errorf("attempt %d to create %s: %d %s", tries, id, response.Status, response.Body)
+			return tries, fmt.Errorf("try %d to create %s: %d %s", tries, id, response.Status, response.Body)
 		}
 		var i registry.Instance
 		if err := response.Decode(&i); err != nil {

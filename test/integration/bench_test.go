@@ -55,7 +55,7 @@ func newKeepAliveClient(b *testing.B, node string) *apiclient.Client {
 	return c
 }
 
-// cpuTime returns the processor time that a process has used.
+// cpuTime returns the CPU time that a process has used.
 func cpuTime(b *testing.B, p *testcluster.Process) time.Duration {
 	b.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID()))

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// The command run must keep its program registered, and deregister it before it passes SIGTERM on.
+// The command run must keep its child process registered, and deregister it before it passes SIGTERM on.
 func TestRunCommand(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 1)
@@ -33,7 +33,7 @@ func TestRunCommand(t *testing.T) {
 	waitForStatus(t, c.Nodes, "leased", "a", registry.Healthy)
 	time.Sleep(4 * time.Second) // Without heartbeats, the lease expires.
 	if status := instanceStatus(t, node, "leased", "a"); status != registry.Healthy {
-		t.Errorf("while the program runs, the instance is %s, want healthy", status)
+		t.Errorf("while the process runs, the instance is %s, want healthy", status)
 	}
 	if err := run.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -43,19 +43,19 @@ func TestRunCommand(t *testing.T) {
 		t.Errorf("exit status %d, output %q, want 5 and stopped", status, stdout.String())
 	}
 	if status := instanceStatus(t, node, "leased", "a"); status != "" {
-		t.Errorf("after the program has exited, the instance is %s, want that it is deregistered", status)
+		t.Errorf("after the process has exited, the instance is %s, want that it is deregistered", status)
 	}
 
-	// hashicorp/raft has a global metrics sink, which the program must connect.
+	// hashicorp/raft has a global metrics sink, which the binary must connect.
 	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics), "muster_raft_commit_duration_seconds") {
 		t.Errorf("there are no metrics of Raft:\n%s", metrics)
 	}
 }
 
-// A cluster must continue when the reader of its log ends, and stop gracefully when its terminal is closed.
+// A cluster must continue when the reader of its log exits, and stop gracefully when its terminal is closed.
 func TestDevWithoutReaderAndTerminal(t *testing.T) {
 	if signal.Ignored(syscall.SIGHUP) {
-		t.Skip("NOT RUN: these tests run under nohup, so the program would ignore SIGHUP too")
+		t.Skip("NOT RUN: these tests run under nohup, so the process would ignore SIGHUP too")
 	}
 	t.Parallel()
 	reader, stderr, err := os.Pipe()

@@ -101,7 +101,7 @@ func TestDemoLosesNoCall(t *testing.T) {
 	d.press("t", `(?s)Trace \w{32}.*orders +orders-\d.*payments +payments-\d`)
 	d.press("p", `Paused payments-\d`)
 	paused := regexp.MustCompile(`Paused (payments-\d)`).FindStringSubmatch(d.readLog())[1]
-	d.press("t", `(?s)░ +no answer.* try 2`)
+	d.press("t", `(?s)░ +no response.* try 2`)
 	d.waitForStatus(paused, registry.Unhealthy)
 	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
 	d.press("r", "is back")
@@ -150,7 +150,7 @@ func TestDemoCleansUpAfterSignal(t *testing.T) {
 			return err
 		})
 		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output, "already listens") {
-			t.Errorf("a second demo with the same ports printed %q, error %v, want that a program already listens", output, err)
+			t.Errorf("a second demo with the same ports printed %q, error %v, want that a process already listens", output, err)
 		}
 		if err := d.command.Process.Signal(signal); err != nil {
 			t.Fatal(err)

@@ -115,7 +115,7 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 }
 
 // sameUnconfirmed reports whether a drain names the expected clients and nodes. After a timeout, it may also name nodes that
-// answered too late because the machine is busy.
+// responded too late because the machine is busy.
 func sameUnconfirmed(got []string, want ...string) bool {
 	late := func(name string) bool {
 		return len(want) > 0 && strings.HasPrefix(name, "node:") && !slices.Contains(want, name)

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// example is a running program from the folder examples.
+// example is a running application from the directory examples.
 type example struct {
 	t       *testing.T
 	command *exec.Cmd

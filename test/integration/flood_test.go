@@ -84,7 +84,7 @@ var floods = map[string]func(f *flood){
 			return f.request("POST", api.PathBatch, `{"operations": [`+strings.Join(operations, ",")+"]}")
 		})
 	},
-	"unread answers": func(f *flood) {
+	"unread responses": func(f *flood) {
 		f.stall(200, func(connection int) string {
 			return f.request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+!=+", connection), "")
 		})
@@ -92,13 +92,13 @@ var floods = map[string]func(f *flood){
 			return strings.Repeat(f.request("GET", fmt.Sprint(api.PathServices, "/s01?filter=port+!=+", connection), ""), 100)
 		})
 	},
-	"unread cached answers": func(f *flood) {
+	"unread cached responses": func(f *flood) {
 		f.stall(2_500, func(int) string { return strings.Repeat(f.request("GET", api.PathServices+"/s01", ""), 50) })
 	},
 	"backups": func(f *flood) { // With TLS they are refused, because the token is not that of an operator.
 		f.repeat(200, func(int, int) string { return f.request("GET", api.PathSnapshot+"?stale", "") })
 	},
-	"small requests": func(f *flood) { // without waiting for the answers
+	"small requests": func(f *flood) { // without waiting for the responses
 		f.repeat(500, func(int, int) string { return strings.Repeat(f.request("GET", api.PathHealthz, ""), 500) })
 	},
 	"connections": func(f *flood) { f.stall(5_000, func(int) string { return "" }) },
@@ -161,7 +161,7 @@ func benchmarkFlood(b *testing.B, kinds []string, flags ...string) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// access is how a client reaches a node. An open node needs only the URL.
+// access is how a client reaches a node. An insecure node needs only the URL.
 type access struct{ URL, CADir, Token string }
 
 func newAccess(b *testing.B, p *testcluster.Process, name string) access {
@@ -172,7 +172,7 @@ func newAccess(b *testing.B, p *testcluster.Process, name string) access {
 	return access{p.HTTP, p.OperatorDir(), token.Secret}
 }
 
-// tlsConfig returns nil for an open node.
+// tlsConfig returns nil for an insecure node.
 func (a access) tlsConfig() *tls.Config {
 	if a.CADir == "" {
 		return nil
@@ -190,7 +190,7 @@ type flood struct {
 	Access access
 }
 
-// floodVariable is the environment variable that makes the test program run a flood instead of tests.
+// floodVariable is the environment variable that makes the test binary run a flood instead of tests.
 const floodVariable = "MUSTER_TEST_FLOOD"
 
 // runInOwnProcess runs the flood in a process of its own. Otherwise the other client would wait for the goroutines of the flood.
@@ -246,7 +246,7 @@ func (f *flood) each(connections int, use func(connection int, conn net.Conn)) {
 	}
 }
 
-// repeat sends the next requests as soon as the last ones are answered.
+// repeat sends the next requests as soon as it has the responses to the last ones.
 func (f *flood) repeat(connections int, requests func(connection, n int) string) {
 	f.each(connections, func(connection int, conn net.Conn) {
 		responses := bufio.NewReader(conn)
@@ -275,7 +275,7 @@ func (f *flood) stall(connections int, requests func(connection int) string) {
 	})
 }
 
-// otherClient uses a node in the usual ways, and repeats no request.
+// otherClient uses a node in the usual ways, and retries no request.
 type otherClient struct {
 	b       *testing.B
 	node    access

@@ -149,14 +149,14 @@ func requireCode(t testing.TB, err error, code api.Code) {
 	}
 }
 
-// muster runs the program, and returns everything that it has printed.
+// muster runs the binary, and returns everything that it has printed.
 func muster(t testing.TB, args ...string) (output string, err error) {
 	t.Helper()
 	b, err := exec.CommandContext(t.Context(), testcluster.Binary(t), args...).CombinedOutput()
 	return string(b), err
 }
 
-// mustMuster runs the program, and fails the test if the exit status is not 0.
+// mustMuster runs the binary, and fails the test if the exit status is not 0.
 func mustMuster(t testing.TB, args ...string) string {
 	t.Helper()
 	output, err := muster(t, args...)
@@ -174,7 +174,7 @@ type writers struct {
 	mu           sync.Mutex
 	nodes        []*testcluster.Process
 	acknowledged []string
-	longest      time.Duration // that a write took, with all attempts
+	longest      time.Duration // that a write took, with all tries
 }
 
 func startWriters(t *testing.T, nodes ...*testcluster.Process) *writers {

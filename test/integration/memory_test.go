@@ -29,7 +29,7 @@ var memorySizes = []struct {
 	{100_000, 5_000, 768, true},
 }
 
-// BenchmarkMemory measures how much memory a node needs if all instances are registered anew several times, as by deployments.
+// BenchmarkMemory measures how much memory a node needs if all instances are registered again several times, as by deployments.
 // Ten clients watch everything on each node, and the others one service each. The nodes have the limit that they choose
 // in a cgroup of the given size.
 func BenchmarkMemory(b *testing.B) {
@@ -78,7 +78,7 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// deploy registers all instances with another version, at all nodes in turn.
+// deploy registers all instances with another version, and uses the nodes round robin.
 func deploy(b *testing.B, c *testcluster.Processes, instances, version int) {
 	registerMany(b, c.Nodes[version%len(c.Nodes)].HTTP, instances, registry.Instance{
 		Tags: []string{"v2", "prod"}, Metadata: map[string]string{"version": strconv.Itoa(version), "rack": "r12"},

@@ -26,7 +26,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// Certificates, the authority, gossip keys and a token are rotated in three nodes under load. No call may fail.
+// Certificates, the CA, gossip keys and a token are rotated in three nodes under load. No call may fail.
 func TestRotationFailsNoCall(t *testing.T) {
 	r := startRotation(t)
 	stopLoad := r.startLoad()
@@ -35,10 +35,10 @@ func TestRotationFailsNoCall(t *testing.T) {
 	r.rotateGossipKeys()
 	r.rotateToken()
 
-	// The folder of the authority still has the old gossip key, so a new node gets that one. It warns after 5 s. That also keeps the
+	// The directory of the CA still has the old gossip key, so a new node gets that one. It warns after 5 s. That also keeps the
 	// load running until the nodes have closed the connections with old certificates, which takes up to 4 s.
 	late := r.Add(testcluster.Secure)
-	r.waitForLog(late.Log, "no node answers at the addresses to join", 1)
+	r.waitForLog(late.Log, "no node responds at the addresses to join", 1)
 	r.waitForLog(r.Nodes[0].Log, wrongKeyMessage, 1)
 	stopLoad()
 	waitFor(t, func(context.Context) error {
@@ -53,15 +53,15 @@ func TestRotationFailsNoCall(t *testing.T) {
 	r.requireNoSecrets()
 }
 
-// rotation is a closed cluster with its clients. The first node reads a copy of its folder, which changes like a Secret that
-// Kubernetes has mounted. The other nodes read their folders in pki.
+// rotation is a secure cluster with its clients. The first node reads a copy of its TLS directory, which changes like a Secret that
+// Kubernetes has mounted. The other nodes read their TLS directories in pki.
 type rotation struct {
 	*testcluster.Processes
 	t         *testing.T
-	pki, next string   // folders of the first and the second authority
+	pki, next string   // directories of the first and the second CA
 	nodeDirs  []string // in pki
-	operator  string   // folder in pki
-	mount     string   // folder of the first node
+	operator  string   // directory in pki
+	mount     string   // TLS directory of the first node
 	clientDir string   // has the token file of the SDK, and the logs of the clients
 	token     api.CreatedToken
 	secrets   []string // all tokens, and the lines of all keys
@@ -130,7 +130,7 @@ func (r *rotation) rotateCA() {
 
 	trust(r.read(r.next, auth.CAFile))
 	if output, err := muster(r.t, listAsOldOperator...); err == nil {
-		r.t.Errorf("an operator of the old authority got %q, want a refusal", output)
+		r.t.Errorf("an operator of the old CA got %q, want a refusal", output)
 	}
 	r.write(r.read(r.next, auth.CAKeyFile), auth.CAKeyFile, r.pki) // for further nodes
 }
@@ -153,7 +153,7 @@ func (r *rotation) rotateToken() {
 	testcluster.AwaitWrites(r.t, r.URLs()...)
 	for _, p := range r.Nodes {
 		if response, err := registerWithToken(p, r.token, "revoked"); err != nil || response.Status != http.StatusUnauthorized {
-			r.t.Errorf("%s answers the old token with %d %s %v, want 401", p.Name, response.Status, response.Body, err)
+			r.t.Errorf("%s responds to the old token with %d %s %v, want 401", p.Name, response.Status, response.Body, err)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (r *rotation) startLoad() (stop func()) {
 	// Calls do not use ctx, so that its end fails none of them.
 	calls := context.WithoutCancel(ctx)
 
-	// These writes have no idempotency key, so neither the client nor the follower can repeat them.
+	// These writes have no idempotency key, so neither the client nor the follower can retry them.
 	token := r.createToken("plain")
 	for _, p := range r.Others(leader) {
 		repeat("plain-"+p.Name, time.Millisecond, func(id string) error {
@@ -281,7 +281,7 @@ func (r *rotation) change(edit func(), clientLogs ...func() string) {
 	r.collectKeys()
 }
 
-// updateMount copies the folder of the first node as Kubernetes does: each file is a link into ..data, which is a link that is replaced.
+// updateMount copies the first node's TLS directory as Kubernetes does: each file is a link into ..data, which is a link that is replaced.
 func (r *rotation) updateMount() {
 	version, data := ".."+rand.Text(), filepath.Join(r.mount, "..data")
 	r.must(os.Mkdir(filepath.Join(r.mount, version), 0o700))
@@ -306,7 +306,7 @@ func (r *rotation) createToken(name string) api.CreatedToken {
 	return token
 }
 
-// requireServedCertificates checks that each node serves the certificate that its folder has now.
+// requireServedCertificates checks that each node serves the certificate that its TLS directory has now.
 func (r *rotation) requireServedCertificates() {
 	for n, p := range r.Nodes {
 		r.requireServed(p, r.read(r.nodeDirs[n], auth.CertificateFile))
@@ -355,7 +355,7 @@ func (r *rotation) requireNoSecrets() {
 	}
 }
 
-// waitForLog waits until a regular expression has so many matches in a log.
+// waitForLog waits until a regular expression has this many matches in a log.
 func (r *rotation) waitForLog(log func() string, pattern string, count int) {
 	r.t.Helper()
 	waitFor(r.t, func(context.Context) error {
@@ -385,7 +385,7 @@ func (r *rotation) read(path ...string) string {
 	return string(content)
 }
 
-// write replaces a file in each folder. No reader sees a part of it.
+// write replaces a file in each directory. No reader sees a part of it.
 func (r *rotation) write(content, name string, dirs ...string) {
 	for _, dir := range dirs {
 		path := filepath.Join(dir, name)

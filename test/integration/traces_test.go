@@ -76,12 +76,12 @@ func pathTo(s otlp.Span, all []otlp.Span) string {
 // The exporter would wait for an hour, and its queue is full after one write. So a request or a stop that waited for it would fail.
 func TestCollectorThatIsDownDelaysNothing(t *testing.T) {
 	t.Parallel()
-	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // The kernel accepts the connections.
+	unresponsive, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // The kernel accepts connections.
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = silent.Close() })
-	for name, address := range map[string]string{"silent": silent.Addr().String(), "refusing": testcluster.FreeAddress(t)} {
+	t.Cleanup(func() { _ = unresponsive.Close() })
+	for name, address := range map[string]string{"unresponsive": unresponsive.Addr().String(), "refusing": testcluster.FreeAddress(t)} {
 		for _, protocol := range []string{"http/protobuf", "grpc"} {
 			t.Run(name+" "+protocol, func(t *testing.T) {
 				t.Parallel()

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// In both versions of the program, health checks need commands of version 3. Only the newer one can read them, and
+// In both versions of the binary, health checks need commands of version 3. Only the newer one can read them, and
 // checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{

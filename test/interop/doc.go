@@ -1,4 +1,4 @@
-// Package interop tests Muster with programs that others wrote: Consul's Go client, Traefik, HAProxy, nginx, Prometheus, promtool,
+// Package interop tests Muster with third-party tools: Consul's Go client, Traefik, HAProxy, nginx, Prometheus, promtool,
 // unbound, dig, Nomad, Python and Node.js. `make interop` installs them and runs the tests. `make bench-proxy` compares muster proxy with
 // Traefik and HAProxy.
 //

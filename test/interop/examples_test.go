@@ -114,7 +114,7 @@ const (
 	none   = "none"
 )
 
-// requireFollows changes the instances of payments. After each change, it waits until a program uses exactly the healthy ones.
+// requireFollows changes the instances of payments. After each change, it waits until a tool uses exactly the healthy ones.
 func requireFollows(t *testing.T, used func() string) {
 	t.Helper()
 	failing := startInstance(t, first)
@@ -131,8 +131,8 @@ func requireFollows(t *testing.T, used func() string) {
 	await(t, "after the last deregistration", none, used)
 }
 
-// startInstance starts an instance of payments and registers it. It answers requests also while its check fails and after its
-// deregistration, so a program can learn of both only from Muster.
+// startInstance starts an instance of payments and registers it. It serves requests also while its check fails and after its
+// deregistration, so a tool can learn of both only from Muster.
 func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	t.Helper()
 	failing = new(atomic.Bool)
@@ -160,7 +160,7 @@ func deregister(t *testing.T, id string) {
 	testcluster.Batch(t, devAPI, []string{fmt.Sprintf(`{"deregister": {"service": "payments", "id": %q}}`, id)})
 }
 
-// reached returns the instances that answer requests to a proxy. It sends many, because nginx chooses at random.
+// reached returns the instances that serve requests to a proxy. It sends many, because nginx chooses at random.
 func reached(t *testing.T, proxy string) string {
 	var responses []string
 	for range 30 {

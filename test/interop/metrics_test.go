@@ -41,7 +41,7 @@ func TestPromtoolAcceptsTheAlerts(t *testing.T) {
 }
 
 func TestPromtoolAcceptsTheMetrics(t *testing.T) {
-	for name, flags := range map[string][]string{"open": nil, "closed": {testcluster.Secure}} {
+	for name, flags := range map[string][]string{"insecure": nil, "secure": {testcluster.Secure}} {
 		t.Run(name, func(t *testing.T) {
 			cluster := startWithTraffic(t, flags...)
 			for _, base := range append(cluster.URLs(), "http://"+proxyAddr) {
@@ -181,7 +181,7 @@ func submatches(pattern, text string) (found []string) {
 	return found
 }
 
-// startPrometheus starts a Prometheus that has the alerts, and scrapes a closed cluster and the proxy.
+// startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy.
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
 	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Permissions{Metrics: true})
@@ -278,7 +278,7 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 	return cluster
 }
 
-// sendTraffic makes one call of each kind. It returns an error if a node has not answered a call of its API with success.
+// sendTraffic makes one call of each kind. It returns an error if a call of a node's API has failed.
 func sendTraffic(ctx context.Context, nodes []string) error {
 	var errs []error
 	for _, node := range nodes {

@@ -101,31 +101,31 @@ func TestPolyglotOrderIsOneTrace(t *testing.T) {
 	}
 }
 
-// polyglot runs the programs of examples/polyglot.
+// polyglot runs the applications of examples/polyglot.
 type polyglot struct {
 	t     *testing.T
 	nodes []string
 	env   []string
 }
 
-// instance is a program of examples/polyglot under muster run.
+// instance is an application of examples/polyglot under muster run.
 type instance struct {
 	*process
 	service string
 	port    int
-	name    string // as in the answers
+	name    string // as in the responses
 }
 
 // start starts an instance at a port that no instance has had before.
 func (p *polyglot) start(service string) *instance {
 	p.t.Helper()
-	tool := map[string][]string{"orders": {"python3", "orders.py"}, "payments": {"node", "payments.js"}}[service]
-	requireTool(p.t, tool[0])
-	script, err := filepath.Abs(filepath.Join("../../examples/polyglot", tool[1]))
+	argv := map[string][]string{"orders": {"python3", "orders.py"}, "payments": {"node", "payments.js"}}[service]
+	requireTool(p.t, argv[0])
+	script, err := filepath.Abs(filepath.Join("../../examples/polyglot", argv[1]))
 	must(p.t, err)
 	port := testcluster.FreePorts(p.t, 0)
 	process := startProcess(p.t, p.env, testcluster.Binary(p.t), "run", service, "--addr", strings.Join(p.nodes, ","),
-		"--port", strconv.Itoa(port), "--proxy", "--", tool[0], script, strconv.Itoa(port))
+		"--port", strconv.Itoa(port), "--proxy", "--", argv[0], script, strconv.Itoa(port))
 	return &instance{process: process, service: service, port: port, name: fmt.Sprintf("%s:%d", service, port)}
 }
 

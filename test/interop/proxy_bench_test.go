@@ -29,7 +29,7 @@ const (
 	maxProxyMemory   = 40                     // MiB
 )
 
-// workload is a call of the service backend, and the answer that it must get.
+// workload is a call of the service backend, and the response that it must get.
 type workload struct {
 	name, method, path string
 	body, response     []byte
@@ -43,7 +43,7 @@ type contender struct {
 	cpu  map[string]float64 // µs for a call, as the mean of all rounds, by the name of the workload
 }
 
-// BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies take turns,
+// BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies alternate,
 // so that a change of the machine's speed affects all of them. Run it with -benchtime 1x.
 func BenchmarkProxy(b *testing.B) {
 	kib := bytes.Repeat([]byte("0123456789abcdef"), 64)
@@ -120,7 +120,7 @@ func printComparison(b *testing.B, workloads []workload, all []*contender, traef
 	fmt.Println()
 }
 
-// measure calls the proxy on all connections for one turn, and returns its CPU time for a call in µs.
+// measure calls the proxy on all connections for one sample, and returns its CPU time for a call in µs.
 func (c *contender) measure(b *testing.B, w workload) float64 {
 	var calls atomic.Int64
 	var running sync.WaitGroup
@@ -144,7 +144,7 @@ func (c *contender) measure(b *testing.B, w workload) float64 {
 	return float64((c.cpuTime(b) - before).Microseconds()) / float64(calls.Load())
 }
 
-// check makes one call, and returns an error if the answer is wrong.
+// check makes one call, and returns an error if the response is wrong.
 func (c *contender) check(b *testing.B, w workload, response *bytes.Buffer) error {
 	err := c.call(b.Context(), w.method, "backend", w.path, w.body, response)
 	if err == nil && !bytes.Equal(response.Bytes(), w.response) {
@@ -164,7 +164,7 @@ func (c *contender) cpuTime(b *testing.B) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// peakMemory returns the largest resident memory since the start, in MiB. It includes the used pages of the program's file.
+// peakMemory returns the largest resident memory since the start, in MiB. It includes the used pages of the binary.
 func (c *contender) peakMemory(b *testing.B) float64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.command.Process.Pid))
 	must(b, err)
@@ -175,7 +175,7 @@ func (c *contender) peakMemory(b *testing.B) float64 {
 	return kib / 1024
 }
 
-// startBackend returns the address of a server that answers the workloads, and rejects a request with a wrong body.
+// startBackend returns the address of a server that serves the workloads, and rejects a request with a wrong body.
 func startBackend(b *testing.B, workloads []workload) string {
 	mux := http.NewServeMux()
 	for _, w := range workloads {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// startProxy starts muster proxy with more environment variables, and waits until it answers at the returned address.
+// startProxy starts muster proxy with more environment variables, and waits until it responds at the returned address.
 func startProxy(t testing.TB, nodes []string, env ...string) (p *process, address string) {
 	t.Helper()
 	address = testcluster.FreeAddress(t)
@@ -36,7 +36,7 @@ func newCaller(t testing.TB, proxy string, connections int) caller {
 	return caller{&http.Client{Transport: transport, Timeout: timeout}, proxy}
 }
 
-// call replaces the content of answer with the body of the response. It returns an error unless the status is 200.
+// call replaces the content of received with the body of the response. It returns an error unless the status is 200.
 func (c caller) call(ctx context.Context, method, service, path string, body []byte, received *bytes.Buffer) error {
 	request, err := http.NewRequestWithContext(ctx, method, "http://"+c.proxy+path, bytes.NewReader(body))
 	if err != nil {

@@ -17,7 +17,7 @@ const (
 	devAPI  = "http://127.0.0.1:7300"
 )
 
-// In a network namespace, the fixed ports of the examples are free, and no program can reach another machine.
+// In a network namespace, the fixed ports of the examples are free, and no tool can reach another machine.
 func TestMain(m *testing.M) {
 	if err := testcluster.EnterNamespace(); err != nil {
 		panic(err)
@@ -32,7 +32,7 @@ func requireTool(t testing.TB, tool string) {
 	}
 }
 
-// command returns a command that is killed with all its children when the test ends. The program does not see itself as root,
+// command returns a command that is killed with all its children when the test ends. The tool does not see itself as root,
 // so it does not try to change its user.
 func command(t *testing.T, tool string, args ...string) *exec.Cmd {
 	t.Helper()
@@ -43,7 +43,7 @@ func command(t *testing.T, tool string, args ...string) *exec.Cmd {
 	return c
 }
 
-// start runs a program in a temporary folder until the test ends. If the test fails, it logs the program's output.
+// start runs a tool in a temporary directory until the test ends. If the test fails, it logs the tool's output.
 func start(t *testing.T, tool string, args ...string) {
 	t.Helper()
 	var output testutil.LogBuffer
@@ -60,14 +60,14 @@ func start(t *testing.T, tool string, args ...string) {
 	})
 }
 
-// process is a program that a test can signal and measure. That is not possible with [start], whose child process is unshare.
+// process is a running tool that a test can signal and measure. That is not possible with [start], whose child process is unshare.
 type process struct {
 	t       testing.TB
 	command *exec.Cmd
 	exited  chan struct{}
 }
 
-// startProcess is like [start], with more environment variables. The program is the first process of a PID namespace, so its
+// startProcess is like [start], with more environment variables. The tool is the first process of a PID namespace, so its
 // children end with it.
 func startProcess(t testing.TB, env []string, tool string, args ...string) *process {
 	t.Helper()
@@ -96,7 +96,7 @@ func (p *process) terminate() {
 	must(p.t, p.command.Process.Signal(syscall.SIGTERM))
 }
 
-// awaitExit fails the test unless the program exits with status 0.
+// awaitExit fails the test unless the process exits with status 0.
 func (p *process) awaitExit() {
 	p.t.Helper()
 	select {
@@ -113,7 +113,7 @@ func (p *process) awaitExit() {
 func startDev(t *testing.T) {
 	t.Helper()
 	start(t, testcluster.Binary(t), "dev", "--nodes", "1", "--data-dir", "data", "--log-level", "info")
-	// A node answers a linearizable read a moment before it is ready for other reads.
+	// A node serves a linearizable read a moment before it is ready for other reads.
 	await(t, "at the start of muster dev", "200", func() string {
 		response, _ := testcluster.Get(t.Context(), devAPI+"/readyz")
 		return fmt.Sprint(response.Status)
@@ -125,7 +125,7 @@ func await(t *testing.T, when, want string, observe func() string) {
 	t.Helper()
 	testutil.Eventually(t, timeout, func() error {
 		if got := observe(); got != want {
-			time.Sleep(100 * time.Millisecond) // leaves the processors to the programs
+			time.Sleep(100 * time.Millisecond) // leaves the CPUs to the other processes
 			return fmt.Errorf("%s: got %q, want %q", when, got, want)
 		}
 		return nil

@@ -193,7 +193,7 @@ func (all *instances) stop() {
 	all.receiving.Wait()
 }
 
-// requireHandledOnce checks that no payment was handled twice, and that all answered payments were handled.
+// requireHandledOnce checks that no payment was handled twice, and that all payments with a response were handled.
 func (all *instances) requireHandledOnce(l *load) {
 	all.t.Helper()
 	for payment, times := range all.handled {
@@ -203,7 +203,7 @@ func (all *instances) requireHandledOnce(l *load) {
 	}
 	for _, payment := range l.charges {
 		if all.handled[payment] == 0 {
-			all.t.Errorf("payment %s was answered but not handled", payment)
+			all.t.Errorf("payment %s got a response but was not handled", payment)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// load calls the service by name at random times, with GET and POST in turn, like many independent users.
+// load calls the service by name at random times, alternating GET and POST, like many independent users.
 type load struct {
 	t       testing.TB
 	client  *http.Client
@@ -26,8 +26,8 @@ type load struct {
 	running sync.WaitGroup
 
 	mu      sync.Mutex
-	reads   int      // answered GETs
-	charges []string // payment IDs of answered POSTs
+	reads   int      // successful GETs
+	charges []string // payment IDs of successful POSTs
 	failed  []failedCall
 	slowest time.Duration
 }
@@ -104,19 +104,19 @@ func (l *load) send(method, path, payment string) error {
 	return errors.Join(err, response.Body.Close())
 }
 
-func (l *load) responded() int {
+func (l *load) succeeded() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.reads + len(l.charges)
 }
 
-// await waits until n more calls are answered.
+// await waits until n more calls have succeeded.
 func (l *load) await(n int) {
 	l.t.Helper()
-	target := l.responded() + n
+	target := l.succeeded() + n
 	testutil.Eventually(l.t, time.Minute, func() error {
-		if n := l.responded(); n < target {
-			return fmt.Errorf("%d calls are answered, want %d", n, target)
+		if n := l.succeeded(); n < target {
+			return fmt.Errorf("%d calls have succeeded, want %d", n, target)
 		}
 		return nil
 	})
@@ -131,6 +131,6 @@ func (l *load) requireNoFailure() {
 }
 
 func (l *load) String() string {
-	return fmt.Sprintf("%d GETs and %d POSTs answered, %d calls failed, the slowest took %s",
+	return fmt.Sprintf("%d GETs and %d POSTs succeeded, %d calls failed, the slowest took %s",
 		l.reads, len(l.charges), len(l.failed), l.slowest.Round(time.Millisecond))
 }

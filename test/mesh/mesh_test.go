@@ -79,7 +79,7 @@ func TestRollingRestartFailsNoCall(t *testing.T) {
 	t.Logf("%d instances restarted one after the other in %s: %s", e.n, took.Round(time.Millisecond), l)
 }
 
-// The client does not know whether a killed instance has handled a POST, so it must not repeat the POST. All other calls
+// The client does not know whether a killed instance has handled a POST, so it must not retry the POST. All other calls
 // succeed.
 func TestKilledInstanceFailsOnlySentPOSTs(t *testing.T) {
 	e := newEnvironment(t)

@@ -123,7 +123,7 @@ type result struct {
 
 var testEnd = regexp.MustCompile(`(?m)^--- (PASS|FAIL|SKIP): (\w+) \((.*)\)$`)
 
-// run runs the test in a process of its own. The overlay can be empty. It also applies to programs that the test builds.
+// run runs the test in a process of its own. The overlay can be empty. It also applies to binaries that the test builds.
 func (p productTest) run(ctx context.Context, overlay string, timeout time.Duration) result {
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute) // for the build
 	defer cancel()

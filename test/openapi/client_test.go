@@ -23,7 +23,7 @@ const (
 // timeout is long, because the machine may be busy.
 const timeout = time.Minute
 
-// client sends requests to a node. It fails the test if a request or an answer does not match the document.
+// client sends requests to a node. It fails the test if a request or a response does not match the document.
 type client struct {
 	t        *testing.T
 	document *document
@@ -37,10 +37,10 @@ type recordedResponse struct {
 	body   string
 }
 
-// field returns a text or a number of a JSON object.
-func (a recordedResponse) field(name string) string {
+// field returns a string or a number of a JSON object.
+func (r recordedResponse) field(name string) string {
 	var fields map[string]json.RawMessage
-	_ = json.Unmarshal([]byte(a.body), &fields) // The document has validated the body.
+	_ = json.Unmarshal([]byte(r.body), &fields) // The document has validated the body.
 	return strings.Trim(string(fields[name]), `"`)
 }
 
@@ -51,12 +51,12 @@ func (c client) call(status int, line, body string, headers ...string) recordedR
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err := errors.Join(err, c.document.checkBody(description, response.Header, string(text))); err != nil {
-		c.t.Errorf("the answer to %s: %v\n%s", line, err, text)
+		c.t.Errorf("the response to %s: %v\n%s", line, err, text)
 	}
 	return recordedResponse{response.Header, string(text)}
 }
 
-// send validates all but the body of the answer. A request that expects the status 400 must break the document, too.
+// send validates all but the body of the response. A request that expects the status 400 must break the document, too.
 func (c client) send(status int, line, body string, headers ...string) (*http.Response, element) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
@@ -87,7 +87,7 @@ func (c client) send(status int, line, body string, headers ...string) (*http.Re
 	}
 	description, err := c.document.checkHeaders(op, response)
 	if err != nil {
-		c.t.Errorf("the answer to %s: %v", line, err)
+		c.t.Errorf("the response to %s: %v", line, err)
 	}
 	return response, description
 }

@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// document validates requests and answers, and records which answers it has seen. It is stricter than OpenAPI: it refuses fields,
+// document validates requests and responses, and records which responses it has seen. It is stricter than OpenAPI: it refuses fields,
 // parameters and headers that are not documented. The document itself allows further fields, so that later versions can add some.
 type document struct {
 	root     element
@@ -224,7 +224,7 @@ var standardHeaders = []string{
 	"X-Accel-Buffering", "X-Content-Type-Options",
 }
 
-// checkHeaders validates the status and the headers of an answer, and returns its description.
+// checkHeaders validates the status and the headers of a response, and returns its description.
 func (d *document) checkHeaders(op operation, r *http.Response) (element, error) {
 	status := strconv.Itoa(r.StatusCode)
 	// The default stands for the errors of all operations. A client must learn about the others from the operation.
@@ -249,7 +249,7 @@ func (d *document) checkHeaders(op operation, r *http.Response) (element, error)
 	return response, errors.Join(errs...)
 }
 
-// checkBody validates the body of a request or an answer.
+// checkBody validates the body of a request or a response.
 func (d *document) checkBody(message element, header http.Header, body string) error {
 	mediaType, _, _ := mime.ParseMediaType(header.Get("Content-Type"))
 	content := message.get("content")

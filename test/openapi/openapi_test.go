@@ -36,7 +36,7 @@ func TestRealResponsesMatchTheDocument(t *testing.T) {
 	c.trySecureNode()
 	for _, response := range c.document.responses() {
 		if !c.document.seen[response] {
-			t.Errorf("no request of this test has caused the documented answer %s", response)
+			t.Errorf("no request of this test has caused the documented response %s", response)
 		}
 	}
 }
@@ -76,12 +76,12 @@ func (c client) tryRegistrations() {
 	for _, line := range []string{"PUT " + p1, "POST " + instances} {
 		created := c.call(201, line, full, "If-None-Match", "*", "Idempotency-Key", "key-"+line[:3])
 		c.call(200, line+"?again=true", full, "Muster-Cluster", created.header.Get("Muster-Cluster"))
-		c.call(409, line+"?again=true", strings.Replace(full, "own", "stranger", 1))
+		c.call(409, line+"?again=true", strings.Replace(full, "own", "other", 1))
 		c.call(412, line, full, "If-Match", `"1"`)
 		c.call(400, line, `{"address": "127.0.0.2", "port": 65536}`)
 		c.call(400, line, `{"address": "127.0.0.2", "port": 1, "colour": "red"}`)
 		c.call(400, line, `{"address": "127.0.0.2", "port": 1, "lease": {"ttl": "15"}}`)
-		c.call(409, "DELETE "+p1+"?registration_id=stranger", "")
+		c.call(409, "DELETE "+p1+"?registration_id=other", "")
 		c.call(412, "DELETE "+p1, "", "If-Match", `"1"`)
 		c.call(200, "DELETE "+p1+"?registration_id=own", "")
 	}
@@ -95,12 +95,12 @@ func (c client) tryUpdates() {
 	c.call(200, "PUT "+p1+"/health", `{"status": "unhealthy", "output": "cold", "registration_id": "own"}`)
 	c.call(200, "PUT "+p1+"/health", `{"status": "warning", "check": "ttl"}`)
 	c.call(404, "PUT "+p1+"/health", `{"status": "healthy", "check": "unknown"}`)
-	c.call(409, "PUT "+p1+"/health", `{"status": "healthy", "registration_id": "stranger"}`)
+	c.call(409, "PUT "+p1+"/health", `{"status": "healthy", "registration_id": "other"}`)
 	c.call(400, "PUT "+p1+"/health", `{"status": "fine"}`)
 
 	c.call(204, "POST "+p1+"/heartbeat", "")
 	c.call(404, "POST "+unknown+"/heartbeat", "")
-	c.call(409, "POST "+p1+"/heartbeat", `{"registration_id": "stranger"}`)
+	c.call(409, "POST "+p1+"/heartbeat", `{"registration_id": "other"}`)
 
 	c.call(404, "PUT "+unknown+"/maintenance", `{"enabled": true}`)
 	c.call(400, "PUT "+p1+"/maintenance", `{}`)
@@ -118,11 +118,11 @@ func (c client) tryBatches() {
 		{"deregister": {"service": "payments", "id": "p2"}},
 		{"health": {"service": "payments", "id": "p1", "status": "healthy", "registration_id": "own"}}]}`)
 	c.call(404, "POST /v1/batch", `{"operations": [{"deregister": {"service": "payments", "id": "unknown"}}]}`)
-	c.call(409, "POST /v1/batch", `{"operations": [{"deregister": {"service": "payments", "id": "p1", "registration_id": "stranger"}}]}`)
+	c.call(409, "POST /v1/batch", `{"operations": [{"deregister": {"service": "payments", "id": "p1", "registration_id": "other"}}]}`)
 	c.call(400, "POST /v1/batch", `{"operations": [{}]}`)
 
 	c.call(200, "POST /v1/heartbeats", `{"instances": [{"service": "team/orders", "id": "127.0.0.2:1", "digest": "7a3e"},
-		{"service": "payments", "id": "unknown"}, {"service": "payments", "id": "p1", "registration_id": "stranger"}]}`)
+		{"service": "payments", "id": "unknown"}, {"service": "payments", "id": "p1", "registration_id": "other"}]}`)
 	c.call(200, "POST /v1/heartbeats", `{"calls": [
 		{"from": "web", "to": "payments", "period": "5m", "count": 750, "failed": 15, "latencies": [{"up_to": "50ms", "count": 700}]}]}`)
 }

@@ -119,7 +119,7 @@ func (r *Receiver) add(export *collector.ExportTraceServiceRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, source := range export.GetResourceSpans() {
-		resource := texts(source.GetResource().GetAttributes())
+		resource := stringValues(source.GetResource().GetAttributes())
 		for _, scope := range source.GetScopeSpans() {
 			for _, s := range scope.GetSpans() {
 				r.spans = append(r.spans, Span{
@@ -132,7 +132,7 @@ func (r *Receiver) add(export *collector.ExportTraceServiceRequest) {
 					Kind:       strings.ToLower(strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_")),
 					Start:      time.Unix(0, int64(s.GetStartTimeUnixNano())),
 					End:        time.Unix(0, int64(s.GetEndTimeUnixNano())),
-					Attributes: texts(s.GetAttributes()),
+					Attributes: stringValues(s.GetAttributes()),
 					Failed:     s.GetStatus().GetCode() == trace.Status_STATUS_CODE_ERROR,
 					Message:    s.GetStatus().GetMessage(),
 				})
@@ -141,7 +141,7 @@ func (r *Receiver) add(export *collector.ExportTraceServiceRequest) {
 	}
 }
 
-func texts(attributes []*common.KeyValue) map[string]string {
+func stringValues(attributes []*common.KeyValue) map[string]string {
 	byKey := map[string]string{}
 	for _, a := range attributes {
 		switch value := a.GetValue().GetValue().(type) {

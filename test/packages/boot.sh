@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Boots systemd in a throw-away copy of this machine's root file system. check.sh starts it as process 1 of new namespaces.
 #
-#   boot.sh EMPTY-FOLDER DEB RPM
+#   boot.sh EMPTY-DIR DEB RPM
 set -euo pipefail
 if (($$ != 1)); then
 	echo "only check.sh may start this script" >&2
@@ -22,8 +22,8 @@ mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys # systemd must not change the settings of the kernel.
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
-for folder in dev run tmp; do
-	mount -t tmpfs tmpfs "$folder"
+for dir in dev run tmp; do
+	mount -t tmpfs tmpfs "$dir"
 done
 cp -a /dev/{null,zero,full,random,urandom,tty,ptmx} dev/
 pivot_root . mnt

@@ -3,7 +3,7 @@
 #
 #   test/packages/check.sh [release] [deb] [rpm] [image]
 #
-# Without arguments, it checks all. It needs root on Debian with systemd, and the programs below. It installs the packages in a
+# Without arguments, it checks all. It needs root on Debian with systemd, and the tools below. It installs the packages in a
 # throw-away copy of this machine, in which a real systemd runs the unit; see boot.sh.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -53,7 +53,7 @@ check_release() {
 	want "^muster v[0-9.]+-snapshot \($revision," "$scratch/linux_$arch/muster" version
 }
 
-# check_licences PROGRAM FILE expects an entry for each module that the linker has recorded in the program.
+# check_licences BINARY FILE expects an entry for each module that the linker has recorded in the binary.
 check_licences() {
 	local modules missing
 	modules=$(go version -m "$1" | awk '$1 == "dep" {print $2, $3}')
@@ -259,8 +259,8 @@ for part; do
 	[[ $part =~ ^(release|deb|rpm|image)$ ]] || fail "usage: test/packages/check.sh [release] [deb] [rpm] [image]"
 done
 ((EUID == 0)) || fail "run this as root"
-for program in buildah curl git go goreleaser ip lintian pgrep rpm systemd-analyze; do
-	type -P "$program" >/dev/null || fail "$program is missing: conda-forge has goreleaser, and Debian has the others"
+for tool in buildah curl git go goreleaser ip lintian pgrep rpm systemd-analyze; do
+	type -P "$tool" >/dev/null || fail "$tool is missing: conda-forge has goreleaser, and Debian has the others"
 done
 
 scratch=$(mktemp -d -t muster-packages-XXXXXX)

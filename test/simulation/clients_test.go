@@ -28,7 +28,7 @@ type clients struct {
 	running  sync.WaitGroup
 }
 
-// startClients starts four writers, one of which repeats its writes, and three readers.
+// startClients starts four writers, one of which retries its writes, and three readers.
 func (s *simulation) startClients(services []string) *clients {
 	c := &clients{simulation: s, services: services, history: consistency.NewHistory(services, 3)}
 	var ctx context.Context
@@ -91,7 +91,7 @@ func (c *clients) record(number int, start time.Duration, call consistency.Call,
 	return c.history.RecordWrite(number, start, call, err)
 }
 
-// writeTwice sends a write with an idempotency key until a node answers. Later it sends the write again, which must have no
+// writeTwice sends a write with an idempotency key until a node responds. Later it sends the write again, which must have no
 // effect.
 func (c *clients) writeTwice(p *process, random *rand.Rand, number int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -106,7 +106,7 @@ func (c *clients) writeTwice(p *process, random *rand.Rand, number int) {
 	if second, err := c.retry(ctx, p, random, write); err == nil && second.Index != first.Index {
 		c.failf("the write with key %s was applied at index %d, and again at %d", write.Key, first.Index, second.Index)
 	}
-	c.stats.repeated.Add(1)
+	c.stats.retried.Add(1)
 }
 
 // retry sends a write to one node after the other until it was applied or rejected.

@@ -225,7 +225,7 @@ func (d *disk) Set(key, value []byte) error {
 	return nil
 }
 
-var errNotFound = errors.New("not found") // Raft compares the text.
+var errNotFound = errors.New("not found") // Raft compares the error message.
 
 func (d *disk) Get(key []byte) ([]byte, error) {
 	d.mu.Lock()

@@ -148,7 +148,7 @@ func startProcess(n *node) (*process, error) {
 	return p, nil
 }
 
-// fail ends the process after a fatal error. Only a disk that hangs may cause one, and only if the others can continue.
+// fail stops the process after a fatal error. Only a disk that hangs may cause one, and only if the others can continue.
 func (p *process) fail(err error) {
 	n, s := p.on, p.on.simulation
 	n.config.Log.Info("process exits", "error", err)

@@ -305,7 +305,7 @@ func (s *simulation) recoveryTime() time.Duration {
 // membershipTime limits how long a change of the members may take after the last fault.
 func (s *simulation) membershipTime() time.Duration { return time.Minute + 2*s.recoveryTime() }
 
-// eventually repeats a check until it succeeds. It fails the test after the limit.
+// eventually retries a check until it succeeds. It fails the test after the limit.
 func (s *simulation) eventually(limit time.Duration, check func() error) {
 	for start := time.Now(); !s.t.Failed(); time.Sleep(100 * time.Millisecond) {
 		err := check()
@@ -343,7 +343,7 @@ func (s *simulation) awaitHealthy() {
 	s.startMembers()
 	start := time.Now()
 	s.eventually(s.recoveryTime(), func() error {
-		s.startMembers() // A node may just have ended because of its disk.
+		s.startMembers() // A node may just have exited because of its disk.
 		if !s.writable(s.members(), 2*time.Second) {
 			return errors.New("writes still fail after the last fault")
 		}
@@ -418,9 +418,9 @@ func (b *logBuffer) String() string {
 
 // statistics is the summary of all clusters.
 type statistics struct {
-	rounds, calls, unknown, writes, repeated atomic.Int64
-	heartbeats, expired, events, watches     atomic.Int64
-	held, majorities                         atomic.Int64
+	rounds, calls, unknown, writes, retried atomic.Int64
+	heartbeats, expired, events, watches    atomic.Int64
+	held, majorities                        atomic.Int64
 
 	mu          sync.Mutex
 	faults      map[string]int
@@ -453,10 +453,10 @@ func (s *statistics) String() string {
 	for _, name := range slices.Sorted(maps.Keys(s.faults)) {
 		faults = append(faults, fmt.Sprintf("%s %d×", name, s.faults[name]))
 	}
-	return fmt.Sprintf("%d rounds, %d calls, %d with an unknown result; %d writes acknowledged, %d repeated with their key; "+
+	return fmt.Sprintf("%d rounds, %d calls, %d with an unknown result; %d writes acknowledged, %d retried with their key; "+
 		"%d heartbeats acknowledged, %d leases expired; %d events in %d watches; "+
 		"%d messages held back; %d checks of a healthy majority; longest time without a write after the last fault %s; faults: %s",
-		s.rounds.Load(), s.calls.Load(), s.unknown.Load(), s.writes.Load(), s.repeated.Load(),
+		s.rounds.Load(), s.calls.Load(), s.unknown.Load(), s.writes.Load(), s.retried.Load(),
 		s.heartbeats.Load(), s.expired.Load(), s.events.Load(), s.watches.Load(),
 		s.held.Load(), s.majorities.Load(), s.maxRecovery.Round(time.Millisecond), strings.Join(faults, ", "))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// executables has the muster programs that this test process has built, because a build takes longer than most tests.
+// executables has the muster binaries that this test process has built, because a build takes longer than most tests.
 var executables struct {
 	sync.Mutex
 	dir   string
@@ -24,14 +24,14 @@ type executable struct {
 	err  error
 }
 
-// Binary returns the path of the muster program. It builds the program once in each test process, with the race detector if the
+// Binary returns the path of the muster binary. It builds the binary once in each test process, with the race detector if the
 // test uses it. Packages that use it must call [RunTests] in TestMain.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return buildBinary(t, "")
 }
 
-// buildBinary builds the program with an overlay from [patch.WriteOverlay]. Without one, the overlay is empty.
+// buildBinary builds the binary with an overlay from [patch.WriteOverlay]. Without one, the overlay is empty.
 func buildBinary(t testing.TB, overlay string) string {
 	t.Helper()
 	executables.Lock()
@@ -72,14 +72,14 @@ func Build(ctx context.Context, pkg, file, overlay string) error {
 		command.Args = append(command.Args, "-overlay", overlay)
 	}
 	command.Args = append(command.Args, pkg)
-	command.Dir = "../.." // A test runs in the folder of its package.
+	command.Dir = "../.." // A test runs in the directory of its package.
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", pkg, err, output)
 	}
 	return nil
 }
 
-// RunTests runs the tests of a package, and then deletes the programs that they have built. TestMain must return after it; the
+// RunTests runs the tests of a package, and then deletes the binaries that they have built. TestMain must return after it; the
 // exit status is then that of the tests.
 func RunTests(m *testing.M) {
 	m.Run()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Bridge connects network namespaces in which a test starts its own programs. Its methods are safe for concurrent use.
+// Bridge connects network namespaces in which a test starts its own processes. Its methods are safe for concurrent use.
 type Bridge struct {
 	// Address is that of the test process.
 	Address string

@@ -21,7 +21,7 @@ type Clock struct {
 }
 
 // ClockOverlay returns an overlay for [Process.SetOverlay] that allows [Process.SetClock]. It changes the standard library,
-// because Go programs read the clock without libc, and namespaces have no wall clock. The build takes a minute or two. The
+// because Go binaries read the clock without libc, and namespaces have no wall clock. The build takes a minute or two. The
 // monotonic clock is not affected, as when the clock of a machine is set.
 func ClockOverlay(t testing.TB, root string) string {
 	t.Helper()
@@ -59,7 +59,7 @@ func (p *Process) SetClock(c Clock) {
 	}
 }
 
-// ownClock is added to the program. It reads the file before main starts and every 5 ms after that.
+// ownClock is added to the binary. It reads the file before main starts and every 5 ms after that.
 const ownClock = `package main
 
 import (

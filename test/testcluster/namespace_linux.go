@@ -39,7 +39,7 @@ func EnterNamespace() error {
 		return err
 	}
 	args := slices.Concat(unshare, []string{self}, os.Args[1:])
-	return syscall.Exec(executable, args, append(os.Environ(), inNamespace+"=1")) //nolint:gosec // the test program itself
+	return syscall.Exec(executable, args, append(os.Environ(), inNamespace+"=1")) //nolint:gosec // the test binary itself
 }
 
 // InNamespace reports whether the test process has a network namespace of its own.
@@ -291,7 +291,7 @@ func (c *NamespaceCluster) ip(namespace string, commands ...string) {
 	}
 }
 
-// Host is one more namespace on the bridge, in which a test runs programs, for example service instances. It has 60,000
+// Host is one more namespace on the bridge, in which a test runs processes, for example service instances. It has 60,000
 // addresses.
 type Host struct {
 	name   string

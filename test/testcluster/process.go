@@ -20,7 +20,7 @@ type Process struct {
 	HTTP    string // base URL of the API
 	Gossip  string // gossip address
 	DataDir string
-	PKI     string // folder of the authority, as 'muster tls init' makes it; "" unless the node is [Secure]
+	PKI     string // directory of the CA, as 'muster tls init' makes it; "" unless the node is [Secure]
 
 	t       testing.TB
 	args    []string
@@ -184,7 +184,7 @@ func (p *Process) Start() {
 // SetEnv sets more variables, as NAME=value, for the next starts.
 func (p *Process) SetEnv(variables ...string) { p.env = variables }
 
-// SetPrefix sets a command that starts the program for the next starts. It must keep the process ID, as nsenter does.
+// SetPrefix sets a command that starts the binary for the next starts. It must keep the process ID, as nsenter does.
 func (p *Process) SetPrefix(command ...string) { p.prefix = command }
 
 // Kill kills the process with SIGKILL, if it is running.
@@ -299,7 +299,7 @@ func (p *Process) Wipe() {
 // AddFlags adds flags for the next start. If a flag is set twice, the last value counts.
 func (p *Process) AddFlags(flags ...string) { p.args = append(p.args, flags...) }
 
-// SetOverlay sets an overlay from [patch.WriteOverlay] with which the program is built for the next start. An empty overlay
+// SetOverlay sets an overlay from [patch.WriteOverlay] with which the binary is built for the next start. An empty overlay
 // means the unchanged source.
 func (p *Process) SetOverlay(path string) { p.overlay = path }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// Proxy forwards TCP connections to a target until a test blocks it. Its methods are safe for concurrent use.
+// Proxy passes TCP connections on to a target until a test blocks it. Its methods are safe for concurrent use.
 type Proxy struct {
 	listener net.Listener
 	target   string

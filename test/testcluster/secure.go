@@ -16,14 +16,14 @@ import (
 	"github.com/musterhq/muster/internal/api"
 )
 
-// Secure is a flag for the processes of a closed cluster. Each gets a folder in [Process.PKI] as its --tls-dir. The requests of
+// Secure is a flag for the processes of a secure cluster. Each gets a directory in [Process.PKI] as its --tls-dir. The requests of
 // this package then have the operator's certificate, unless they have a token.
 const Secure = "--tls-dir=PKI/NODE"
 
-// operators has the operator's folder for the HTTP address of each closed node, so that a URL is enough for [Send].
+// operators has the operator's TLS directory for the HTTP address of each secure node, so that a URL is enough for [Send].
 var operators sync.Map
 
-// issueCertificate creates the folder of the node and returns it. The first node of a cluster also creates the authority.
+// issueCertificate creates the TLS directory of the node and returns it. The first node of a cluster also creates the CA.
 func (p *Process) issueCertificate() string {
 	p.t.Helper()
 	err := auth.Init(p.PKI, "", auth.Subject{Role: auth.RoleOperator, Name: "operator"})
@@ -40,7 +40,7 @@ func (p *Process) issueCertificate() string {
 	return filepath.Join(p.PKI, p.Name)
 }
 
-// OperatorDir returns the folder with the operator's certificate of a closed node.
+// OperatorDir returns the directory with the operator's certificate of a secure node.
 func (p *Process) OperatorDir() string { return filepath.Join(p.PKI, "operator") }
 
 // setHTTP sets the base URL for an address.
@@ -52,14 +52,14 @@ func (p *Process) setHTTP(address string) {
 	}
 }
 
-// ClientTLS returns a configuration that trusts the present authorities in a folder, and has no certificate. It expects the name
+// ClientTLS returns a configuration that trusts the current CAs in a directory, and has no certificate. It expects the name
 // localhost at every address, because the certificates do not have the addresses in network namespaces.
 func ClientTLS(dir string) (*tls.Config, error) {
 	caPool, err := auth.OpenCAPool(filepath.Join(dir, auth.CAFile))
 	return &tls.Config{RootCAs: caPool.Get(), ServerName: "localhost"}, err
 }
 
-// tlsFor returns the configuration for a request with the present files, or nil if the node is open.
+// tlsFor returns the configuration for a request with the current files, or nil if the node is insecure.
 func tlsFor(request *http.Request) (*tls.Config, error) {
 	dir, ok := operators.Load(request.URL.Host)
 	if !ok || request.URL.Scheme != "https" {
@@ -74,7 +74,7 @@ func tlsFor(request *http.Request) (*tls.Config, error) {
 	return config, err
 }
 
-// CreateToken creates a token at the closed node with a base URL.
+// CreateToken creates a token at the secure node with a base URL.
 func CreateToken(t testing.TB, node, name string, permissions auth.Permissions) (token api.CreatedToken) {
 	t.Helper()
 	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissions}) // The type can always be encoded.

@@ -76,7 +76,7 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && self.Body.State == api.StateLeader
 }
 
-// Cluster runs nodes as child processes of this program. The processes and their data are removed when this process ends,
+// Cluster runs nodes as child processes of this binary. The processes and their data are removed when this process exits,
 // also after SIGKILL. The methods are not safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
@@ -136,7 +136,7 @@ func (c *Cluster) StartNode(n *Node) error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
-	command := exec.Command(binary, "server", //nolint:noctx // Close ends it
+	command := exec.Command(binary, "server", //nolint:noctx // Close kills it
 		"--node-id", n.Name, "--data-dir", filepath.Join(c.Dir, n.Name), "--zone", zone(slices.Index(c.Nodes, n)),
 		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip, "--dns-addr", n.DNS,
 		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))
@@ -225,7 +225,7 @@ func (c *Cluster) Close() error {
 }
 
 // exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes the copy of a process
-// however the process ends. The shell has its own process group, so it gets no signals from the terminal.
+// however the process exits. The shell has its own process group, so it gets no signals from the terminal.
 type exitHook struct {
 	shell *exec.Cmd
 	pipe  *os.File

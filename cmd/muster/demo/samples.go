@@ -75,7 +75,7 @@ type call struct {
 type Registry struct {
 	URLs []string // of the nodes
 
-	// Only for a closed cluster.
+	// Only for a secure cluster.
 	TokenFile string
 	CAPool    *x509.CertPool
 }
@@ -193,7 +193,7 @@ func (s *Samples) Stats(window time.Duration) Stats {
 // none yet.
 func (s *Samples) Trace(maxAge time.Duration) (Trace, bool) { return s.traces.choose(maxAge) }
 
-// Pause makes an instance of payments hang: it accepts connections, but answers no request and sends no heartbeat.
+// Pause makes an instance of payments hang: it accepts connections, but responds to no request and sends no heartbeat.
 // It returns the ID of the instance, and false if this instance was already paused.
 func (s *Samples) Pause() (id string, ok bool) {
 	if s.paused != nil {
@@ -264,7 +264,7 @@ func startInstance(ctx context.Context, nodes Registry, service sample, n int, t
 	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.CAPool}
 	config := client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i, TracerProvider: traces}
 	if config.TokenFile == "" {
-		config.Token = "none" // An open cluster ignores it. Without one, the SDK takes the user's own token from the environment.
+		config.Token = "none" // An insecure cluster ignores it. Without one, the SDK takes the user's own token from the environment.
 	}
 	if i.client, err = client.New(config); err != nil {
 		return nil, errors.Join(err, listener.Close())
@@ -273,7 +273,7 @@ func startInstance(ctx context.Context, nodes Registry, service sample, n int, t
 	if service.name == "storefront" {
 		hedging.After *= 3 // It leaves the retry to orders, so that a trace shows one retry for one paused instance.
 	}
-	// A call to a paused instance succeeds through its hedge. The default budget does not cover that many hedges.
+	// A call to a paused instance succeeds through its hedge. The default retry budget does not cover that many hedges.
 	i.mesh = mesh.NewTransport(i.client,
 		mesh.WithTracerProvider(traces), mesh.WithHedging(hedging), mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}))
 	routes := http.NewServeMux()
@@ -321,7 +321,7 @@ func (i *instance) RoundTrip(r *http.Request) (*http.Response, error) {
 	return i.toRegistry.RoundTrip(r)
 }
 
-// ServeHTTP answers health checks and calls.
+// ServeHTTP serves health checks and calls.
 func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	i.waitWhilePaused(r.Context())
 	if r.URL.Path != "/health" {
@@ -360,7 +360,7 @@ func (i *instance) callNext(ctx context.Context, key string) error {
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s answered %s: %q", i.service.calls, response.Status, body)
+		err = fmt.Errorf("%s responded with %s: %q", i.service.calls, response.Status, body)
 	}
 	return err
 }

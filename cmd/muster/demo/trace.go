@@ -137,7 +137,7 @@ func tryNumber(s sdktrace.ReadOnlySpan) int {
 func failureOf(s sdktrace.ReadOnlySpan) string {
 	switch status := valueOf(s.Attributes(), semconv.HTTPResponseStatusCodeKey).AsInt64(); {
 	case status == 0 && s.SpanKind() == trace.SpanKindClient:
-		return "no answer"
+		return "no response"
 	case s.Status().Code != codes.Error:
 		return ""
 	case status != 0:

@@ -51,7 +51,7 @@ func TestWaterfallPrefersARecentRetry(t *testing.T) {
 		const want = `SERVICE        INSTANCE      DURATION
 storefront     storefront-1  120.0 ms ████████████████████████
 └ orders       orders-2      120.0 ms ████████████████████████
-  ├ payments   payments-1    120.0 ms ░░░░░░░░░░░░░░░░░░░░░░░░ no answer
+  ├ payments   payments-1    120.0 ms ░░░░░░░░░░░░░░░░░░░░░░░░ no response
   └ payments   payments-4     20.0 ms                     ████ try 2
 `
 		if got != want {

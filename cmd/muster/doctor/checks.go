@@ -94,7 +94,7 @@ func (s *survey) report() Report {
 		{"machines", "disk_space", s.checkDiskSpace, true},
 		{"machines", "disk_sync", s.checkDiskSync, true},
 	} {
-		results := skip("no member of a cluster has answered")
+		results := skip("no member of a cluster has responded")
 		if !check.needsNode || len(s.diagnosed()) > 0 {
 			results = check.run()
 		}
@@ -112,19 +112,19 @@ func (s *survey) report() Report {
 }
 
 func (s *survey) checkReachability() (f findings) {
-	// If no node answers at its own address, this machine is outside their network. That is not a fault.
+	// If no node responds at its own address, this machine is outside their network. That is not a fault.
 	inside := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.directErr == nil })
 	for _, n := range s.nodes {
 		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID }) // maybe by a tunnel
-		silent := fmt.Sprintf("%s does not answer at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
+		unresponsive := fmt.Sprintf("%s does not respond at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
 		switch {
 		case !n.running() && n.Health == api.NodeStopped:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
 		case !n.running():
-			f.add(Failed, n.ID, silent, "Start the node, or check its network. If it is lost, replace it with a new node.")
+			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
 		case n.err != nil, n.directErr != nil && inside && !isSeed:
-			f.add(Failed, n.ID, silent,
+			f.add(Failed, n.ID, unresponsive,
 				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
 		case n.diagnosisErr != nil:
 			f.add(Failed, n.ID, fmt.Sprintf("%s did not check its disk and network: %v", n.ID, n.diagnosisErr),
@@ -138,7 +138,7 @@ func (s *survey) checkReachability() (f findings) {
 		switch {
 		case isMember:
 		case seed.err != nil:
-			f.add(Warning, "", fmt.Sprintf("%s does not answer: %v", seed.address, seed.err),
+			f.add(Warning, "", fmt.Sprintf("%s does not respond: %v", seed.address, seed.err),
 				"Start the node at this address, or correct --addr.")
 		case s.cluster.ID != "":
 			f.add(Failed, seed.self.ID,
@@ -147,9 +147,9 @@ func (s *survey) checkReachability() (f findings) {
 		}
 	}
 	if !inside {
-		return f.orOK("all nodes answer through --addr; this machine does not reach the addresses that they advertise")
+		return f.orOK("all nodes respond through --addr; this machine does not reach the addresses that they advertise")
 	}
-	return f.orOK("all nodes answer")
+	return f.orOK("all nodes respond")
 }
 
 // leader returns the node that reports to be the leader, or nil. The others may still name a leader that has just failed.
@@ -259,7 +259,7 @@ func (s *survey) checkGossipPorts() findings {
 
 // checkPort reports the running nodes whose port others can't reach.
 //
-// A node with a closed UDP port also gets no answers to its own probes. So the node that the fewest others reach is reported
+// A node with a closed UDP port also gets no responses to its own probes. So the node that the fewest others reach is reported
 // first, and its failed probes of these others are ignored.
 func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string) (f findings) {
 	blocked := map[*node][]*node{} // the nodes that can't reach a node
@@ -287,7 +287,7 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 	}
 }
 
-// checkCertificates reports the certificates that expire soon: those of the nodes, their authorities, and that of this command.
+// checkCertificates reports the certificates that expire soon: those of the nodes, their CAs, and that of this command.
 func (s *survey) checkCertificates() (f findings) {
 	var expiries []time.Time
 	check := func(expiry time.Time, node, what, advice string) {
@@ -302,11 +302,11 @@ func (s *survey) checkCertificates() (f findings) {
 	for _, n := range s.diagnosed() {
 		if expiry := n.diagnosis.Certificates; expiry != nil {
 			check(expiry.Node, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
-			check(expiry.CA, n.ID, "the authority of "+n.ID, "Rotate the authority, as docs/guides/security.md describes.")
+			check(expiry.CA, n.ID, "the CA of "+n.ID, "Rotate the CA, as docs/guides/security.md describes.")
 		}
 	}
 	if len(expiries) == 0 {
-		return f.orOK("none: the cluster is open, without TLS and tokens")
+		return f.orOK("none: the cluster is insecure, without TLS and tokens")
 	}
 	if own := s.client.CertificateExpiry(); !own.IsZero() {
 		check(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
@@ -363,7 +363,7 @@ func (s *survey) checkDiskSync() (f findings) {
 		duration := time.Duration(n.diagnosis.DiskSync).Round(10 * time.Microsecond)
 		slowest = max(slowest, duration)
 		slow := fmt.Sprintf("the disk of %s takes %s to sync a write", n.ID, duration.Round(time.Millisecond))
-		const advice = "Stop other programs that write to this disk, or move the data directory to a faster disk."
+		const advice = "Stop other processes that write to this disk, or move the data directory to a faster disk."
 		switch {
 		case n.diagnosis.DiskError != "":
 			f.add(Failed, n.ID, n.ID+" can't write to its disk: "+n.diagnosis.DiskError,

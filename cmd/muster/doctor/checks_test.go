@@ -68,8 +68,8 @@ func TestChecks(t *testing.T) {
 		},
 		"closed UDP port": {func(s *survey) {
 			for i := range 2 {
-				s.nodes[i].diagnosis.Links[2].GossipUDPError = "no answer"
-				s.nodes[2].diagnosis.Links[i].GossipUDPError = "no answer"
+				s.nodes[i].diagnosis.Links[2].GossipUDPError = "no response"
+				s.nodes[2].diagnosis.Links[i].GossipUDPError = "no response"
 			}
 		}, "failed gossip_port n3"},
 		"wrong clock":      {func(s *survey) { s.nodes[0].clockOffset -= 2 * time.Second }, "failed clock n1"},

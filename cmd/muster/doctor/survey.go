@@ -31,7 +31,7 @@ const (
 
 // Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster
 // needs no leader. If a check fails, Run checks everything again and returns the second report, so that an election or a lost
-// packet is not reported. It returns an error if no address answers, the credentials of the client are not those of an operator,
+// packet is not reported. It returns an error if no address responds, the credentials of the client are not those of an operator,
 // or ctx ends. The client must have been configured with the addresses.
 func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, client, addresses)
@@ -67,8 +67,8 @@ type seed struct {
 // node is a member of the cluster. The fields after err are valid if err is nil.
 type node struct {
 	api.Node
-	directErr error // why it does not answer at the address that it advertises
-	err       error // why it does not answer through the seeds either
+	directErr error // why it does not respond at the address that it advertises
+	err       error // why it does not respond through the seeds either
 
 	self         api.Self
 	clockOffset  time.Duration // how far the clock is ahead of this machine's
@@ -77,7 +77,7 @@ type node struct {
 	diagnosisErr error
 }
 
-// running reports whether the node answers this machine or another node.
+// running reports whether the node responds to this machine or another node.
 func (n *node) running() bool { return n.err == nil || n.State != api.StateUnknown }
 
 func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []string) (*survey, error) {
@@ -110,7 +110,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	return s, ctx.Err()
 }
 
-// askNode asks a node at its own address. If that fails, it asks the seeds, which forward the requests to the node.
+// askNode asks a node at its own address. If that fails, it asks the seeds, which relay the requests to the node.
 func (s *survey) askNode(ctx context.Context, n *node) error {
 	relayTo := ""
 	if s.sharesAddress() {
@@ -173,7 +173,7 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 }
 
 // ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
-// forward is empty, the node itself must answer at the address. Otherwise it is the Raft id of the node.
+// relayTo is empty, the node itself must respond at the address. Otherwise it is the Raft id of the node.
 func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string, commitIndex uint64) error {
 	if address == "" {
 		return errors.New("gossip has not found its address")
@@ -198,7 +198,7 @@ func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo
 	return nil
 }
 
-// readSelf sets n.self, unless another node answers.
+// readSelf sets n.self, unless another node responds.
 func (n *node) readSelf(ctx context.Context, client *apiclient.Client, relayTo string) error {
 	self, err := get(ctx, client, apiclient.GetSelf(relayTo))
 	if err != nil {
@@ -243,7 +243,7 @@ func isRefused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || ok && problem.Status == http.StatusBadGateway
 }
 
-// responding returns the nodes that have answered this machine, directly or through a seed.
+// responding returns the nodes that have responded to this machine, directly or through a seed.
 func (s *survey) responding() []*node {
 	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n.err != nil })
 }

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExitError reports that the child has failed. Status is its exit status, or 128 plus the number of the signal that has ended it.
+// ExitError reports that the child has failed. Status is its exit status, or 128 plus the number of the signal that has terminated it.
 type ExitError struct{ Status int }
 
 func (e *ExitError) Error() string {
-	return fmt.Sprintf("the program exited with status %d", e.Status)
+	return fmt.Sprintf("the process exited with status %d", e.Status)
 }
 
 type childProcess struct {
@@ -38,7 +38,7 @@ func startChild(command *exec.Cmd) (*childProcess, error) {
 	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)...)
 	if err := c.command.Start(); err != nil {
 		signal.Stop(c.signals)
-		return nil, fmt.Errorf("start the program: %w", err)
+		return nil, fmt.Errorf("start the process: %w", err)
 	}
 	return c, nil
 }
@@ -64,7 +64,7 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	passingOn.Wait()
 	switch {
 	case err != nil:
-		return fmt.Errorf("wait for the program: %w", err)
+		return fmt.Errorf("wait for the process: %w", err)
 	case status.Signaled():
 		return &ExitError{128 + int(status.Signal())}
 	case status.ExitStatus() != 0:

@@ -123,9 +123,9 @@ func reportPort(ctx context.Context, r *client.Registration, instance *registry.
 	const closed = "the port refuses connections"
 	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
 		if !reported && r.Instance().Reported.Output == closed {
-			open = false // An earlier process has reported it, and has ended without a deregistration.
+			open = false // An earlier process has reported it, and has exited without a deregistration.
 		}
-		// The client repeats a report that has failed.
+		// The client retries a report that has failed.
 		switch err := tryPort(ctx, instance); {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open, reported = false, true

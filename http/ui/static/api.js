@@ -1,7 +1,7 @@
 // Requests to the HTTP API of the node that served the page.
 
 const READ_TIMEOUT = 5_000;
-const WRITE_TIMEOUT = 20_000; // A node answers a write after 15 s at the latest.
+const WRITE_TIMEOUT = 20_000; // A node responds to a write after 15 s at the latest.
 const WATCH_TIMEOUT = 20_000; // A watch sends a bookmark every 15 s at the latest.
 const MAX_CLOCK_ERROR = READ_TIMEOUT + 1_000; // The header Date has whole seconds, and the response may be late.
 
@@ -15,7 +15,7 @@ export const url = path => new URL('../v1/' + path, location.href).href;
 
 export const servicePath = name => 'services/' + encodeURIComponent(name);
 
-/** An error response, with the fields of its problem document. Other errors mean that the node did not answer. */
+/** An error response, with the fields of its problem document. Other errors mean that the node did not respond. */
 export class Problem extends Error {
   constructor(status, {detail, code, needs}) {
     super(detail ?? `HTTP status ${status}`);
@@ -61,7 +61,7 @@ export async function write(method, path, body) {
     return '';
   } catch (error) {
     if (error instanceof Problem && !error.noResponse) return `That failed: ${error.message}.`;
-    return 'The node did not answer, so the change may or may not have happened. Check it on another node.';
+    return 'The node did not respond, so the change may or may not have happened. Check it on another node.';
   }
 }
 
@@ -71,7 +71,7 @@ export async function write(method, path, body) {
  */
 export async function* watch(query, signal) {
   const end = new AbortController();
-  const giveUp = () => end.abort(new Error('the watch is silent; check the network, and that no proxy buffers responses'));
+  const giveUp = () => end.abort(new Error('the watch receives no events; check the network, and that no proxy buffers responses'));
   let timer = setTimeout(giveUp, WATCH_TIMEOUT);
   try {
     const headers = {Accept: 'application/x-ndjson'};

@@ -52,7 +52,7 @@ export function callGraph(view, name, next) {
       ranking('Slowest calls anywhere', slowestFirst(data.calls), 'No latency is known.')));
 }
 
-// Returns the calls, the worst first. While a table is in use, the previous order holds.
+// Returns the calls, the worst first. While a table is in use, the previous order is kept.
 function arrange(view, calls) {
   const key = call => `${call.from} ${call.to}`;
   if (!view.order || !isInUse('.page')) view.order = new Map(calls.toSorted(worstFirst).map((call, n) => [key(call), n]));
@@ -74,7 +74,7 @@ const isDown = name => state.services.has(name) && summaryOf(name).group === 'do
 
 function headline(name, callers, callees) {
   const failed = sum(callers, call => call.rate * call.failed) / sum(callers, call => call.rate);
-  let incoming = `${name} answers its callers.`;
+  let incoming = `${name} responds to its callers.`;
   if (isDown(name)) incoming = `${name} is down.`;
   else if (!callers.length) incoming = `No calls to ${name} are known.`;
   else if (failed === 1) incoming = `${name} fails every call it gets.`;
@@ -84,7 +84,7 @@ function headline(name, callers, callees) {
   if (failing.length) return [incoming, ' Of its own, ', list(failing, 3), ' fail.'];
   const down = callees.map(call => call.to).filter(isDown);
   if (down.length) return [incoming, ' It calls ', list(down, 3), `, which ${down.length > 1 ? 'are' : 'is'} down.`];
-  return [incoming, callees.length > 0 && ' The services that it calls answer.'];
+  return [incoming, callees.length > 0 && ' The services that it calls respond.'];
 }
 
 const namesIn = memoize(calls => distinct(calls.flatMap(call => [call.from, call.to])).sort(compareNames));
@@ -164,7 +164,7 @@ const noCalls = data => message('No calls of the last 5 minutes are known.',
   readLimit() && h('p', {}, readLimit(), ' A call is shown if you may read both of its services.'),
   h('p', {}, 'A node that stops loses the reports that it has received. Clients report again within a minute.',
     missingReports(data)),
-  h('p', {}, 'Programs report their calls by themselves if they make them through the Go SDK:'),
+  h('p', {}, 'Applications report their calls by themselves if they make them through the Go SDK:'),
   command('hc := &http.Client{Transport: mesh.NewTransport(c)}'),
   h('p', {}, 'To see an example, run:'),
   command('muster demo'));

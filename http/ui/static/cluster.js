@@ -6,7 +6,7 @@ import {h} from './dom.js';
 import {feed, feedEntry} from './feed.js';
 import {DAY, SECOND, bytes, clock, count, distinct, duration, exactClock, list, number, parseDuration, sentence}
   from './format.js';
-import {adviceWithoutLeader, answers, quorumOf, unavailable, votersOf} from './notices.js';
+import {adviceWithoutLeader, quorumOf, responds, unavailable, votersOf} from './notices.js';
 import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
 
 const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
@@ -18,7 +18,7 @@ const isHealthyVoter = node => node.role === 'voter' && node.health === 'healthy
 /** Returns the condition of a node for its mark. */
 export function nodeCondition(node) {
   if (nodeIsDown()) return node.id === nodeName() ? 'unhealthy' : 'unknown';
-  if (!answers(node)) return 'unhealthy';
+  if (!responds(node)) return 'unhealthy';
   return node.health === 'healthy' ? 'healthy' : 'warning';
 }
 
@@ -46,7 +46,7 @@ function survival(c) {
   const has = n => `No. It needs ${quorumOf(c)} of ${count(voters.length, 'node')} and has ${n}.`;
   if (nodeIsDown()) return 'Unknown. Ask another node.';
   if (!c.leader) {
-    const running = voters.filter(answers).length;
+    const running = voters.filter(responds).length;
     return running < quorumOf(c) ? has(running) : 'Unknown. It has no leader.';
   }
   if (c.failure_tolerance === 1) return 'Yes, one more node.';
@@ -71,7 +71,7 @@ const questionsWithLeader = (c, events) => [
   ['What is wrong?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
   ['Do writes work?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
   ['And a whole zone?', c.failure_tolerance > 0 && zoneAnswer(c)],
-  ['Do all hold the same?', c.nodes.length > 1 && stateAnswer(c)],
+  ['Same state everywhere?', c.nodes.length > 1 && stateAnswer(c)],
   ['Is it stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
   ['Is there disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
   ['Same version everywhere?', versionAnswer(c.nodes.filter(node => node.version))],
@@ -135,8 +135,8 @@ function nodeTable(view, c) {
   const rows = {
     'Role': node => role(view, c, node),
     'If it fails': node => effectOfFailure(c, node),
-    'Applied': node => answers(node) && applied(node.applied_index),
-    'Last heard': lastHeard,
+    'Applied': node => responds(node) && applied(node.applied_index),
+    'Last contact': lastContact,
     'Disk free': node => node.disk_size && [bytes(node.disk_free), ' ', h('span', {}, `of ${bytes(node.disk_size)}`)],
     'Started': node => node.started_at && time(node.started_at, exactClock),
     'Version': node => node.version,
@@ -157,17 +157,17 @@ function role(view, c, node) {
     view.failure = await write('POST', 'cluster/leadership', {});
     if (view.failure) view.transferredTerm = null;
   }
-  if (nodeCondition(node) === 'unhealthy') return node.health === 'stopped' ? 'stopped' : 'does not answer';
+  if (nodeCondition(node) === 'unhealthy') return node.health === 'stopped' ? 'stopped' : 'does not respond';
   if (node.role !== 'voter') return 'follower without a vote';
   if (node.state !== 'leader') return node.state;
   const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.rights.operator;
-  const label = view.transferredTerm === c.term ? 'Handing over…' : 'Hand leadership over';
+  const label = view.transferredTerm === c.term ? 'Transferring…' : 'Transfer leadership';
   return ['leader ', possible && button(label, transfer, {class: 'quiet', id: 'transfer'})];
 }
 
 function effectOfFailure(c, node) {
   if (nodeIsDown()) return '';
-  if (!answers(node)) return 'It may have. Start it, or check its network.';
+  if (!responds(node)) return 'It may have. Start it, or check its network.';
   if (!c.leader) return 'Discovery on it ends too.';
   if (!isHealthyVoter(node)) return 'Its clients move to other nodes.';
   if (!c.failure_tolerance) return 'Writes fail until a node is back.';
@@ -175,7 +175,7 @@ function effectOfFailure(c, node) {
   return 'Its clients move to other nodes.' + (c.failure_tolerance === 1 ? ' No other may fail then.' : '');
 }
 
-function lastHeard(node) {
+function lastContact(node) {
   if (node.id === nodeName()) return 'sends you the data';
   if (nodeIsDown()) return '';
   if (node.state === 'leader') return 'just now';
@@ -203,7 +203,7 @@ const EVENTS = {
 function eventEntry(event) {
   const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];
   const cause = {
-    handed_over: `${event.previous_leader} handed over`,
+    handed_over: `${event.previous_leader} transferred leadership`,
     lost: `the leader ${event.previous_leader} was lost`,
     after_crash: 'after a crash',
     operator: 'by an operator',

@@ -143,5 +143,5 @@ export const legend = () => definitions('legend', [
   [[mark('warning'), 'Warning'], 'clients get it, but a check warns'],
   [[mark('unhealthy'), 'Unhealthy'], 'clients don’t get it'],
   [[mark('maintenance'), 'Maintenance'], 'taken out by hand'],
-  [[mark('unknown'), 'Unknown'], 'no check has answered yet'],
+  [[mark('unknown'), 'Unknown'], 'no check has a result yet'],
 ]);

@@ -55,7 +55,7 @@ export const summarizeAll = () => [...state.services.values()].map(summarize);
 
 // Why an instance is unhealthy, for one instance and for several.
 const FAILURES = {
-  silent: ['gives no answer', 'give no answer'],
+  unresponsive: ['does not respond', 'do not respond'],
   refused: ['refuses connections', 'refuse connections'],
   check: ['fails a health check', 'fail a health check'],
   expired: ['sends no heartbeat', 'send no heartbeat'],
@@ -67,11 +67,11 @@ function failureOf(instance) {
   if (instance.host_failure) return FAILURES.host;
   const check = instance.checks?.find(check => check.status === 'unhealthy');
   if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
-  if (/^no (answer|route)/.test(check.output)) return FAILURES.silent;
+  if (/^no (answer|response|route)/.test(check.output)) return FAILURES.unresponsive;
   return check.output === 'connection refused' ? FAILURES.refused : FAILURES.check;
 }
 
-export const isSilent = instance => failureOf(instance) === FAILURES.silent;
+export const isUnresponsive = instance => failureOf(instance) === FAILURES.unresponsive;
 
 /** Groups unhealthy instances by their failure. `place` is " at ADDRESS" or " in ZONE" if all of a group share it. */
 export const failures = unhealthy =>
@@ -87,7 +87,7 @@ export function placeOf(instances) {
 export const problemsOf = memoize(({all, unhealthy, unknown, preserved, maintenance}) => {
   if (!all.length) return 'no instance is left';
   const parts = failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place);
-  if (preserved.length) parts.push(subject(ids(preserved), 'silent, but kept'));
+  if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive, but kept'));
   if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));
   if (maintenance.length) {
     const reason = !parts.length && maintenance.length === 1 && maintenance[0].maintenance.reason;

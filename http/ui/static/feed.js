@@ -18,7 +18,7 @@ const RULES = {
   lease_reaped: 'removed after the lease expired',
   check_passed: 'passed a check',
   check_failed: 'failed a check',
-  check_silent: 'fell silent',
+  check_silent: 'stopped responding',
   restored: 'restored from a snapshot',
   host: 'followed a check of the host',
 };

@@ -85,9 +85,9 @@ function draw() {
   patch($('#main'), h('div', {key: address}, content));
   patch($('#curl'), h('span', {}, 'This page as a call'), copyable(curl(apiPath)));
 
-  const answer = [$('#notice h2'), $('h1')].map(heading => heading?.textContent.trim()).filter(Boolean).join(' ');
-  patch($('#announcement'), answer);
-  document.title = answer ? `${answer} · Muster` : 'Muster';
+  const headline = [$('#notice h2'), $('h1')].map(heading => heading?.textContent.trim()).filter(Boolean).join(' ');
+  patch($('#announcement'), headline);
+  document.title = headline ? `${headline} · Muster` : 'Muster';
 
   const navigated = previous && previous !== current;
   if (navigated) scrollTo(0, current.scrollY);

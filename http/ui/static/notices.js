@@ -6,8 +6,8 @@ import {h} from './dom.js';
 import {duration, exactClock, list, number, sentence} from './format.js';
 import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
 
-/** Reports whether a node of the cluster has answered the node that serves the page. */
-export const answers = node => node.state !== 'unknown';
+/** Reports whether a node of the cluster has responded to the node that serves the page. */
+export const responds = node => node.state !== 'unknown';
 
 const otherNodes = () => pollCluster().data?.nodes.filter(node => node.id !== nodeName()) ?? [];
 
@@ -29,7 +29,7 @@ function shownState() {
 export function notice(viewName) {
   const cluster = pollCluster().data;
   if (nodeIsDown()) {
-    return banner(`${nodeName()} does not answer.`, state.services && `${shownState()} What changed since is missing here.`,
+    return banner(`${nodeName()} does not respond.`, state.services && `${shownState()} What changed since is missing here.`,
       'The page goes on by itself when the node is back. Other nodes may work.', openOn(otherNodes()));
   }
   if (!state.services || !cluster || viewName === 'cluster') return null;
@@ -47,24 +47,24 @@ export function notice(viewName) {
   if (!cluster.writes.available) {
     return banner(`Writes through ${nodeName()} fail.`, 'Discovery goes on.', sentence(cluster.writes.reason), seeCluster);
   }
-  const silent = cluster.nodes.filter(node => node.role === 'voter' && !answers(node) && node.health !== 'healthy');
-  if (silent.length && !cluster.failure_tolerance) {
-    return banner(doNotAnswer(silent), 'The cluster works, but it does not survive another failure.',
+  const unresponsive = cluster.nodes.filter(node => node.role === 'voter' && !responds(node) && node.health !== 'healthy');
+  if (unresponsive.length && !cluster.failure_tolerance) {
+    return banner(doNotRespond(unresponsive), 'The cluster works, but it does not survive another failure.',
       'Start what is stopped, or check the network.', seeCluster);
   }
   return null;
 }
 
-const doNotAnswer = nodes => `${list(nodes.map(node => node.id)).join('')} ${nodes.length > 1 ? 'do' : 'does'} not answer.`;
+const doNotRespond = nodes => `${list(nodes.map(node => node.id)).join('')} ${nodes.length > 1 ? 'do' : 'does'} not respond.`;
 
 export const votersOf = cluster => cluster.nodes.filter(node => node.role === 'voter');
 export const quorumOf = cluster => Math.floor(votersOf(cluster).length / 2) + 1;
 
 export function adviceWithoutLeader(cluster) {
-  const silent = votersOf(cluster).filter(node => !answers(node));
-  const needed = quorumOf(cluster) - votersOf(cluster).filter(answers).length;
-  if (needed <= 0 || !silent.length) return sentence(cluster.writes.reason ?? 'an election is in progress');
-  return `${doNotAnswer(silent)} With ${needed} more running, the nodes elect a leader by themselves. ` +
+  const unresponsive = votersOf(cluster).filter(node => !responds(node));
+  const needed = quorumOf(cluster) - votersOf(cluster).filter(responds).length;
+  if (needed <= 0 || !unresponsive.length) return sentence(cluster.writes.reason ?? 'an election is in progress');
+  return `${doNotRespond(unresponsive)} With ${needed} more running, the nodes elect a leader by themselves. ` +
     `If the others do run, ${nodeName()} is cut off from them: open the dashboard there.`;
 }
 
@@ -74,7 +74,7 @@ export function notReady() {
   if (error?.denied) return noPermission('the services', error.needs ?? 'read on services');
   if (!error || nodeIsDown()) return null;
   const {applied_index: applied, target_index: target} = thisNode() ?? {};
-  const healthy = otherNodes().filter(node => answers(node) && node.health === 'healthy');
+  const healthy = otherNodes().filter(node => responds(node) && node.health === 'healthy');
   const elsewhere = healthy.length > 0 &&
     [h('p', {}, 'The other nodes are ready:'), h('p', {class: 'actions'}, openOn(healthy))];
   const reason = pollCluster().data?.writes.reason;
@@ -117,5 +117,5 @@ export function noPermission(what, needs) {
     h('p', {}, link('Back to the services you may see', href('services'))));
 }
 
-/** Names the nodes whose call reports an answer of the API lacks. */
+/** Names the nodes whose call reports a response of the API lacks. */
 export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Reports to ', list(nodes), ' are missing.'];

@@ -158,10 +158,10 @@ function tabs(view, all, groups) {
 function table(view, rows, grouped, plots) {
   const limit = view.maxRows ?? MAX_ROWS;
   // While the table is in use, its rows keep their place and heading, and new rows go to the end.
-  const held = view.headings && view.searched === view.search && isInUse('.services');
-  if (!held) Object.assign(view, {headings: new Map(), searched: view.search});
+  const keepOrder = view.headings && view.searched === view.search && isInUse('.services');
+  if (!keepOrder) Object.assign(view, {headings: new Map(), searched: view.search});
   for (const {name, group} of rows.slice(0, limit)) {
-    if (!view.headings.has(name)) view.headings.set(name, grouped && (held ? 'New' : GROUPS[group]));
+    if (!view.headings.has(name)) view.headings.set(name, grouped && (keepOrder ? 'New' : GROUPS[group]));
   }
   if (!view.headings.size) return null;
   const sections = Map.groupBy([...view.headings.keys()].map(summaryOf), s => view.headings.get(s.name));
@@ -240,7 +240,7 @@ const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet
 function firstSteps() {
   const node = url('..').replace(/\/$/, '');
   return message('Nothing is registered yet.',
-    h('p', {}, 'Run any program through Muster. It is registered while it runs and gone when it ends:'),
+    h('p', {}, 'Run any application through Muster. It is registered while it runs and gone when it exits:'),
     command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),

@@ -6,7 +6,7 @@ import {
   searchField, searchText, searchWords, serviceLink,
 } from './components.js';
 import {
-  CONDITIONS, conditionOf, conditionSince, earliest, failures, ids, isAvailable, isSilent, outages, placeOf,
+  CONDITIONS, conditionOf, conditionSince, earliest, failures, ids, isAvailable, isUnresponsive, outages, placeOf,
   summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
@@ -43,7 +43,7 @@ export function service(view, name) {
     serviceFeed(view, history));
 }
 
-// The answer in words
+// The summary in words
 
 function headline({name, all, available}) {
   const share = available.length === all.length && all.length > 1 ? 'all' : `${number(available.length)} of`;
@@ -54,11 +54,11 @@ const callersOf = name => calls().filter(call => call.to === name).map(call => c
 
 function explanation({name, available, unhealthy, unknown, preserved, maintenance, changed}) {
   const sentences = [];
-  const silentZones = new Set(preserved.map(instance => instance.zone));
-  const takenOut = new Set(unhealthy.filter(instance => silentZones.has(instance.zone) && isSilent(instance)));
+  const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
+  const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {
-    const silent = [...preserved, ...takenOut];
-    sentences.push(`${count(silent.length, 'instance')}${placeOf(silent)} fell silent at once.`,
+    const unresponsive = [...preserved, ...takenOut];
+    sentences.push(`${count(unresponsive.length, 'instance')}${placeOf(unresponsive)} stopped responding at the same time.`,
       'That looks like a broken network, not like crashes,',
       `so Muster took out ${number(takenOut.size)} and keeps ${number(preserved.length)}. Look at the network first.`);
   }
@@ -122,8 +122,8 @@ const byInstance = memoize(transitions => Map.groupBy(transitions, t => t.id));
 
 // Returns the zones with the ids to show. While the table is in use, rows keep their place and new ones go last.
 function arrange(view, summary) {
-  const held = view.order && view.searched === view.search && (view.form || isInUse('.instances'));
-  if (!held) Object.assign(view, {order: new Map(), searched: view.search});
+  const keepOrder = view.order && view.searched === view.search && (view.form || isInUse('.instances'));
+  if (!keepOrder) Object.assign(view, {order: new Map(), searched: view.search});
   view.limits ??= new Map();
   const words = searchWords(view);
   const current = new Map(zonesByTrouble(summary));
@@ -208,7 +208,7 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
 function evidence({maintenance, expired, host_failure: hostFailure, lease, reported, checks = []}) {
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
-  const outputOf = check => check.preserved ? 'no answer, but kept available' : check.output ?? check.status;
+  const outputOf = check => check.preserved ? 'no response, but kept available' : check.output ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
   return [expired && `no heartbeat for ${lease.ttl}`, hostFailure, reported?.output, ...results].filter(Boolean).join('; ');

@@ -1,4 +1,4 @@
-// Signing in to a closed cluster with a token, and signing out.
+// Signing in to a secure cluster with a token, and signing out.
 
 import {Problem, read, storeToken, storedToken, url} from './api.js';
 import {button, href, message} from './components.js';
@@ -7,7 +7,7 @@ import {sentence} from './format.js';
 import {user} from './state.js';
 
 /**
- * Resolves to the answer of /v1/me, after the user has signed in if the node requires that. It resolves to undefined after other
+ * Resolves to the response of /v1/me, after the user has signed in if the node requires that. It resolves to undefined after other
  * errors, which the views explain.
  */
 export async function signIn() {
@@ -25,7 +25,7 @@ export async function signIn() {
 
 function describe(error) {
   if (error.name === 'SecurityError') return 'The browser does not let this page keep the token. Allow it to store site data.';
-  if (!(error instanceof Problem) || error.noResponse) return 'The node did not answer. Try again.';
+  if (!(error instanceof Problem) || error.noResponse) return 'The node did not respond. Try again.';
   return sentence(error.message.replace(/^unauthorized: /, ''));
 }
 

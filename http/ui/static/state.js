@@ -9,7 +9,7 @@ const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
 export const OUTPUT_INTERVAL = 10 * SECOND; // between two calls of refreshOutputs
 
 export const state = {
-  services: null, // by name; null before the first answer. A changed service is a new object {name, instances}.
+  services: null, // by name; null before the first response. A changed service is a new object {name, instances}.
   watching: false,
   watchError: null,
   node: null, // name of the node that serves the watch. Behind a load balancer, other requests reach other nodes.
@@ -23,7 +23,7 @@ const polls = new Map();
 
 /**
  * Returns {data, error} for a path of the API, and reads the path again in the background if the interval has passed.
- * After an error, data is the last good answer. The page is drawn every second, so it polls exactly what it shows.
+ * After an error, data is the last good response. The page is drawn every second, so it polls exactly what it shows.
  */
 export function poll(path, interval, onData) {
   if (!polls.has(path)) polls.set(path, {due: 0});
@@ -86,10 +86,10 @@ export const isStale = () =>
 /** While the watch connects, for example after the tab was hidden, the data is neither live nor known to be stale. */
 export const isLive = () => state.watching && !isStale();
 
-/** Reports whether the user has the right 'read' or 'write' on a service. The node enforces rights, not the page. */
-export function may(right, service) {
+/** Reports whether the user has the permission 'read' or 'write' on a service. The node enforces permissions, not the page. */
+export function may(permission, service) {
   const matches = pattern => pattern.endsWith('*') ? service.startsWith(pattern.slice(0, -1)) : pattern === service;
-  return user()?.rights[right].some(matches) ?? true;
+  return user()?.rights[permission].some(matches) ?? true;
 }
 
 // Calls over time
@@ -118,7 +118,7 @@ function addPoints({step, services}) {
     const known = new Map(pointsOf(name).map(point => [point.begin, point]));
     for (const point of points) {
       const begin = Date.parse(point.time);
-      if (point.count < known.get(begin)?.count) continue; // A node has lost reports, or did not answer.
+      if (point.count < known.get(begin)?.count) continue; // A node has lost reports, or did not respond.
       known.set(begin, {...point, begin, end: begin + parseDuration(step), p99: parseDuration(point.p99) || null});
     }
     series.points.set(name, [...known.values()].sort((a, b) => a.begin - b.begin));
@@ -148,11 +148,11 @@ class History {
   load() {
     if (!state.watching || performance.now() < this.#request.due) return this;
     const filter = this.service && '&service=' + encodeURIComponent(this.service);
-    refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}&min_index=${state.index}${filter}`, Infinity, answer => {
+    refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}&min_index=${state.index}${filter}`, Infinity, response => {
       this.loaded = true;
-      this.#index = answer.index;
-      this.completeSince = Date.parse(answer.complete_since) || 0;
-      this.#set([...this.transitions.filter(t => t.index > answer.index), ...answer.transitions.map(parseTime)]);
+      this.#index = response.index;
+      this.completeSince = Date.parse(response.complete_since) || 0;
+      this.#set([...this.transitions.filter(t => t.index > response.index), ...response.transitions.map(parseTime)]);
     });
     return this;
   }

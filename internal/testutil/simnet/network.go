@@ -96,7 +96,7 @@ func (n *Network) Cut(from, to string) (heal func()) {
 		}
 		close(l.healing)
 		l.healing, l.healed = make(chan struct{}), time.Now()
-		// The pauses between two attempts of TCP double.
+		// The pauses between two tries of TCP double.
 		l.resent = l.healed.Add(time.Duration(n.random.Int64N(1 + int64(min(l.healed.Sub(start), 3*time.Second)))))
 		for s := range n.streams {
 			if s.link == l {

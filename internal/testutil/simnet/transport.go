@@ -38,7 +38,7 @@ func (n *Network) NewTransport(host string) *Transport {
 	return t
 }
 
-// Disconnect ends all connections of a process that was killed. After a silent end, like a power failure, the other hosts
+// Disconnect ends all connections of a process that was killed. After a crash without notice, like a power failure, the other hosts
 // notice only when their connections time out.
 func (t *Transport) Disconnect(silent bool) {
 	n := t.network

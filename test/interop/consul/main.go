@@ -1,5 +1,5 @@
-// Command consul stands in for Consul's program in the tests of Consul's Go client. It runs the program muster from PATH, and
-// passes requests and answers on unchanged.
+// Command consul stands in for Consul's binary in the tests of Consul's Go client. It runs muster from PATH, and
+// passes requests and responses on unchanged.
 package main
 
 import (
@@ -74,15 +74,15 @@ func agent(file string) error {
 	return nil
 }
 
-// proxy answers one request itself: before each test, the suite waits for a certificate authority, which Muster does not have.
+// proxy handles one request itself: before each test, the suite waits for a CA, which Muster does not have.
 func proxy(muster string) http.HandlerFunc {
-	forward := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: muster}) }}
+	reverseProxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: muster}) }}
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/agent/connect/ca/roots" {
 			fmt.Fprint(w, `{"ActiveRootID": "none", "Roots": [{}]}`)
 			return
 		}
-		forward.ServeHTTP(w, r)
+		reverseProxy.ServeHTTP(w, r)
 	}
 }
 

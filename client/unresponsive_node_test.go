@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// silent accepts a request and never answers.
-func silent(_ http.ResponseWriter, r *http.Request) bool {
+// unresponsive accepts a request and never responds.
+func unresponsive(_ http.ResponseWriter, r *http.Request) bool {
 	peekBody(r) // Otherwise the server does not notice that the client has gone.
 	<-r.Context().Done()
 	return true
@@ -82,12 +82,12 @@ func withThreeNodes(t *testing.T, test func(t *testing.T, cluster *testCluster, 
 	})
 }
 
-func TestEveryCallPassesSilentNodes(t *testing.T) {
+func TestEveryCallSkipsUnresponsiveNodes(t *testing.T) {
 	for name, call := range everyCall {
 		for _, deadline := range []time.Duration{time.Second, 3 * time.Second, 0} {
 			withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, r *Registration) {
-				cluster.nodes[0].intercept(silent)
-				cluster.nodes[1].intercept(silent)
+				cluster.nodes[0].intercept(unresponsive)
+				cluster.nodes[1].intercept(unresponsive)
 				ctx, cancel := context.WithCancel(t.Context())
 				time.AfterFunc(5*time.Second, cancel)
 				if deadline > 0 {
@@ -117,12 +117,12 @@ func TestEveryCallCompletesInASlowCluster(t *testing.T) {
 	}
 }
 
-func TestHeartbeatsPassSilentNodesWithinTheTTL(t *testing.T) {
+func TestHeartbeatsSkipUnresponsiveNodesWithinTheTTL(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, _ *Registration) {
 		const ttl = 2 * time.Second
 		r := mustRegister(t, c, payments("p2"), WithTTL(ttl))
-		cluster.nodes[0].intercept(silent)
-		cluster.nodes[1].intercept(silent)
+		cluster.nodes[0].intercept(unresponsive)
+		cluster.nodes[1].intercept(unresponsive)
 		for range 600 {
 			time.Sleep(100 * time.Millisecond)
 			if gap := time.Since(r.Status().LastHeartbeat); gap > ttl*3/4 {
@@ -132,7 +132,7 @@ func TestHeartbeatsPassSilentNodesWithinTheTTL(t *testing.T) {
 	})
 }
 
-// A node waits for an election before it answers.
+// A node waits for an election before it responds.
 func TestCloseReportsNoLeader(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, _ *Client, r *Registration) {
 		for _, n := range cluster.nodes {
@@ -149,8 +149,8 @@ func TestWatchUsesTheCacheFileWithinASecond(t *testing.T) {
 		cluster, file := newCluster(t, "C1"), filepath.Join(t.TempDir(), "cache")
 		cluster.put("payments", "p1", registry.Healthy)
 		keep(t, startNode(t, cluster), file)
-		startNode(t, cluster).intercept(silent)
-		cluster.nodes[0].intercept(silent)
+		startNode(t, cluster).intercept(unresponsive)
+		cluster.nodes[0].intercept(unresponsive)
 		var log levels
 		c := newClient(t, func(c *Config) { c.CacheFile, c.Logger = file, slog.New(slog.NewTextHandler(&log, nil)) }, cluster.nodes...)
 		began := time.Now()
@@ -170,7 +170,7 @@ func TestMembersAreLearnedAtTheFirstUse(t *testing.T) {
 		for range 2 {
 			time.Sleep(time.Second)
 			if _, err := c.DiscoverWith(t.Context(), "payments"); err != nil {
-				t.Fatalf("got %v, want an answer of any member", err)
+				t.Fatalf("got %v, want a response from any member", err)
 			}
 			synctest.Wait()
 			configured.intercept(down)
