@@ -437,7 +437,7 @@ func TestHangingInstanceDoesNotBlockAllClients(t *testing.T) {
 	}
 }
 
-const retryConfig = `{"methodConfig":[{"name":[{}],"retryPolicy":{"maxTries":3,"initialBackoff":"0.001s",
+const retryConfig = `{"methodConfig":[{"name":[{}],"retryPolicy":{"maxAttempts":3,"initialBackoff":"0.001s",
 	"maxBackoff":"0.001s","backoffMultiplier":1,"retryableStatusCodes":["UNAVAILABLE"]}}]}`
 
 func TestRetryUsesAnotherInstance(t *testing.T) {

@@ -75,7 +75,7 @@ func TestUserAgentNamesApplicationAndUser(t *testing.T) {
 	})
 	c := client(t, node.url)
 	do(t, c, ListServices(Query{}))
-	if !strings.HasPrefix(agent, "api.test") || !strings.Contains(agent, "(anna@") {
+	if !strings.HasPrefix(agent, "apiclient.test") || !strings.Contains(agent, "(anna@") {
 		t.Errorf("got %q, want the application and the user anna", agent)
 	}
 }

@@ -67,7 +67,7 @@ function failureOf(instance) {
   if (instance.host_failure) return FAILURES.host;
   const check = instance.checks?.find(check => check.status === 'unhealthy');
   if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
-  if (/^no (answer|response|route)/.test(check.output)) return FAILURES.unresponsive;
+  if (/^no (response|route)/.test(check.output)) return FAILURES.unresponsive;
   return check.output === 'connection refused' ? FAILURES.refused : FAILURES.check;
 }
 
