@@ -129,8 +129,8 @@ func chooseRoute(statuses map[raft.ServerID]status, self string, asked, failing 
 		if st.State == api.StateLeader {
 			r = route{leader: string(id)}
 		}
-		seenClusters := r.via == "" || asked.Add(-st.LastContact).After(failing)
-		if r.leader == "" || r.leader == self || !seenClusters {
+		reachesLeader := r.via == "" || asked.Add(-st.LastContact).After(failing)
+		if r.leader == "" || r.leader == self || !reachesLeader {
 			continue
 		}
 		// The direct way comes first. Of the others it is always the same one, so that the way does not change needlessly.

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-func (p *cli) cluster() *cobra.Command {
+func (p *process) cluster() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
 		Short: "Show the nodes of the cluster and the state of Raft",
@@ -56,7 +56,7 @@ func showCluster(response apiclient.Response[api.Cluster]) string {
 	return summary + table(header, rows)
 }
 
-func (p *cli) clusterInit() *cobra.Command {
+func (p *process) clusterInit() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "init",
@@ -94,7 +94,7 @@ func ambiguousNames(nodes []api.Node) map[string]bool {
 	return ambiguous
 }
 
-func (p *cli) clusterTransfer() *cobra.Command {
+func (p *process) clusterTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
 		Short: "Transfer leadership to a node, or to any node",
@@ -117,7 +117,7 @@ func showTransfer(response apiclient.Response[api.TransferResponse]) string {
 	return fmt.Sprintf("%s is now the leader\n", response.Body.Leader)
 }
 
-func (p *cli) clusterRemove() *cobra.Command {
+func (p *process) clusterRemove() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "remove NODE",

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-func (p *cli) clusterEvents() *cobra.Command {
+func (p *process) clusterEvents() *cobra.Command {
 	var since, until string
 	var limit uint
 	cmd := &cobra.Command{

@@ -16,7 +16,7 @@ const completionTimeout = 300 * time.Millisecond
 const noFileCompletion = cobra.ShellCompDirectiveNoFileComp
 
 // completeService completes the argument SERVICE.
-func (p *cli) completeService(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+func (p *process) completeService(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, noFileCompletion
 	}
@@ -24,7 +24,7 @@ func (p *cli) completeService(cmd *cobra.Command, args []string, _ string) ([]st
 }
 
 // completeInstance completes the arguments SERVICE and ID, and a third argument with the given words.
-func (p *cli) completeInstance(words ...string) cobra.CompletionFunc {
+func (p *process) completeInstance(words ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		switch len(args) {
 		case 0:
@@ -46,7 +46,7 @@ func (p *cli) completeInstance(words ...string) cobra.CompletionFunc {
 }
 
 // completeNode completes the argument NODE, with the Raft ids of nodes that have the same name.
-func (p *cli) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+func (p *process) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, noFileCompletion
 	}
@@ -65,7 +65,7 @@ func (p *cli) completeNode(cmd *cobra.Command, args []string, _ string) ([]strin
 }
 
 // complete requests names from the cluster. It returns none after an error, because shells can't show errors.
-func (p *cli) complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
+func (p *process) complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
 	if p.loadSettings(cmd) != nil { // Completion does not run PersistentPreRunE.
 		return nil
 	}

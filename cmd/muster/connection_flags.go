@@ -42,7 +42,7 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 
 // disableConnectionFlags hides the connection flags in the help of a command that uses no cluster, and refuses them. It leaves
 // flags of the command itself that have the same name.
-func (p *cli) disableConnectionFlags(cmd *cobra.Command, except ...string) {
+func (p *process) disableConnectionFlags(cmd *cobra.Command, except ...string) {
 	disabled := slices.DeleteFunc(slices.Clone(connectionFlagNames), func(name string) bool {
 		return slices.Contains(except, name) || cmd.Flags().Lookup(name) != nil
 	})
@@ -96,7 +96,7 @@ func (c *connectionFlags) explain(err error) error {
 
 // loadToken takes the token from the environment, unless there is a token file. It has no flag, which the process list would show.
 // A node ignores the certificate of a client with a token. So --tls-dir on the command line overrides a token from elsewhere.
-func (p *cli) loadToken(onlyCertificateGiven bool) {
+func (p *process) loadToken(onlyCertificateGiven bool) {
 	switch c := &p.connection.credentials; {
 	case onlyCertificateGiven:
 		c.TokenFile = ""
@@ -106,7 +106,7 @@ func (p *cli) loadToken(onlyCertificateGiven bool) {
 }
 
 // withClient calls use with a client. With --curl, it prints the command that curl returns instead.
-func (p *cli) withClient(curl func(*apiclient.Client) string, use func(*apiclient.Client) error) error {
+func (p *process) withClient(curl func(*apiclient.Client) string, use func(*apiclient.Client) error) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (p *cli) withClient(curl func(*apiclient.Client) string, use func(*apiclien
 type showFunc[T any] func(response apiclient.Response[T]) string
 
 // send sends a request and prints the response. With --curl, it prints the command instead.
-func send[T any](ctx context.Context, p *cli, call apiclient.Call[T], show showFunc[T]) error {
+func send[T any](ctx context.Context, p *process, call apiclient.Call[T], show showFunc[T]) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err

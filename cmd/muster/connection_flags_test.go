@@ -35,7 +35,7 @@ func TestCurl(t *testing.T) {
 		"snapshot save f":    "curl --fail-with-body -o f " + node + "/v1/cluster/snapshot",
 		"snapshot restore f": "curl --fail-with-body -T f " + node + "/v1/cluster/snapshot",
 	} {
-		runBinary(t, cli{}, line+" --curl").want(exitOK, want+"\n")
+		runCLI(t, process{}, line+" --curl").want(exitOK, want+"\n")
 	}
 }
 

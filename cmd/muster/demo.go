@@ -32,7 +32,7 @@ const (
 	demoTimeout = time.Minute
 )
 
-func (p *cli) demo() *cobra.Command {
+func (p *process) demo() *cobra.Command {
 	var port int
 	script := choice{allowed: []string{scriptLeaderKill, scriptTrace}}
 	cmd := &cobra.Command{
@@ -88,7 +88,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 }
 
 // chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
-func (p *cli) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.Node, err error) {
+func (p *process) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.Node, err error) {
 	const first, last, step = 7300, 9900, 100
 	d := devCommand{nodes: demoNodes, httpPort: port}
 	if port == 0 {
@@ -149,7 +149,7 @@ type leaderKillResult struct {
 }
 
 // runLeaderKill kills the leader, waits for the next one, restarts the killed node, and prints the figures of all calls.
-func (p *cli) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
+func (p *process) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
 	concurrent.Sleep(ctx, time.Second)
@@ -191,7 +191,7 @@ func (p *cli) runLeaderKill(ctx context.Context, cluster *demo.Cluster, samples 
 }
 
 // runTrace pauses an instance, and prints the first trace with a retry.
-func (p *cli) runTrace(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
+func (p *process) runTrace(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
 	paused, _ := samples.Pause()
@@ -235,7 +235,7 @@ type liveDemo struct {
 }
 
 // runLiveDemo handles keys and updates the status line until the user quits or ctx ends.
-func (p *cli) runLiveDemo(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
+func (p *process) runLiveDemo(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
 	d := liveDemo{
 		cluster: cluster, samples: samples, screen: openScreen(os.Stdin, p.stdout),
 		leader: cluster.Leader(ctx), restartAt: map[*demo.Node]time.Time{},

@@ -25,7 +25,7 @@ const (
 
 // detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald restarts. It is
 // for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
-func (p *cli) detachOutput(reportLost lossReport) {
+func (p *process) detachOutput(reportLost lossReport) {
 	// By default, a write to a closed pipe terminates the process. If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.stdout = &detachedWriter{file: p.stdout, reportLost: reportLost}
@@ -33,7 +33,7 @@ func (p *cli) detachOutput(reportLost lossReport) {
 }
 
 // flushOutput waits until detached output is written, but not for a reader that does not keep up.
-func (p *cli) flushOutput() {
+func (p *process) flushOutput() {
 	for _, w := range []io.Writer{p.stdout, p.stderr} {
 		if d, ok := w.(*detachedWriter); ok {
 			d.flush()

@@ -104,7 +104,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		}
 		output := newStalledWriter()
 		ctx, interrupt := context.WithCancel(t.Context())
-		p := cli{
+		p := process{
 			stdout: output, stderr: output, environ: environment(addr),
 			startNode: func(_ context.Context, c server.Config) (runningServer, error) {
 				c.Logger.Error("something to log")

@@ -50,7 +50,7 @@ type devCommand struct {
 	exporter *tracing.Exporter // nil if traces are off
 }
 
-func (p *cli) dev() *cobra.Command {
+func (p *process) dev() *cobra.Command {
 	var d devCommand
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -92,7 +92,7 @@ func (d *devCommand) validate() error {
 }
 
 // runDev runs the cluster until ctx ends or a node fails.
-func (p *cli) runDev(ctx context.Context, d *devCommand) (err error) {
+func (p *process) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err := checkPorts(ctx, d.listenAddresses()...); err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ type devNode struct {
 }
 
 // startDevNodes starts the nodes one by one. After an error, it returns those that were started.
-func (p *cli) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
+func (p *process) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
 	var join []string
 	for i := range d.nodes {
 		c := server.Config{
@@ -249,7 +249,7 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 }
 
 // restart starts a failed node again at the same addresses.
-func (p *cli) restart(ctx context.Context, n *devNode) error {
+func (p *process) restart(ctx context.Context, n *devNode) error {
 	c := n.config
 	c.HTTPAddr, c.GossipAddr, c.DNSAddr = n.HTTPAddr(), n.GossipAddr(), n.DNSAddr()
 	if err := closeNode(ctx, n.runningServer); err != nil {
@@ -263,7 +263,7 @@ func (p *cli) restart(ctx context.Context, n *devNode) error {
 }
 
 // waitForFailure waits until a node fails, or returns nil when ctx ends. It restarts a node whose state is corrupted.
-func (p *cli) waitForFailure(ctx context.Context, nodes []*devNode) error {
+func (p *process) waitForFailure(ctx context.Context, nodes []*devNode) error {
 	waiting, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
 		waiting.Go(func() error {

@@ -17,7 +17,7 @@ import (
 
 func TestDevRunsCluster(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startBinary(t, cli{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
+	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var addresses, examples []string
 	for line := range strings.Lines(strings.ReplaceAll(c.stdout.String(), "\\\n", "")) {
@@ -39,7 +39,7 @@ func TestDevRunsCluster(t *testing.T) {
 	for _, example := range examples {
 		run(t, addresses[2], "services --consistent").wantSuccess() // The examples read there, and a follower may be behind.
 		if line, ok := strings.CutPrefix(example, "muster "); ok {
-			runBinary(t, cli{}, line).wantSuccess()
+			runCLI(t, process{}, line).wantSuccess()
 			continue
 		}
 		script := strings.Replace(example, "curl", "curl -sf", 1)
@@ -71,7 +71,7 @@ func TestDevRunsCluster(t *testing.T) {
 
 func TestDevRunsSampleServices(t *testing.T) {
 	t.Setenv("MUSTER_TOKEN_FILE", "missing.token") // left from 'muster dev --secure', which has deleted the file
-	c := startBinary(t, cli{environ: os.Environ, startNode: startNode}, "dev --demo --nodes 1 --http-port 0")
+	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --demo --nodes 1 --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
 	_, addr, _ := strings.Cut(c.stdout.String(), "The dashboard is at ")
 	addr, _, _ = strings.Cut(addr, "/ui/")
@@ -98,7 +98,7 @@ func TestDevConfiguresNodes(t *testing.T) {
 	first, second := newStubServer(), newStubServer()
 	startNode, configs := startStubs(first, second)
 	port, dir := freePorts(t), t.TempDir()
-	command := startBinary(t, cli{environ: os.Environ, startNode: startNode},
+	command := startCLI(t, process{environ: os.Environ, startNode: startNode},
 		fmt.Sprintf("dev --nodes 2 --http-port %d --data-dir %s", port, dir))
 	for i := range 2 {
 		c := <-configs
@@ -122,7 +122,7 @@ func TestDevClosesNodesAfterStartError(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	first := newStubServer()
 	startNode, _ := startStubs(first)
-	runBinary(t, cli{startNode: startNode}, "dev --http-port 0").wantError(exitFailed, "node n2: too many nodes")
+	runCLI(t, process{startNode: startNode}, "dev --http-port 0").wantError(exitFailed, "node n2: too many nodes")
 	first.wantCloseCalls(t, 1)
 	wantNoTemporaryFiles(t)
 }
@@ -131,7 +131,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 	failed := newStubServer()
 	failed.failed <- errors.New("input/output error")
 	startNode, _ := startStubs(newStubServer(), failed, newStubServer())
-	r := runBinary(t, cli{startNode: startNode}, "dev --http-port 0")
+	r := runCLI(t, process{startNode: startNode}, "dev --http-port 0")
 	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 can't continue: input/output error") {
 		t.Errorf("exit status %d, want 1 and the error of n2: %s", r.status, r.stderr)
 	}
@@ -140,7 +140,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 func TestDevRestartsNodeWithCorruptedState(t *testing.T) {
 	nodes := []*stubServer{newStubServer(), newStubServer(), newStubServer()}
 	startNode, configs := startStubs(nodes...)
-	command := startBinary(t, cli{environ: os.Environ, startNode: startNode},
+	command := startCLI(t, process{environ: os.Environ, startNode: startNode},
 		"dev --nodes 2 --http-port 0 --data-dir "+t.TempDir())
 	<-configs
 	second := <-configs

@@ -48,7 +48,7 @@ func (q *queryFlags) query() apiclient.Query {
 	}
 }
 
-func (p *cli) services() *cobra.Command {
+func (p *process) services() *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "services",
@@ -72,7 +72,7 @@ func showServices(response apiclient.Response[api.ServiceList]) string {
 	return table([]string{"SERVICE", "INSTANCES", "HEALTHY", "TAGS"}, rows)
 }
 
-func (p *cli) discover() *cobra.Command {
+func (p *process) discover() *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "discover SERVICE",
@@ -94,7 +94,7 @@ func (p *cli) discover() *cobra.Command {
 	return cmd
 }
 
-func (p *cli) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
+func (p *process) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
 	var rows [][]string
 	for _, i := range response.Body.Instances {
 		rows = append(rows, []string{

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/doctor"
 )
 
-func (p *cli) doctor() *cobra.Command {
+func (p *process) doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
@@ -27,7 +27,7 @@ The exit status is 1 if a check fails, and 4 if no node responds. Warnings do no
 	}
 }
 
-func (p *cli) runDoctor(ctx context.Context) error {
+func (p *process) runDoctor(ctx context.Context) error {
 	if p.connection.curl {
 		return usagef("--curl is not available for 'muster doctor', because it sends several requests to each node")
 	}

@@ -36,10 +36,10 @@ type result struct {
 // contain spaces, follow.
 func run(t *testing.T, addr, line string, more ...string) result {
 	t.Helper()
-	return runBinary(t, cli{environ: environment(addr)}, line, more...)
+	return runCLI(t, process{environ: environment(addr)}, line, more...)
 }
 
-func runBinary(t *testing.T, p cli, line string, more ...string) result {
+func runCLI(t *testing.T, p process, line string, more ...string) result {
 	t.Helper()
 	var stdout, stderr buffer
 	p.stdout, p.stderr = &stdout, &stderr
@@ -94,10 +94,10 @@ type command struct {
 
 func start(t *testing.T, addr, line string, more ...string) *command {
 	t.Helper()
-	return startBinary(t, cli{environ: environment(addr)}, line, more...)
+	return startCLI(t, process{environ: environment(addr)}, line, more...)
 }
 
-func startBinary(t *testing.T, p cli, line string, more ...string) *command {
+func startCLI(t *testing.T, p process, line string, more ...string) *command {
 	t.Helper()
 	ctx, interrupt := context.WithCancel(t.Context())
 	t.Cleanup(interrupt)

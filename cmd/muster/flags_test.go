@@ -11,7 +11,7 @@ import (
 // forEachZeroFlag calls check for each flag of each command that can be parsed from an empty string or 0. The flag has this value,
 // and is the only one in its set.
 func forEachZeroFlag(check func(name string, f *pflag.Flag, set *pflag.FlagSet)) {
-	root := new(cli).root(new(bool))
+	root := new(process).root(new(bool))
 	for _, cmd := range append(commandsBelow(root), root) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			set := pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -15,7 +15,7 @@ import (
 // reportableStatuses are the statuses that clients can report.
 var reportableStatuses = []string{string(registry.Healthy), string(registry.Unhealthy), string(registry.Unknown)}
 
-func (p *cli) health() *cobra.Command {
+func (p *process) health() *cobra.Command {
 	var report api.HealthReport
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",

@@ -21,7 +21,7 @@ import (
 
 func main() {
 	runtime.MemProfileRate = 0 // Its table takes almost 1 MiB. --pprof-addr turns it on.
-	p := cli{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
+	p := process{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
 	os.Exit(p.run(untilSignal(context.Background()), os.Args[1:]))
 }
 
@@ -36,14 +36,14 @@ func untilSignal(ctx context.Context) context.Context {
 	return ctx
 }
 
-// cli is one run of the command line. Tests replace its fields.
-type cli struct {
+// process is one run of the command line. Tests replace its fields.
+type process struct {
 	stdout, stderr io.Writer
 	environ        func() []string
 	startNode      startFunc
 
 	connection connectionFlags
-	hints      []string // see [cli.hintf]
+	hints      []string // see [process.hintf]
 }
 
 // The groups of commands in the help.
@@ -53,7 +53,7 @@ const (
 )
 
 // run executes a command line and returns the exit status.
-func (p *cli) run(ctx context.Context, args []string) int {
+func (p *process) run(ctx context.Context, args []string) int {
 	started := false
 	root := p.root(&started)
 	root.SetArgs(args)
@@ -83,7 +83,7 @@ func (p *cli) run(ctx context.Context, args []string) int {
 }
 
 // root returns the tree of commands. It sets started when the arguments are valid and the command starts.
-func (p *cli) root(started *bool) *cobra.Command {
+func (p *process) root(started *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
 		Short: "Muster is a distributed service registry",
@@ -219,7 +219,7 @@ func (b build) String() string {
 	return fmt.Sprintf("muster %s (%s, %s, %s)", b.Version, b.Revision, b.Go, b.Platform)
 }
 
-func (p *cli) version() *cobra.Command {
+func (p *process) version() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this binary",

@@ -30,12 +30,12 @@ func TestClosedTerminalStopsCommand(t *testing.T) {
 
 func TestVersion(t *testing.T) {
 	for _, line := range []string{"version", "--version", "version -o json", "version -o yaml"} {
-		if got := runBinary(t, cli{}, line).wantSuccess().stdout; !strings.Contains(got, "go1.") {
+		if got := runCLI(t, process{}, line).wantSuccess().stdout; !strings.Contains(got, "go1.") {
 			t.Errorf("%s: got %s, want the version of Go", line, got)
 		}
 	}
 	var b build
-	text := runBinary(t, cli{}, "version -o json").stdout
+	text := runCLI(t, process{}, "version -o json").stdout
 	if err := json.Unmarshal([]byte(text), &b); err != nil || b != currentBuild() {
 		t.Errorf("got %+v, %v, want %+v", b, err, currentBuild())
 	}

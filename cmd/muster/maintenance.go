@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *cli) maintenance() *cobra.Command {
+func (p *process) maintenance() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
 		Use:   "maintenance [SERVICE ID on|off]",

@@ -66,7 +66,7 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
 	urls := make(chan string, 1)
-	p := cli{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
+	p := process{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
 		defer close(urls)
 		config, config.BootstrapDelay = c, 0
 		n, err := startNode(ctx, config)
@@ -76,7 +76,7 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 		return n, err
 	}}
 	dir := testutil.NewPKI(t) + "/n1"
-	command := startBinary(t, p, serverLine(t), "--tls-dir", dir)
+	command := startCLI(t, p, serverLine(t), "--tls-dir", dir)
 	t.Cleanup(func() { command.stop(exitOK) })
 	caPool, err := auth.OpenCAPool(dir + "/" + auth.CAFile)
 	if err != nil {

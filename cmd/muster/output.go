@@ -26,7 +26,7 @@ const (
 )
 
 // print prints text for people. If the format is JSON or YAML, it prints the value instead.
-func (p *cli) print(value any, text string) error {
+func (p *process) print(value any, text string) error {
 	if format := p.connection.format.value; format != formatTable {
 		return encode(p.stdout, format, value)
 	}
@@ -37,8 +37,8 @@ func (p *cli) print(value any, text string) error {
 	return err
 }
 
-// hintf adds a line that [cli.print] writes to the standard error, below text for people.
-func (p *cli) hintf(format string, args ...any) {
+// hintf adds a line that [process.print] writes to the standard error, below text for people.
+func (p *process) hintf(format string, args ...any) {
 	p.hints = append(p.hints, fmt.Sprintf(format, args...))
 }
 
@@ -59,7 +59,7 @@ func encode(w io.Writer, format string, v any) error {
 }
 
 // encodeItem prints one element of a stream: as a line of JSON, or as a YAML document.
-func (p *cli) encodeItem(v any) error {
+func (p *process) encodeItem(v any) error {
 	if p.connection.format.value == formatYAML {
 		if _, err := io.WriteString(p.stdout, "---\n"); err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 func TestPprofIsServedWhileTheCommandRuns(t *testing.T) {
 	url := unusedAddress(t)
 	startNode, configs := startStubs(newStubServer())
-	command := startBinary(t, cli{environ: os.Environ, startNode: startNode}, serverLine(t),
+	command := startCLI(t, process{environ: os.Environ, startNode: startNode}, serverLine(t),
 		"--pprof-addr", strings.TrimPrefix(url, "http://"))
 	<-configs
 	for path, want := range map[string]int{"": http.StatusOK, "heap": http.StatusOK, "cmdline": http.StatusNotFound} {
@@ -40,7 +40,7 @@ func TestPprofListensOnlyOnLoopback(t *testing.T) {
 func TestPprofPortInUsePreventsStart(t *testing.T) {
 	address := listen(t).Addr().String()
 	for _, line := range []string{serverLine(t), "dev --http-port 0"} {
-		runBinary(t, cli{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
+		runCLI(t, process{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
 	}
 }
 

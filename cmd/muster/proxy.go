@@ -49,7 +49,7 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances, so that the proxy can start while the registry is down")
 }
 
-func (p *cli) proxy() *cobra.Command {
+func (p *process) proxy() *cobra.Command {
 	var flags proxyFlags
 	var log logFlags
 	var caller string

@@ -83,7 +83,7 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	return i, nil
 }
 
-func (p *cli) register() *cobra.Command {
+func (p *process) register() *cobra.Command {
 	r := registrationFlags{metadata: keyValues{}}
 	var keep bool
 	cmd := &cobra.Command{
@@ -127,7 +127,7 @@ func showRegistration(response apiclient.Response[registry.Instance]) string {
 		action, i.Service, i.ID, addressOf(&i), statusOf(&i), response.Index)
 }
 
-func (p *cli) deregister() *cobra.Command {
+func (p *process) deregister() *cobra.Command {
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use:   "deregister SERVICE ID",
@@ -166,7 +166,7 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 }
 
 // keepUntilSignal keeps an instance registered until ctx ends.
-func (p *cli) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
+func (p *process) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
 	sdk, err := p.connection.sdkClient(client.Config{})
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ type runFlags struct {
 	proxy     proxyFlags
 }
 
-func (p *cli) runCommand() *cobra.Command {
+func (p *process) runCommand() *cobra.Command {
 	r := runFlags{registrationFlags: registrationFlags{metadata: keyValues{}}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE --port PORT [flags] -- COMMAND [ARGUMENT...]",
@@ -125,7 +125,7 @@ func (r *runFlags) build(service string) (registry.Instance, error) {
 }
 
 // setAddress sets the default address of an instance that has none.
-func (p *cli) setAddress(ctx context.Context, instance *registry.Instance) error {
+func (p *process) setAddress(ctx context.Context, instance *registry.Instance) error {
 	if instance.Address != "" {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (p *cli) setAddress(ctx context.Context, instance *registry.Instance) error
 }
 
 // runRegistered runs an application and keeps it registered until it exits or is told to stop.
-func (p *cli) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
+func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
 	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.stdout, p.stderr
 	p.detachOutput(reportLostLines) // The child process writes directly to the terminal or pipe.

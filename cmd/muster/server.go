@@ -72,7 +72,7 @@ func (e *nodeError) Error() string {
 
 func (e *nodeError) Unwrap() error { return e.err }
 
-func (p *cli) server() *cobra.Command {
+func (p *process) server() *cobra.Command {
 	c := server.Config{Meta: keyValues{}}
 	var log logFlags
 	cmd := &cobra.Command{
@@ -201,7 +201,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 }
 
 // runServer runs a node until ctx ends or the node fails.
-func (p *cli) runServer(ctx context.Context, c server.Config) error {
+func (p *process) runServer(ctx context.Context, c server.Config) error {
 	if err := checkPorts(ctx,
 		listenAddress{c.HTTPAddr, "--http-addr", []string{"tcp"}},
 		listenAddress{c.PeerAddr, "--peer-addr", []string{"tcp"}},

@@ -21,7 +21,7 @@ const (
 
 // loadSettings sets the flags that are not on the command line from the environment and the configuration file. All values
 // go through the parsers of the flags, so they mean the same everywhere.
-func (p *cli) loadSettings(cmd *cobra.Command) error {
+func (p *process) loadSettings(cmd *cobra.Command) error {
 	file, err := p.readConfigFile(cmd)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func variableName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-func (p *cli) getenv(name string) (value string) {
+func (p *process) getenv(name string) (value string) {
 	for _, variable := range p.environ() {
 		if v, ok := strings.CutPrefix(variable, name+"="); ok {
 			value = v // The last one counts, as in a shell.
@@ -147,7 +147,7 @@ type configFile struct {
 }
 
 // readConfigFile reads the file from --config or MUSTER_CONFIG. It is empty if neither is set.
-func (p *cli) readConfigFile(cmd *cobra.Command) (*configFile, error) {
+func (p *process) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	path := cmd.Flag(configFlag).Value.String()
 	shared := path == ""
 	if shared {

@@ -21,7 +21,7 @@ func serverConfig(t *testing.T, environ []string, flags string) (server.Config, 
 	defer cancel()
 	var config server.Config
 	var stdout, stderr buffer
-	p := cli{
+	p := process{
 		stdout: &stdout, stderr: &stderr,
 		environ: func() []string { return environ },
 		startNode: func(_ context.Context, c server.Config) (runningServer, error) {
@@ -142,7 +142,7 @@ func TestEmptyConfigFile(t *testing.T) {
 
 func TestClientSettingsFromFile(t *testing.T) {
 	file := writeConfig(t, "addr:", "  - "+unusedAddress(t), "  - "+serveCluster(t), "format: json", "timeout: 5s")
-	runBinary(t, cli{}, "services --config "+file).want(exitOK, "{\n  \"index\": 0,\n  \"services\": []\n}\n")
+	runCLI(t, process{}, "services --config "+file).want(exitOK, "{\n  \"index\": 0,\n  \"services\": []\n}\n")
 }
 
 func TestSharedConfigFile(t *testing.T) {
@@ -151,23 +151,23 @@ func TestSharedConfigFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	file := writeConfig(t, "data-dir: "+dir, "join: [127.0.0.2:7302]", "node-meta: {rack: a1}", "zone: eu-1a", "addr: "+addr)
 	environ := []string{"MUSTER_CONFIG=" + file}
-	p := cli{environ: func() []string { return environ }}
-	if got := runBinary(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
+	p := process{environ: func() []string { return environ }}
+	if got := runCLI(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
 		t.Errorf("the zone of the server is a filter, want the instance: %s", got)
 	}
-	runBinary(t, p, "recover").wantError(exitFailed, dir+" has no data of a node")
+	runCLI(t, p, "recover").wantError(exitFailed, dir+" has no data of a node")
 	c, r := serverConfig(t, environ, "")
 	r.want(exitOK, "")
 	if c.DataDir != dir || c.Zone != "eu-1a" {
 		t.Errorf("got %+v, want the data directory and the zone of the file", c)
 	}
 
-	if got := runBinary(t, p, "discover payments --config "+file).wantSuccess().stdout; strings.Contains(got, "10.0.0.7:80") {
+	if got := runCLI(t, p, "discover payments --config "+file).wantSuccess().stdout; strings.Contains(got, "10.0.0.7:80") {
 		t.Errorf("the zone in a file for this command is no filter: %s", got)
 	}
 	environ = []string{"MUSTER_CONFIG=" + writeConfig(t, "data-dri: d")}
 	for _, line := range []string{"services", "version", "server", "recover"} {
-		runBinary(t, p, line).wantError(exitUsage, "line 1: data-dri: unknown key")
+		runCLI(t, p, line).wantError(exitUsage, "line 1: data-dri: unknown key")
 	}
 }
 
@@ -176,31 +176,31 @@ func TestVariablesOfServiceLinksAreIgnored(t *testing.T) {
 		"MUSTER_PORT=tcp://10.96.0.5:7300", "MUSTER_HTTP_PORT=tcp://[fd00::5]:7300", "MUSTER_WATCH_PORT=udp://10.96.0.6:53",
 		"MUSTER_SERVICE_HOST=10.96.0.5", "MUSTER_SERVICE_PORT=7300", "MUSTER_PORT_7300_TCP_ADDR=10.96.0.5",
 	}
-	p := cli{environ: func() []string { return environ }}
+	p := process{environ: func() []string { return environ }}
 	line := "run web --curl --address 10.0.0.7 --config " + writeConfig(t, "port: 8080") + " -- true"
-	if got := runBinary(t, p, line).wantSuccess().stdout; !strings.Contains(got, `"port":8080`) {
+	if got := runCLI(t, p, line).wantSuccess().stdout; !strings.Contains(got, `"port":8080`) {
 		t.Errorf("got %s, want the port of the file", got)
 	}
-	runBinary(t, p, "dev --nodes -1").wantError(exitUsage, "--nodes")
+	runCLI(t, p, "dev --nodes -1").wantError(exitUsage, "--nodes")
 	environ = []string{"MUSTER_PORT=http"}
-	runBinary(t, p, line).wantError(exitUsage, "MUSTER_PORT")
+	runCLI(t, p, line).wantError(exitUsage, "MUSTER_PORT")
 }
 
 func TestVariablesDoNotFilterSilently(t *testing.T) {
-	p := cli{environ: func() []string { return []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2"} }}
+	p := process{environ: func() []string { return []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2"} }}
 	for _, line := range []string{"services", "discover web", "watch web"} {
-		r := runBinary(t, p, line+" --curl").wantSuccess()
+		r := runCLI(t, p, line+" --curl").wantSuccess()
 		if strings.Contains(r.stdout, "eu-1a") || !strings.Contains(r.stdout, "tag=v2") || !strings.Contains(r.stderr, "MUSTER_TAG=v2") {
 			t.Errorf("%s: got %q and %q, want no zone, and the tag with a message", line, r.stdout, r.stderr)
 		}
 	}
-	if got := runBinary(t, p, "register web --address 10.0.0.7 --port 80 --curl").stdout; !strings.Contains(got, "eu-1a") {
+	if got := runCLI(t, p, "register web --address 10.0.0.7 --port 80 --curl").stdout; !strings.Contains(got, "eu-1a") {
 		t.Errorf("got %s, want an instance in the zone of the variable", got)
 	}
 }
 
 func TestServerFlags(t *testing.T) {
-	help := runBinary(t, cli{}, "server --help").wantSuccess().stdout
+	help := runCLI(t, process{}, "server --help").wantSuccess().stdout
 	for _, name := range []string{
 		"node-id", "data-dir", "http-addr", "peer-addr", "gossip-addr", "advertise-http", "advertise-peer",
 		"advertise-gossip", "join", "bootstrap-expect", "nonvoter", "allow-stale-start", "raft-multiplier", "zone",

@@ -21,12 +21,12 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
-func (p *cli) snapshot() *cobra.Command {
+func (p *process) snapshot() *cobra.Command {
 	return commandGroup("snapshot", "Save, restore and inspect snapshots of the registry",
 		p.snapshotSave(), p.snapshotRestore(), p.snapshotInspect(), p.snapshotVerify())
 }
 
-func (p *cli) snapshotSave() *cobra.Command {
+func (p *process) snapshotSave() *cobra.Command {
 	var stale bool
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -55,7 +55,7 @@ long the node may send nothing.`,
 // downloadFunc writes a snapshot and verifies it.
 type downloadFunc func(to io.Writer) (fsm.Summary, error)
 
-func (p *cli) downloadSnapshot(ctx context.Context, client *apiclient.Client, stale bool, path string) downloadFunc {
+func (p *process) downloadSnapshot(ctx context.Context, client *apiclient.Client, stale bool, path string) downloadFunc {
 	return func(to io.Writer) (summary fsm.Summary, err error) {
 		err = apiclient.SaveSnapshot(ctx, client, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
 			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
@@ -68,7 +68,7 @@ func (p *cli) downloadSnapshot(ctx context.Context, client *apiclient.Client, st
 }
 
 // saveSnapshot replaces a regular file, and writes into everything else.
-func (p *cli) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {
+func (p *process) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {
 	if path == "-" {
 		return p.streamSnapshot(ctx, "standard output", p.stdout, download)
 	}
@@ -93,7 +93,7 @@ func (p *cli) saveSnapshot(ctx context.Context, path string, download downloadFu
 	return errors.Join(p.streamSnapshot(ctx, path, stream, download), stream.Close())
 }
 
-func (p *cli) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
+func (p *process) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
 	if isTerminal(stream) {
 		return usagef("%s is a terminal, which would corrupt the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
 	}
@@ -110,7 +110,7 @@ func (p *cli) streamSnapshot(ctx context.Context, name string, stream io.Writer,
 	return nil
 }
 
-func (p *cli) printSaved(summary fsm.Summary, name string) error {
+func (p *process) printSaved(summary fsm.Summary, name string) error {
 	return p.print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
 }
 
@@ -141,7 +141,7 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	return summary, datadir.Sync(dir + ".")
 }
 
-func (p *cli) snapshotRestore() *cobra.Command {
+func (p *process) snapshotRestore() *cobra.Command {
 	tokens := choice{allowed: []string{api.KeepTokens, api.RestoreTokens}}
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
@@ -170,7 +170,7 @@ revoked since.`,
 	return cmd
 }
 
-func (p *cli) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
+func (p *process) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err
@@ -205,7 +205,7 @@ func (p *cli) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, toke
 		countOf(r.Instances, "instance"), countOf(r.Services, "service"), inputName(path), r.Index))
 }
 
-func (p *cli) snapshotInspect() *cobra.Command {
+func (p *process) snapshotInspect() *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
 		Short:   "Show the content of a snapshot file",
@@ -218,7 +218,7 @@ func (p *cli) snapshotInspect() *cobra.Command {
 	}
 }
 
-func (p *cli) snapshotVerify() *cobra.Command {
+func (p *process) snapshotVerify() *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify the checksums of a snapshot file",
@@ -235,7 +235,7 @@ exit status is 1.`,
 }
 
 // inspectSnapshot verifies a snapshot file and prints its summary.
-func (p *cli) inspectSnapshot(cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
+func (p *process) inspectSnapshot(cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
 	if p.connection.curl {
 		return usagef("--curl has no effect on '%s', which sends no request", cmd.CommandPath())
 	}

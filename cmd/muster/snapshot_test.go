@@ -248,7 +248,7 @@ func TestSnapshotSaveToDescriptorAppendsOnlyTheSnapshot(t *testing.T) {
 	must(t, err)
 	defer func() { _ = file.Close() }()
 	must(t, os.Symlink(inherit(t, file), dir+"/stdout"))
-	p := cli{stdout: file, stderr: file, environ: environment(addr)}
+	p := process{stdout: file, stderr: file, environ: environment(addr)}
 	if status := p.run(t.Context(), []string{"snapshot", "save", dir + "/stdout"}); status != exitOK {
 		t.Errorf("exit status %d, want 0", status)
 	}

@@ -40,7 +40,7 @@ func TestServerNotifiesSystemd(t *testing.T) {
 
 	startNode, _ := startStubs(newStubServer())
 	environ := func() []string { return []string{"NOTIFY_SOCKET=" + path} }
-	command := startBinary(t, cli{environ: environ, startNode: startNode}, serverLine(t))
+	command := startCLI(t, process{environ: environ, startNode: startNode}, serverLine(t))
 	wantMessage("READY=1\nSTATUS=ready")
 	command.stop(exitOK)
 	wantMessage("STOPPING=1\nSTATUS=stopping")

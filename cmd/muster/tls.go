@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-func (p *cli) tls() *cobra.Command {
+func (p *process) tls() *cobra.Command {
 	cmd := commandGroup("tls", "Make the certificates and keys of a secure cluster", p.tlsInit(), p.tlsIssue())
 	for _, sub := range cmd.Commands() {
 		p.disableConnectionFlags(sub)
@@ -72,7 +72,7 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 	return subjects, nil
 }
 
-func (p *cli) tlsInit() *cobra.Command {
+func (p *process) tlsInit() *cobra.Command {
 	f := tlsFlags{operators: []string{"operator"}}
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
@@ -122,7 +122,7 @@ func describeDirectories(dir string, subjects []auth.Subject) string {
 	return table([]string{"WRITTEN", "USE"}, rows)
 }
 
-func (p *cli) tlsIssue() *cobra.Command {
+func (p *process) tlsIssue() *cobra.Command {
 	var f tlsFlags
 	cmd := &cobra.Command{
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME)",

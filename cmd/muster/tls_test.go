@@ -46,8 +46,8 @@ func TestTLSMistakes(t *testing.T) {
 
 func TestTLSInitIgnoresTheFormatOfOtherCommands(t *testing.T) {
 	t.Chdir(t.TempDir())
-	p := cli{environ: func() []string { return []string{"MUSTER_FORMAT=json"} }}
-	if got := runBinary(t, p, "tls init --node n1").wantSuccess().stdout; !strings.Contains(got, "pki/ca.key") {
+	p := process{environ: func() []string { return []string{"MUSTER_FORMAT=json"} }}
+	if got := runCLI(t, p, "tls init --node n1").wantSuccess().stdout; !strings.Contains(got, "pki/ca.key") {
 		t.Errorf("got %q, want the list of the files", got)
 	}
 }
@@ -68,22 +68,22 @@ func TestSecureCluster(t *testing.T) {
 
 	var created api.CreatedToken
 	testutil.WriteFile(t, "config.yaml", "tls-dir: pki/operator")
-	withStrayVariable := cli{environ: func() []string {
+	withStrayVariable := process{environ: func() []string {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CONFIG=config.yaml", "MUSTER_OPERATOR=true"}
 	}}
-	output := runBinary(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").wantSuccess().stdout
+	output := runCLI(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").wantSuccess().stdout
 	if err := json.Unmarshal([]byte(output), &created); err != nil {
 		t.Fatal(err)
 	}
 	testutil.WriteFile(t, "shop.token", created.Secret+"\n")
 	run(t, addr, "register shop --address 127.0.0.1 --port 80"+shop).wantSuccess()
-	fromEnvironment := cli{environ: func() []string {
+	fromEnvironment := process{environ: func() []string {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CA_FILE=pki/ca.crt", "MUSTER_TOKEN=" + created.Secret}
 	}}
 	for want, r := range map[string]result{
-		"token shop (" + created.ID + ")": runBinary(t, fromEnvironment, "why shop"),
-		`"$MUSTER_TOKEN"`:                 runBinary(t, fromEnvironment, "services --curl"),
-		"write shop; read pay*":           runBinary(t, fromEnvironment, "token list"+operator),
+		"token shop (" + created.ID + ")": runCLI(t, fromEnvironment, "why shop"),
+		`"$MUSTER_TOKEN"`:                 runCLI(t, fromEnvironment, "services --curl"),
+		"write shop; read pay*":           runCLI(t, fromEnvironment, "token list"+operator),
 		"the certificate of n1 expires":   run(t, addr, "doctor"+operator),
 		"in --tls-dir expires":            run(t, addr, "doctor"+operator),
 	} {
@@ -118,7 +118,7 @@ func TestSecureCluster(t *testing.T) {
 
 func TestDevSecure(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startBinary(t, cli{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure --demo")
+	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure --demo")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var environment []string
 	examples := regexp.MustCompile(`(?m)^  (export|muster) (.*)$`).FindAllStringSubmatch(c.stdout.String(), -1)
@@ -128,7 +128,7 @@ func TestDevSecure(t *testing.T) {
 			environment = strings.Fields(example[2])
 		default:
 			eventually(t, func() error { // A follower may be behind.
-				if r := runBinary(t, cli{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
+				if r := runCLI(t, process{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
 					return errors.New(r.stderr)
 				}
 				return nil

@@ -12,11 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
-func (p *cli) token() *cobra.Command {
+func (p *process) token() *cobra.Command {
 	return commandGroup("token", "Create, list and revoke the tokens of a secure cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
 }
 
-func (p *cli) tokenCreate() *cobra.Command {
+func (p *process) tokenCreate() *cobra.Command {
 	var r api.CreateTokenRequest
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -51,7 +51,7 @@ file of the client, and revoke the old one.`,
 	return cmd
 }
 
-func (p *cli) tokenList() *cobra.Command {
+func (p *process) tokenList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the tokens with their permissions",
@@ -69,7 +69,7 @@ func (p *cli) tokenList() *cobra.Command {
 	}
 }
 
-func (p *cli) tokenRevoke() *cobra.Command {
+func (p *process) tokenRevoke() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke a token, and end its watches",

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *cli) watch() *cobra.Command {
+func (p *process) watch() *cobra.Command {
 	q := newQueryFlags()
 	var all bool
 	cmd := &cobra.Command{
@@ -65,7 +65,7 @@ without missing a change.
 }
 
 // printChanges prints the events of a watch until ctx ends.
-func (p *cli) printChanges(ctx context.Context, client *apiclient.Client, request apiclient.WatchRequest) error {
+func (p *process) printChanges(ctx context.Context, client *apiclient.Client, request apiclient.WatchRequest) error {
 	ctx, stop := untilClosed(ctx, p.stdout)
 	defer stop()
 	watching, cancel := context.WithCancelCause(ctx)

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 )
 
-func (p *cli) why() *cobra.Command {
+func (p *process) why() *cobra.Command {
 	var query apiclient.TransitionQuery
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
@@ -73,7 +73,7 @@ func timeRange(since, until string, now time.Time) (from, to string) {
 	return from, convert(until)
 }
 
-func (p *cli) showTransitionList(response apiclient.Response[api.TransitionList]) string {
+func (p *process) showTransitionList(response apiclient.Response[api.TransitionList]) string {
 	list := response.Body
 	if len(list.Transitions) == 0 {
 		p.hintf("no changes were found")
