@@ -3,7 +3,6 @@ package mutants
 import (
 	"context"
 	"fmt"
-	"go/format"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,23 +23,30 @@ const (
 	testTimeout = 3 * time.Minute // A mutant must be found in this time.
 )
 
-// Each change must match the source and result in valid Go, and the tests must exist.
+// Each change must match the source and compile, and the tests must exist. So a rename or a move that breaks a mutant fails here,
+// and not only in the long run.
 func TestMutantsMatchSource(t *testing.T) {
 	for _, m := range mutants {
-		files, err := patch.ApplyChanges(root, m.changes)
-		if err != nil {
-			t.Errorf("%s, %s: %v", m.name, m.bug, err)
-		}
-		for name, source := range files {
-			if _, err := format.Source([]byte(source)); err != nil {
-				t.Errorf("%s, %s: %s: %v", m.name, m.bug, name, err)
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			overlay := patch.WriteOverlay(t, root, m.changes)
+			for _, change := range m.changes {
+				args := []string{"build"}
+				if strings.HasSuffix(change.File, "_test.go") {
+					args = []string{"test", "-c", "-vet=off", "-o", os.DevNull}
+				}
+				build := exec.CommandContext(t.Context(), "go", args...)
+				build.Dir, build.Env = filepath.Join(root, filepath.Dir(change.File)), append(os.Environ(), overlayVariable(overlay))
+				if output, err := build.CombinedOutput(); err != nil {
+					t.Fatalf("the mutant %q does not compile: %v\n%s", m.bug, err, output)
+				}
 			}
-		}
-		for _, test := range m.tests {
-			if !test.exists(t) {
-				t.Errorf("%s, %s: there is no %s in %s", m.name, m.bug, test.name, test.dir)
+			for _, test := range m.tests {
+				if !test.exists(t) {
+					t.Errorf("there is no %s in %s", test.name, test.dir)
+				}
 			}
-		}
+		})
 	}
 }
 
