@@ -296,7 +296,7 @@ func (r *Registration) register(ctx context.Context, document registry.Instance)
 	return err
 }
 
-// target is an instance in an [registerCall].
+// target is an instance in a [registerCall].
 type target struct {
 	*Registration
 	version  uint64

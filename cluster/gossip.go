@@ -361,7 +361,7 @@ func (g *gossip) isNewCluster(id string) bool {
 	return first
 }
 
-// MemberAddresses is a node of this cluster as it describes itself.
+// MemberAddresses has the addresses that a node of this cluster reports for itself.
 type MemberAddresses struct {
 	RaftID                         string
 	HTTPAddr, PeerAddr, GossipAddr string // host:port

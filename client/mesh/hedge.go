@@ -207,7 +207,7 @@ func (g *tryGroup) hedge() {
 				return
 			}
 			if r.response != nil {
-				g.full = true // The service fails rather than being slow. Retries handle that.
+				g.full = true // The service is failing, not slow. Retries handle that.
 				prefetch(r.response)
 			}
 		}

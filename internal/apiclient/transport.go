@@ -131,7 +131,7 @@ func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 
 func (e *TLSError) Unwrap() error { return e.Err }
 
-var errPlainHTTP = &TLSError{errors.New("the node is secure"), "use https:// with --ca-file, and a token or --tls-dir"}
+var errPlainHTTP = &TLSError{errors.New("the node requires TLS"), "use https:// with --ca-file, and a token or --tls-dir"}
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
@@ -141,7 +141,7 @@ func explainTLS(err error) error {
 	case is[x509.HostnameError](err):
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return &TLSError{err, "the node is insecure, so use http://"}
+		return &TLSError{err, "the node does not use TLS, so use http://"}
 	case alert != nil && alert.Op == "remote error":
 		return &TLSError{err, "the node may not trust the CA of this client's certificate"}
 	default:
