@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// callCanLead asks a voter whether it can lead. It returns an error if not.
+	// callCanLead asks a voter whether it is healthy enough to lead. If not, the voter returns an error.
 	callCanLead = "fit"
 
 	// canLeadInterval is how often a leader checks whether it can lead.
@@ -23,15 +23,15 @@ const (
 	// canLeadTimeout limits how long another voter may take to respond to [callCanLead].
 	canLeadTimeout = 500 * time.Millisecond
 
-	// A node that is elected again soon after it has transferred leadership waits longer each time. Otherwise leadership would
-	// move in circles if no voter can lead.
+	// A node that is re-elected soon after stepping down backs off exponentially before it steps down again. Otherwise the voters would
+	// keep transferring leadership to each other when none of them can lead.
 	minStepDownPause = time.Second
 	maxStepDownPause = 30 * time.Second
 )
 
 var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
 
-// stepDownCluster is what a [stepDownMonitor] needs of the other parts.
+// stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
 type stepDownCluster interface {
 	RaftID() string
 	IsLeader() bool
@@ -69,7 +69,7 @@ func (m *stepDownMonitor) run(ctx context.Context) {
 	}
 }
 
-// check transfers leadership if necessary, unless it was tried recently.
+// check transfers leadership if necessary, unless a transfer was tried recently.
 func (m *stepDownMonitor) check(ctx context.Context) {
 	reason := m.checkCanLead()
 	if reason == nil || !m.cluster.IsLeader() {
@@ -104,7 +104,7 @@ func (m *stepDownMonitor) stepDown(ctx context.Context, reason error) error {
 	return err
 }
 
-// eligibleVoters returns the other voters that respond that they can lead.
+// eligibleVoters returns the other voters that confirm that they can lead.
 func (m *stepDownMonitor) eligibleVoters(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, canLeadTimeout)
 	defer cancel()
@@ -117,8 +117,8 @@ func (m *stepDownMonitor) handleCanLead(context.Context, []byte) ([]byte, error)
 	return nil, m.checkCanLead()
 }
 
-// refusal returns the error for writes that reach this leader while it can't lead. As long as another node may take over, the
-// writes wait for it, as during an election.
+// refusal returns the error for writes that reach this leader while it can't lead. While a transfer is still possible, the error is
+// ErrNotLeader, so writes wait for the new leader as they do during an election.
 func (m *stepDownMonitor) refusal() error {
 	reason := m.checkCanLead()
 	if reason != nil && !m.stuck.Load() {

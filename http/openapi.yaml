@@ -105,7 +105,8 @@ paths:
       tags: [instances]
       summary: Register an instance
       description: >-
-        Like `PUT /v1/services/{service}/instances/{id}`, with the id from the body or by default. Permission: `write` on the service, and
+        Like `PUT /v1/services/{service}/instances/{id}`, but the id is in the body, and is optional.
+        Permission: `write` on the service, and
         `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'
@@ -931,7 +932,7 @@ components:
     operatorCertificate:
       type: mutualTLS
       description: >-
-        The certificate of an operator, from `muster tls init`. It has all permissions. If a request also has a token, only that counts.
+        The certificate of an operator, from `muster tls init`. It has all permissions. If a request also has a token, the token takes precedence.
 
   parameters:
     service:
@@ -1061,10 +1062,10 @@ components:
       required: true
       description: The index of the state that a read shows, or at which a write was decided. Otherwise the applied index of the node.
       schema: {$ref: '#/components/schemas/Index'}
-    Muster-Age: {description: 'Of a read. How stale the state may be, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
+    Muster-Age: {description: 'How stale the state of a read may be, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
     Muster-Digest:
       required: true
-      description: Of a registration. A hash of the stored document, for heartbeats.
+      description: Only for a registration. A hash of the stored document, for heartbeats.
       schema: {type: string}
 
   responses:
@@ -1153,8 +1154,8 @@ components:
         outcome:
           type: string
           enum: [not_applied, unknown]
-          description: Of a write. It says [whether a retry is safe](api-concepts.md#errors).
-        position: {type: integer, description: 'Of the operation, the heartbeat or the watched service that has failed, from 0.'}
+          description: Only for a write. It says [whether a retry is safe](api-concepts.md#errors).
+        position: {type: integer, description: 'The position of the failed operation, heartbeat or watched service, from 0.'}
         needs: {type: string, description: The permission that the caller lacks., examples: [read on service payments]}
     ErrorCode:
       type: string
@@ -1235,9 +1236,9 @@ components:
         reported: {$ref: '#/components/schemas/Report'}
         maintenance: {$ref: '#/components/schemas/Maintenance'}
         host_failure: {type: string, description: Which check of its host makes an instance of Consul's API unhealthy.}
-        create_index: {$ref: '#/components/schemas/Index', description: Of the first registration.}
-        modify_index: {$ref: '#/components/schemas/Index', description: Of the last change that watches see.}
-        incarnation: {$ref: '#/components/schemas/Index', description: Of the last registration that was a change.}
+        create_index: {$ref: '#/components/schemas/Index', description: The index of the first registration.}
+        modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change that watches see.}
+        incarnation: {$ref: '#/components/schemas/Index', description: The index of the last registration that was a change.}
     Lease:
       type: object
       description: The instance is unhealthy while no heartbeat has arrived for the TTL.
@@ -1392,7 +1393,7 @@ components:
         id: {$ref: '#/components/schemas/Name'}
         created: {type: boolean}
         changed: {type: boolean}
-        digest: {type: string, description: Of a registration. See the header `Muster-Digest`.}
+        digest: {type: string, description: Only for a registration. See the header `Muster-Digest`.}
         instance: {$ref: '#/components/schemas/Instance', description: Absent after a deregistration.}
 
     HeartbeatRequest:
@@ -1446,7 +1447,7 @@ components:
       properties:
         index:
           $ref: '#/components/schemas/Index'
-          description: Of the last change of the service. `Muster-Index` is that of the whole state.
+          description: The index of the last change of the service. `Muster-Index` is that of the whole state.
         service: {$ref: '#/components/schemas/Name'}
         instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Ordered by id.}
         preserved: {$ref: '#/components/schemas/Preservation'}
@@ -1485,7 +1486,7 @@ components:
             properties:
               instances: {type: integer}
               healthy: {type: integer}
-        modify_index: {$ref: '#/components/schemas/Index', description: Of the last change or deregistration of any instance.}
+        modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
     MaintenanceList:
       type: object
@@ -1574,7 +1575,7 @@ components:
       type: object
       required: [index, service, upserted, removed]
       properties:
-        index: {$ref: '#/components/schemas/Index', description: Of the last change of the service.}
+        index: {$ref: '#/components/schemas/Index', description: The index of the last change of the service.}
         service: {$ref: '#/components/schemas/Name'}
         upserted: {type: array, items: {$ref: '#/components/schemas/Instance'}}
         removed:
@@ -1621,7 +1622,7 @@ components:
       properties:
         service: {$ref: '#/components/schemas/Name'}
         id: {$ref: '#/components/schemas/Name'}
-        index: {$ref: '#/components/schemas/Index', description: Of the log entry with the change.}
+        index: {$ref: '#/components/schemas/Index', description: The index of the log entry with the change.}
         time:
           $ref: '#/components/schemas/Time'
           description: By the clock of the leader. Two leaders may have different clocks, so order transitions by `index`.
@@ -1662,7 +1663,7 @@ components:
                 client can send any name.
             identity: {type: string, description: Its token or certificate in a secure cluster.}
         seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry decided.'}
-        term: {type: integer, format: int64, description: Of the leader.}
+        term: {type: integer, format: int64, description: The Raft term of the leader.}
     MissingNodes:
       type: array
       items: {type: string}
@@ -1737,7 +1738,7 @@ components:
           $ref: '#/components/schemas/Time'
           description: When the leader was elected, or since when the node has known none.
         term: {type: integer, format: int64}
-        commit_index: {$ref: '#/components/schemas/Index', description: 'Of the last write, not of Raft''s own entries.'}
+        commit_index: {$ref: '#/components/schemas/Index', description: 'The index of the last write, not of Raft''s own entries.'}
         writes:
           type: object
           description: Whether writes through this node can succeed now.
@@ -1790,7 +1791,7 @@ components:
           type: string
           enum: [healthy, catching_up, stopped, unreachable]
           description: As the leader sees it. `stopped` means an orderly stop.
-        health_since: {$ref: '#/components/schemas/Time', description: Of a node that is stopped or unreachable.}
+        health_since: {$ref: '#/components/schemas/Time', description: Since when the node is stopped or unreachable.}
         applied_index: {$ref: '#/components/schemas/Index', description: 0 if it is unknown.}
         last_contact:
           $ref: '#/components/schemas/Duration'
@@ -1853,7 +1854,7 @@ components:
               gossip_udp_error: {type: string}
         certificates_expire:
           type: object
-          description: Of a secure node.
+          description: Only for a secure node.
           required: [node, authority]
           properties:
             node: {$ref: '#/components/schemas/Time'}

@@ -24,20 +24,20 @@ const (
 	// maxFilterTime is how long a filter may run for one response.
 	maxFilterTime = 5 * time.Second
 
-	// smallRequest is the memory of a request that its connection includes.
+	// smallRequest is how many bytes of each request are exempt from the quota. The connection limit already accounts for them.
 	smallRequest = 4 << 10
 
-	// reportMemory is the memory of a request that collects reports from all nodes.
+	// reportMemory is the memory reserved for a request that collects reports from all nodes.
 	reportMemory = 1 << 20
 
-	// decodedSize is how many bytes of memory a received byte takes: it is decoded, copied, and encoded for the log and the response.
+	// decodedSize is the memory used per received byte. A request is decoded, copied, and encoded for the log and the response.
 	decodedSize = 4
 
-	// writeBytes is the memory of the writes that one client may have in the queue of the log. It fits the largest batch, or more
-	// than 1,000 single registrations. The write of another client waits behind no more than that.
+	// writeBytes limits the memory of one client's in-flight writes. It fits the largest batch, or more
+	// than 1,000 single registrations. One client can't queue more than this ahead of another client's write.
 	writeBytes = 4 << 20
 
-	// heartbeatCount is how many heartbeats one client may have on their way to the leader.
+	// heartbeatCount is how many heartbeats one client may have in flight to the leader.
 	heartbeatCount = 2 * api.MaxHeartbeats
 
 	// busyClients is how many clients can use their whole quota of writes or heartbeats at the same time.
@@ -50,7 +50,7 @@ type limits struct {
 
 	headers, watches *quota.Memory
 	connections      *quota.Connections
-	minCPUWeight     int // the least weight of work in the concurrency limits for the CPUs
+	minCPUWeight     int // the minimum weight of a task in the CPU concurrency limits
 
 	slowFilters, slowClients atomic.Uint64
 }
@@ -58,12 +58,12 @@ type limits struct {
 // requestLimits are the limits of one kind of request.
 type requestLimits struct {
 	memory  *quota.Memory           // bodies and responses
-	cpu     *quota.ConcurrencyLimit // The weight of work is its temporary memory.
-	leader  *quota.ConcurrencyLimit // for what is on its way to the leader
-	maxWait time.Duration           // in the queue of a concurrency limit
+	cpu     *quota.ConcurrencyLimit // A task's weight is the temporary memory that it needs.
+	leader  *quota.ConcurrencyLimit // writes or heartbeats in flight to the leader
+	maxWait time.Duration           // the longest wait in the cpu or leader queue
 }
 
-// toLeader calls send when the caller may have this much more on its way to the leader.
+// toLeader waits until weight fits within the caller's in-flight limit, and then calls send.
 func (l *requestLimits) toLeader(ctx context.Context, c Caller, weight int, send func() error) error {
 	return l.leader.Do(ctx, c.account(), weight, l.maxWait, send)
 }
@@ -116,31 +116,31 @@ func (l *limits) metrics() []prometheus.Collector {
 	return metrics
 }
 
-// LimitConnections returns a listener that closes connections if the node has too many. Each connection is a [*quota.Conn], which
-// the front end tells when it is idle.
+// LimitConnections returns a listener that closes connections if the node has too many. Each connection is a [*quota.Conn]. The front end
+// (the HTTP or DNS server) must report idle connections with [quota.Conn.SetIdle].
 func (n *Node) LimitConnections(l net.Listener) net.Listener { return n.limits.connections.Limit(l) }
 
 // CountSlowClient counts a request that a front end has ended because its client sent or read too slowly.
 func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 
-// Admit begins a request of an authenticated caller. The bytes are those that the front end has received or will receive. Heartbeats
-// have limits of their own. The front end must call [Caller.Release] after it has sent the response, also after an error.
+// Admit reserves memory for an authenticated caller's request. bytes is the received or expected request size. Heartbeats
+// have limits of their own. The front end must call [Caller.Release] after it has sent the response, even after an error.
 //
-// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All methods with a
-// caller can return these errors.
+// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All methods that take a
+// Caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
 	c.requestMemory, c.heartbeats = bytes*decodedSize, heartbeats
 	c.memory = new(n.limits.of(c).memory.NewReservation(c.account()))
 	return c, c.Reserve(nil, c.requestMemory)
 }
 
-// account returns the client for the limits: the address with the token, or the address alone.
+// account returns the key for the caller's quotas: its address and credential, or the address alone.
 func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Reserve counts memory until the request ends, for example a response before it is sent. If other requests may reserve the same memory,
-// shared is a pointer that identifies it. Otherwise it is nil. A caller that was not admitted has no limit.
+// Reserve charges memory to the caller until the request ends, such as an unsent response. If other requests may reserve the same memory,
+// shared is a pointer to that memory. Otherwise shared is nil. A caller that was not admitted has no limit.
 func (c Caller) Reserve(shared any, bytes int) error {
 	if c.memory == nil {
 		return nil
@@ -155,8 +155,8 @@ func (c Caller) Release() {
 	}
 }
 
-// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost the caller chooses, such as a
-// large body or a filter. The work must not wait for the caller. It must pass its context to filters: the context ends with the
+// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost depends on client input, such as a
+// large body or a filter. The work must not block on the client. It must pass its context to filters: the context ends with the
 // request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
@@ -166,7 +166,7 @@ var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s
 
 // compute is like [Node.Compute]. A maxWait of 0 waits until ctx ends.
 func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, work func(context.Context) error) error {
-	weight := max(n.limits.minCPUWeight, 2*n.state().LargestService()) // To encode a service takes twice its size in temporary buffers.
+	weight := max(n.limits.minCPUWeight, 2*n.state().LargestService()) // Encoding a service takes twice its size in temporary buffers.
 	err := n.limits.of(c).cpu.Do(ctx, c.account(), weight, maxWait, func() error {
 		ctx, cancel := context.WithTimeoutCause(ctx, maxFilterTime, errFilterTime)
 		defer cancel()
@@ -178,7 +178,7 @@ func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, wor
 	return err
 }
 
-// CompileFilter is [registry.CompileFilter] within the limits of a caller.
+// CompileFilter is [registry.CompileFilter] subject to the caller's CPU and memory limits.
 func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (filter *registry.Filter, err error) {
 	err = n.Compute(ctx, c, func(context.Context) error {
 		if filter, err = registry.CompileFilter(expression); err != nil {

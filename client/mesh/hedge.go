@@ -11,21 +11,21 @@ import (
 )
 
 // Hedging sends a call to another instance if the first one is slow, and uses the first response with a status below 400.
-// Only calls that may be sent more than once are hedged, and only if they have no trailer, and their body is empty or has
-// GetBody. The budget limits the additional tries.
+// A call is hedged only if it is idempotent, has no trailer, and has either an empty body or GetBody. Hedged tries count against the retry
+// budget.
 type Hedging struct {
 	// After is the time to wait for a response before each additional try.
 	After time.Duration
 
-	// Percentile, from 0 to below 1, uses this percentile of the latest response times instead, but at least After.
+	// Percentile, in [0, 1), sets the delay to this percentile of recent response times. After is then the minimum delay.
 	// Calls are not hedged until some response times are known.
 	Percentile float64
 
-	// Max is the number of additional tries. The default is 1.
+	// Max is the maximum number of additional tries. The default is 1.
 	Max int
 }
 
-// delay returns the time before the next try. It returns never if the time is not known yet.
+// delay returns the time before the next try, or the constant never if the percentile is not known yet.
 func (h *Hedging) delay(l *latencies) time.Duration {
 	if l == nil {
 		return h.After
@@ -66,10 +66,10 @@ const (
 	slowResponse   = 15 * time.Second
 )
 
-// minSlowResponse is the shortest time after which a response is slow. A shorter delay is no sign that an instance hangs.
+// minSlowResponse is the shortest time after which a response is slow. A shorter delay does not suggest a hung instance.
 const minSlowResponse = 50 * time.Millisecond
 
-// never is a delay that does not end.
+// never is an infinite delay.
 const never = time.Duration(1<<63 - 1)
 
 // slowAfter returns the time after which a try that began at start is slow.
@@ -80,11 +80,11 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 	return limit
 }
 
-// tryGroup is a try together with the hedged tries that start because it is slow. A slow try always continues, because every
-// instance may take as long.
+// tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps running, because the other instances may
+// be just as slow.
 //
-// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So of
-// several tries that wait for a connection, only one is sent. A hedged try for a slow response adds a permit.
+// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So if several tries are
+// connecting, only the first to connect sends its request. A hedged try for a slow response adds a permit.
 type tryGroup struct {
 	call               *call
 	first              result         // valid after firstDone
@@ -99,10 +99,10 @@ type tryGroup struct {
 	running []*try
 	latest  *try
 	hedges  int
-	full    bool // whether no more tries start
+	full    bool // true once no more tries may start
 }
 
-// tryWithHedges makes the next try. It runs in the goroutine of the caller, so a fast call needs no other.
+// tryWithHedges makes the next try. It runs in the caller's goroutine, so a fast call needs no extra goroutine.
 func (c *call) tryWithHedges() result {
 	g := &tryGroup{call: c, free: 1}
 	first, err := c.startTry(g, c.pick)
@@ -154,7 +154,7 @@ func (g *tryGroup) hasFreePermit() bool {
 // the body is read, so only one try at a time can read them.
 func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
 
-// The three delays count from the start of the latest try. They return never if the call allows no such try.
+// The next three delays are measured from the start of the latest try. A delay is infinite if that kind of try is not allowed.
 
 func (g *tryGroup) connectDelay() time.Duration {
 	if c := g.call; c.maxRetries > 0 && c.req.Trailer == nil {
@@ -180,7 +180,7 @@ func (g *tryGroup) hedgeDelay() time.Duration {
 	return never
 }
 
-// hedge starts tries until the result of the group is known, and then cancels those that still run.
+// hedge starts tries until the result of the group is known, and then cancels the remaining tries.
 func (g *tryGroup) hedge() {
 	defer g.decided.Done()
 	g.results, g.running = make(chan result), []*try{g.latest}
@@ -197,7 +197,7 @@ func (g *tryGroup) hedge() {
 		case <-due:
 		case r := <-g.results:
 			g.running = slices.DeleteFunc(g.running, func(t *try) bool { return t == r.try })
-			if isGood(r) || g.best.try == nil || r.try.permit.Load() < g.best.try.permit.Load() { // In a tie, the earlier result counts.
+			if isGood(r) || g.best.try == nil || r.try.permit.Load() < g.best.try.permit.Load() { // In a tie, the earlier result wins.
 				g.best = better(r, g.best)
 			} else {
 				g.best = better(g.best, r)
@@ -216,8 +216,8 @@ func (g *tryGroup) hedge() {
 
 func isGood(r result) bool { return r.response != nil && r.response.StatusCode < http.StatusBadRequest }
 
-// decides reports whether the best result so far is that of the group. An error status waits for earlier tries, because
-// it can be their effect: for example, they have deleted the resource, or hold its idempotency key.
+// decides reports whether the best result so far is final. After an error status, the group waits for earlier tries, which may have caused
+// the error. For example, an earlier try may have deleted the resource, or may hold the idempotency key.
 func (g *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
@@ -265,7 +265,7 @@ func (g *tryGroup) startIfDue() time.Duration {
 	return 0
 }
 
-// start starts a try at an instance that the call has not tried.
+// start starts a try on an instance that the call has not tried.
 func (g *tryGroup) start() bool {
 	t, err := g.call.startTry(g, g.call.pickUntried)
 	if err != nil {
@@ -277,7 +277,7 @@ func (g *tryGroup) start() bool {
 	return true
 }
 
-// startWithPermit starts a try that is sent in addition to the earlier ones, if the budget allows that.
+// startWithPermit starts a try that is sent in addition to the earlier ones, if the retry budget allows it.
 func (g *tryGroup) startWithPermit() bool {
 	if !g.call.spendBudget() {
 		g.full = true
@@ -292,7 +292,7 @@ func (g *tryGroup) startWithPermit() bool {
 	return true
 }
 
-// cancelOthers cancels the tries that have lost. A try counts against its instance only if it was slow and the winner was not.
+// cancelOthers cancels the losing tries. A loser counts as a failure of its instance only if it was slow and the winner was not.
 func (g *tryGroup) cancelOthers(winner result) {
 	for _, t := range g.running {
 		if t.slow && winner.response != nil && !winner.try.slow {

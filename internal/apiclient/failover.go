@@ -16,19 +16,19 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// slowAfter is how long a node may take before the end of the caller's context counts as a failure of the node.
+// slowAfter is the minimum time that a try must have run for an expired deadline to count as a node failure.
 const slowAfter = 500 * time.Millisecond
 
 // How long a node may be unresponsive before a hedged call also asks the next one. A short deadline shortens these times.
 const (
 	localHedgeDelay  = 250 * time.Millisecond // reads that a node serves from memory
-	leaderHedgeDelay = time.Second            // calls that need the leader; each try adds to its load
+	leaderHedgeDelay = time.Second            // calls that need the leader; each try adds to the leader's load
 	minHedgeDelay    = 10 * time.Millisecond
 )
 
-// Do sends a call to one node after the other until one responds. Reads and writes with an idempotency key continue
-// after any failure of a node. Other calls continue only if the failed node has certainly not applied them. With
-// [Options.Hedge], a call does not wait for the failure of an unresponsive node.
+// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency key, fail over after any node failure.
+// Other calls fail over only if the failed node definitely did not apply them. With [Options.Hedge], Do tries the next node without waiting
+// for an unresponsive node to time out.
 //
 // The error is a [*Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
@@ -43,7 +43,7 @@ func sendToNodes[T any](ctx context.Context, c *Client, call request, nodes []*e
 	})
 }
 
-// nodesFor returns all nodes in the order in which a call asks them.
+// nodesFor returns all nodes in the order in which a call tries them.
 func (c *Client) nodesFor(call request) []*endpoint {
 	concurrent.Notify(c.refresher.used)
 	return c.endpoints.order(!call.isRead(), call.timeout)
@@ -57,8 +57,8 @@ type nodeTry[T any] struct {
 	err    error
 }
 
-// tryNodes calls try for one node after the other until one responds or the next node may not be tried. If the call is hedged,
-// the next node is also tried while earlier ones are unresponsive. Their tries continue, because the whole cluster may be slow.
+// tryNodes calls try for each node in order until one responds or the error rules out failover. If the call is hedged,
+// the next node is also tried while earlier ones are unresponsive. Earlier tries keep running, because the whole cluster may be slow.
 func tryNodes[T any](
 	ctx context.Context, c *Client, call request, nodes []*endpoint, try func(context.Context, *endpoint) (T, error),
 ) (T, error) {
@@ -81,11 +81,11 @@ func tryNodes[T any](
 			ended <- t
 		}()
 	}
-	// One node gets a second try. It may have a leader by then, or be a load balancer that chooses another node.
+	// Halfway through a hedged call, one node is retried. It may have a leader by then, or be a load balancer that picks another node.
 	again := nodes[0]
 	var failedTries []FailedTry
 	var last *nodeTry[T]
-	// The loop ends when a try has decided the call. If ctx ends instead, it waits for one try, whose error tells why.
+	// The loop ends when a try returns a final result. If ctx ends first, the loop waits for one try so that it has an error to report.
 	for tryNext(); open > 0 && (last == nil || undecided.Err() == nil); {
 		select {
 		case <-hedge:
@@ -111,7 +111,7 @@ func tryNodes[T any](
 			tryNext()
 		}
 	}
-	for range open { // These tries are canceled. One of them may have succeeded just before.
+	for range open { // These tries are canceled. One of them may have succeeded just before the cancellation.
 		t := <-ended
 		overtaken := ctx.Err() == nil && t.node != last.node && t.start.Before(last.start)
 		if t.err == nil {
@@ -123,7 +123,8 @@ func tryNodes[T any](
 	}
 	if last.err == nil {
 		c.latencyOf(call).Store(int64(time.Since(last.start)))
-		// A node has failed and another one has responded. If all nodes fail, the refreshes of all clients would overload them.
+		// Refresh the node list only after a successful failover. If all nodes are failing, refreshes from every client would overload
+		// them.
 		if len(failedTries) > 1 {
 			concurrent.Notify(c.refresher.failed)
 		}
@@ -137,8 +138,8 @@ func tryNodes[T any](
 	return last.result, err
 }
 
-// hedgeTimes returns how long a node may be unresponsive before the next one is tried, and a channel that receives after half of
-// the time of the call. By then all nodes are tried. Both results are zero if the call must not be hedged.
+// hedgeTimes returns how long a node may be unresponsive before the next one is tried, and a channel that fires halfway to the call's
+// timeout. By then, every node has been tried. Both results are zero if the call must not be hedged.
 func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (hedgeDelay time.Duration, halfTime <-chan time.Time) {
 	if !c.hedge || call.hedgeDelay == 0 {
 		return 0, nil
@@ -151,7 +152,7 @@ func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (hedge
 	return max(min(hedgeDelay, half/time.Duration(nodes)), minHedgeDelay), time.After(max(half, minHedgeDelay))
 }
 
-// latencyOf returns how long the last successful try of such a call took.
+// latencyOf returns the latency of the last successful try for this kind of call: local or through the leader.
 func (c *Client) latencyOf(call request) *atomic.Int64 {
 	if call.hedgeDelay == localHedgeDelay {
 		return &c.localLatency
@@ -159,13 +160,13 @@ func (c *Client) latencyOf(call request) *atomic.Int64 {
 	return &c.leaderLatency
 }
 
-// wasSlow reports whether the deadline of ctx has ended a try that had enough time.
+// wasSlow reports whether a try ran for at least slowAfter and then hit the deadline of ctx.
 func wasSlow(ctx context.Context, start time.Time) bool {
 	return errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 }
 
 // nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
-// returns a node of it.
+// returns a node of the new cluster.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
@@ -192,7 +193,7 @@ func canTryNext(call request, err error) bool {
 	case !ok || problem.Code == "":
 		return call.isSafeToRetry()
 	case problem.Code == api.CodeUnauthorized:
-		return true // A node without a leader may lack a new token.
+		return true // A node without a leader may not have received a new token yet.
 	case !problem.Code.Retryable():
 		return false
 	default:
@@ -200,8 +201,7 @@ func canTryNext(call request, err error) bool {
 	}
 }
 
-// isFinal reports whether the replicated state has refused a write. With the same idempotency key, this is the result
-// of all tries.
+// isFinal reports whether the state machine rejected a write. All tries with the same idempotency key get the same result.
 func isFinal(err error) bool {
 	refusals := []error{
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
@@ -271,8 +271,8 @@ const (
 // Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
 // the context has no deadline, the timeout of the client applies.
 //
-// If no node has reached the index that the session has seen, Retry asks a majority. If the majority has not reached
-// it either, the cluster was restored from older data, and the session continues from there.
+// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is also behind, the
+// cluster was restored from older data, and the session resets to the lower index.
 func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -280,10 +280,10 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
-	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with much time can wait for slow nodes.
+	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with a long timeout can wait for slow nodes.
 
 	unknown := false  // whether an earlier try may have been applied
-	var problem error // the last one that a node returned
+	var problem error // the last Problem that a node returned
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		response, err := Do(ctx, c, call)
 		if err == nil {
@@ -293,7 +293,7 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		if is[*api.Problem](err) {
 			problem = err
 		} else if problem != nil && call.isSafeToRetry() && errors.Is(err, fault.ErrTimeout) {
-			err = problem // The last tries are too short for a node to tell what is wrong.
+			err = problem // Near the deadline, tries time out before a node can report the real error.
 		}
 		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
 			err = fault.Unknown(err)

@@ -11,20 +11,20 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// Client is an account in a [Memory] or a [ConcurrencyLimit].
+// Client identifies whose usage is counted in a [Memory] or a [ConcurrencyLimit].
 type Client struct {
 	Address    string
 	Credential string // names the token or the certificate; "" without one
 }
 
-// Memory is a quota for the bytes that clients reserve. A client may reserve as much as remains free afterwards. So a single client gets
-// half of the capacity, the client that has reserved most is refused first, and nothing is taken away. This is the dynamic threshold of
-// Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
+// Memory is a quota for the bytes that clients reserve. A client must leave at least as much free as it has reserved. So one client gets
+// half of the capacity, and the heaviest user is refused first. Reservations are never revoked. This is the dynamic threshold of Choudhury
+// and Hahne (IEEE/ACM Transactions on Networking, 1998).
 //
-// A single response can be larger than that. So a client that has reserved little else may grow one reservation to most of the capacity,
-// unless the quota is full without it. A Memory is safe for concurrent use.
+// A single response can exceed that half. So a client that has reserved little else may grow one reservation to most of the capacity,
+// unless the other reservations already exceed the capacity. A Memory is safe for concurrent use.
 type Memory struct {
-	Name string // of the limit, for errors and metrics
+	Name string // the limit's name, for errors and metrics
 
 	capacity func() int
 	exempt   int
@@ -35,7 +35,7 @@ type Memory struct {
 	clients map[Client]account
 }
 
-// account is what a client has reserved, or all clients together.
+// account tracks the memory reserved by one client, or by all clients together.
 type account struct {
 	bytes   int
 	buffers map[any]sharedBuffer
@@ -44,7 +44,7 @@ type account struct {
 // sharedBuffer counts the reservations of a shared buffer.
 type sharedBuffer struct{ reservations, bytes int }
 
-// cost returns by how much the account grows if it reserves a buffer once more. A nil buffer is not shared.
+// cost returns how many bytes reserving buffer would add to the account. A nil buffer is not shared.
 func (a *account) cost(buffer any, bytes int) int {
 	if buffer != nil && a.buffers[buffer].reservations > 0 {
 		return 0
@@ -97,21 +97,21 @@ func (m *Memory) Used() int {
 type Reservation struct {
 	memory  *Memory
 	client  Client
-	exempt  int // bytes that have not counted
-	bytes   int // without the shared buffers
-	total   int // with them
+	exempt  int // bytes not charged to the quota
+	bytes   int // charged bytes, excluding shared buffers
+	total   int // charged bytes, including shared buffers
 	buffers []any
 }
 
-// NewReservation returns an empty reservation of a client.
+// NewReservation returns an empty reservation for a client.
 func (m *Memory) NewReservation(c Client) Reservation { return Reservation{memory: m, client: c} }
 
 // Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve too much, and [fault.ErrOverloaded] if
 // other clients have used up the quota. After an error the reservation is unchanged.
 func (r *Reservation) Add(bytes int) error { return r.AddShared(nil, bytes) }
 
-// AddShared is like [Reservation.Add] for a buffer that other reservations may include too. It counts once in the total, and once for each
-// client. A pointer identifies the buffer. The reservation keeps the pointer until it is released.
+// AddShared is like [Reservation.Add] for a buffer that other reservations may share. The buffer counts once in the total, and once for
+// each client. A pointer identifies the buffer. The reservation keeps the pointer until it is released.
 func (r *Reservation) AddShared(buffer any, bytes int) error {
 	m := r.memory
 	if r.exempt+bytes <= m.exempt {
@@ -150,7 +150,7 @@ func (m *Memory) refusal(reserved, wanted, capacity int) error {
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 
-// Release empties the reservation. It can be used again.
+// Release frees the reserved memory. The reservation can then be reused.
 func (r *Reservation) Release() {
 	if m := r.memory; r.total > 0 {
 		m.mu.Lock()

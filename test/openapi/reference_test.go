@@ -66,7 +66,7 @@ func reference(root yamlNode) string {
 		index += table(rows, tag.text("name"), "purpose")
 	}
 	for _, scheme := range components.pairs("securitySchemes") {
-		credentials += row(scheme.text("description"))
+		credentials += "- " + oneLine(scheme.text("description")) + "\n"
 	}
 	for key, p := range components.pairs("parameters") {
 		if key == p.text("name") { // The others are listed with their routes, because their names are ambiguous.
@@ -88,7 +88,7 @@ func reference(root yamlNode) string {
 		"# The HTTP API",
 		"This page is generated from [`http/openapi.yaml`](../../http/openapi.yaml). Do not edit it.",
 		"<!-- Write it again with: "+referenceCommand+" -->",
-		index, "## Conventions", root.text("info", "description"), table(credentials, "credentials"),
+		index, "## Conventions", root.text("info", "description"), "### Credentials", credentials,
 		"### Shared parameters", "Each route names those that it takes. For an array, repeat the parameter.", parameterTable(parameters),
 		"### Response headers", table(headers, "header", "description"),
 		"### Error responses", "A route lists only its specific errors. Every error has the body "+body(problem)+"."+ownHeaders(problem),
@@ -238,9 +238,14 @@ func details(schema yamlNode) (text string) {
 		optional("Default: `%s`. ", schema.text("default")) +
 		optional("Pattern: `%s`. ", schema.text("pattern")) +
 		optional("Example: %s. ", codeList(schema.list("examples"))) +
-		optional("Each key: %s", details(schema.get("propertyNames"))) +
-		optional("Each value: %s", details(schema.get("additionalProperties"))) +
-		optional("Each item: %s", optional("%s ", schema.text("items", "description"))+details(schema.get("items")))
+		optional("Keys (%s). ", nested(schema.get("propertyNames"))) +
+		optional("Values (%s). ", nested(schema.get("additionalProperties"))) +
+		optional("Items (%s). ", nested(schema.get("items")))
+}
+
+// nested describes the keys, values or items of a collection.
+func nested(schema yamlNode) string {
+	return strings.TrimSuffix(oneLine(schema.text("description")+" "+details(schema)), ".")
 }
 
 // optional formats a value, or returns "" if the value is empty.
