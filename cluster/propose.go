@@ -142,10 +142,10 @@ func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
 	if err := a.refusal(); err != nil {
 		return nil, err
 	}
-	if !a.transferLock.enter() {
+	if !a.transferLock.beginAppend() {
 		return nil, fault.ErrNotLeader // The leadership is being transferred.
 	}
-	defer a.transferLock.leave()
+	defer a.transferLock.endAppend()
 	start := time.Now()
 	for {
 		if ctx.Err() != nil {
@@ -156,7 +156,7 @@ func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
 		switch {
 		case err == nil:
 			return future.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && a.transferLock.closed.Load():
+		case errors.Is(err, raft.ErrEnqueueTimeout) && a.transferLock.locked.Load():
 			return nil, fault.ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
 		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
 			continue

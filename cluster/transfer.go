@@ -122,8 +122,8 @@ func (t *transferrer) transferLeadership(
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	t.transferLock.close(drain)
-	defer t.transferLock.open()
+	t.transferLock.lock(drain)
+	defer t.transferLock.unlock()
 	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
 	for _, s := range candidates {
 		if !t.raft.isLeader() {
@@ -175,37 +175,37 @@ func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
 // finish. Otherwise Raft would report an entry as lost that the next leader may commit. An entry that is refused goes to the
 // next leader.
 type transferLock struct {
-	closed atomic.Bool
-	inside *semaphore.Weighted // each entry holds 1
+	locked    atomic.Bool
+	appending *semaphore.Weighted // each entry holds 1
 }
 
 func newTransferLock() *transferLock {
-	return &transferLock{inside: semaphore.NewWeighted(math.MaxInt64)}
+	return &transferLock{appending: semaphore.NewWeighted(math.MaxInt64)}
 }
 
-// enter reports whether an entry may pass. The caller must then call leave when the entry has a result.
-func (l *transferLock) enter() bool {
-	if !l.inside.TryAcquire(1) {
+// beginAppend reports whether an entry may be appended. The caller must then call endAppend when the entry has a result.
+func (l *transferLock) beginAppend() bool {
+	if !l.appending.TryAcquire(1) {
 		return false
 	}
-	if l.closed.Load() { // Before TryAcquire, the check could miss a concurrent close.
-		l.leave()
+	if l.locked.Load() { // Before TryAcquire, the check could miss a concurrent close.
+		l.endAppend()
 		return false
 	}
 	return true
 }
 
-func (l *transferLock) leave() { l.inside.Release(1) }
+func (l *transferLock) endAppend() { l.appending.Release(1) }
 
-// close waits until no entry is inside, or ctx ends. The caller must call open afterwards.
-func (l *transferLock) close(ctx context.Context) {
-	l.closed.Store(true)
-	if l.inside.Acquire(ctx, math.MaxInt64) == nil {
-		l.inside.Release(math.MaxInt64)
+// lock waits until no entry is in progress, or ctx ends. The caller must call unlock afterwards.
+func (l *transferLock) lock(ctx context.Context) {
+	l.locked.Store(true)
+	if l.appending.Acquire(ctx, math.MaxInt64) == nil {
+		l.appending.Release(math.MaxInt64)
 	}
 }
 
-func (l *transferLock) open() { l.closed.Store(false) }
+func (l *transferLock) unlock() { l.locked.Store(false) }
 
 // callAnnounceTransfer tells a voter that the leader is about to transfer the leadership to it. The request is a [transferNotice].
 const callAnnounceTransfer = "handover"

@@ -31,11 +31,11 @@ func TestTransferDoesNotWaitForEntriesThatRaftHasNotAccepted(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), drainTimeout)
 		defer cancel()
-		m.transferLock.close(ctx)
+		m.transferLock.lock(ctx)
 		if took := time.Since(began); took > enqueueTryTimeout {
 			t.Errorf("the transfer waited for %v, want at most %v", took, enqueueTryTimeout)
 		}
-		m.transferLock.open()
+		m.transferLock.unlock()
 		for range entries {
 			if err := <-responses; !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
 				t.Errorf("an entry failed with %v, want ErrNotLeader with a known outcome", err)
@@ -55,7 +55,7 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 		if _, err := m.transferLeadership(ctx, nil, ""); !errors.Is(err, fault.ErrTimeout) || time.Since(began) != time.Second {
 			t.Errorf("after %v: %v, want ErrTimeout after 1s", time.Since(began), err)
 		}
-		if !m.transferLock.enter() {
+		if !m.transferLock.beginAppend() {
 			t.Error("the lock is held")
 		}
 	})
@@ -64,23 +64,23 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 func TestTransferLockWaitsForEntriesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newTransferLock()
-		if !g.enter() {
+		if !g.beginAppend() {
 			t.Fatal("the lock is held at the start")
 		}
 		go func() {
 			time.Sleep(time.Second)
-			if g.enter() {
+			if g.beginAppend() {
 				t.Error("an entry entered while the lock was held")
 			}
-			g.leave()
+			g.endAppend()
 		}()
 		began := time.Now()
-		g.close(t.Context())
+		g.lock(t.Context())
 		if waited := time.Since(began); waited != time.Second {
 			t.Errorf("it waited %s for the entry inside, want 1s", waited)
 		}
-		g.open()
-		if !g.enter() {
+		g.unlock()
+		if !g.beginAppend() {
 			t.Error("the lock is still held")
 		}
 	})
@@ -89,13 +89,13 @@ func TestTransferLockWaitsForEntriesInFlight(t *testing.T) {
 func TestTransferLockStopsWaitingWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newTransferLock()
-		g.enter()
+		g.beginAppend()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		g.close(ctx)
-		g.open()
-		g.leave()
-		g.close(t.Context())
+		g.lock(ctx)
+		g.unlock()
+		g.endAppend()
+		g.lock(t.Context())
 	})
 }
 

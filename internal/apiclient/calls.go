@@ -95,7 +95,7 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 
 // ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
-	r := command(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
+	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
 	r.timeout = localTimeout
 	return Call[api.HeartbeatResponse]{r}
 }
@@ -213,7 +213,7 @@ func registrationOf(i registry.Instance) registration {
 // SendHeartbeats renews the leases of up to [api.MaxHeartbeats] instances. The timeout should be shorter than the
 // shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
-	r := command(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
+	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
 	r.idempotent = true
 	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
@@ -254,18 +254,18 @@ func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList
 
 // InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have seen another cluster.
 func InitCluster(force bool) Call[api.InitClusterResponse] {
-	return Call[api.InitClusterResponse]{command(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})}
+	return Call[api.InitClusterResponse]{writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})}
 }
 
 // TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
 func TransferLeadership(to string) Call[api.TransferResponse] {
-	return Call[api.TransferResponse]{command(http.MethodPost, api.PathLeadership, api.TransferRequest{To: to})}
+	return Call[api.TransferResponse]{writeWithoutKey(http.MethodPost, api.PathLeadership, api.TransferRequest{To: to})}
 }
 
 // RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so even if the
 // cluster loses its majority.
 func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
-	call := command(http.MethodDelete, api.PathNode(node), nil)
+	call := writeWithoutKey(http.MethodDelete, api.PathNode(node), nil)
 	if force {
 		call.query = url.Values{api.ParamForce: {"true"}}
 	}
@@ -274,7 +274,7 @@ func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 
 // CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
 func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
-	return validated(command(http.MethodPost, api.PathTokens, r), func(t api.CreatedToken) bool { return t.Secret != "" })
+	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r), func(t api.CreatedToken) bool { return t.Secret != "" })
 }
 
 // ListTokens returns all tokens.
@@ -284,5 +284,5 @@ func ListTokens() Call[api.TokenList] {
 
 // RevokeToken removes the token with an id.
 func RevokeToken(id string) Call[api.Token] {
-	return validated(command(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil), func(t api.Token) bool { return t.ID == id })
+	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil), func(t api.Token) bool { return t.ID == id })
 }

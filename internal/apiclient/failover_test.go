@@ -315,7 +315,7 @@ func TestHedgedWriteLeavesAnUnresponsiveNodeBehind(t *testing.T) {
 	})
 }
 
-func TestCommandsAreNotHedged(t *testing.T) {
+func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)
 		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})

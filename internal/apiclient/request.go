@@ -149,13 +149,13 @@ func queryOf(parameters map[string]string) url.Values {
 // write returns a write to the replicated state. Its idempotency key ensures that it is applied once, even if several
 // nodes receive it.
 func write(method, path string, body any) request {
-	w := command(method, path, body)
+	w := writeWithoutKey(method, path, body)
 	w.key, w.hedgeDelay = rand.Text(), leaderHedgeDelay
 	return w
 }
 
-// command returns a write that the server does not remember by a key.
-func command(method, path string, body any) request {
+// writeWithoutKey returns a write that the server does not remember by a key.
+func writeWithoutKey(method, path string, body any) request {
 	return request{method: method, path: path, body: body, timeout: writeTimeout}
 }
 

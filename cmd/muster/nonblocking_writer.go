@@ -28,14 +28,14 @@ const (
 func (p *process) detachOutput(reportLost lossReport) {
 	// By default, a write to a closed pipe terminates the process. If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	p.stdout = &detachedWriter{file: p.stdout, reportLost: reportLost}
-	p.stderr = &detachedWriter{file: p.stderr, reportLost: reportLost}
+	p.stdout = &nonblockingWriter{file: p.stdout, reportLost: reportLost}
+	p.stderr = &nonblockingWriter{file: p.stderr, reportLost: reportLost}
 }
 
 // flushOutput waits until detached output is written, but not for a reader that does not keep up.
 func (p *process) flushOutput() {
 	for _, w := range []io.Writer{p.stdout, p.stderr} {
-		if d, ok := w.(*detachedWriter); ok {
+		if d, ok := w.(*nonblockingWriter); ok {
 			d.flush()
 		}
 	}
@@ -48,9 +48,9 @@ func reportLostLines(w io.Writer, lines int) {
 	fmt.Fprintf(w, "muster: %s of output could not be written\n", countOf(lines, "line"))
 }
 
-// detachedWriter writes to a file whose reader can neither block nor fail the writes. It drops output while too much is pending
+// nonblockingWriter writes to a file whose reader can neither block nor fail the writes. It drops output while too much is pending
 // or the reader is gone, and reports it when the reader is back. It is safe for concurrent use.
-type detachedWriter struct {
+type nonblockingWriter struct {
 	file       io.Writer
 	reportLost lossReport
 
@@ -62,7 +62,7 @@ type detachedWriter struct {
 }
 
 // Write returns no errors.
-func (d *detachedWriter) Write(text []byte) (int, error) {
+func (d *nonblockingWriter) Write(text []byte) (int, error) {
 	d.mu.Lock()
 	if len(d.pending)+len(text) > maxPendingOutput {
 		d.lost += lineCount(text)
@@ -86,7 +86,7 @@ func (d *detachedWriter) Write(text []byte) (int, error) {
 }
 
 // writePending writes until nothing is pending or a write fails. The next output tries again.
-func (d *detachedWriter) writePending() {
+func (d *nonblockingWriter) writePending() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	defer func() {
@@ -110,7 +110,7 @@ func (d *detachedWriter) writePending() {
 	}
 }
 
-func (d *detachedWriter) flush() {
+func (d *nonblockingWriter) flush() {
 	d.mu.Lock()
 	done := d.done
 	d.mu.Unlock()

@@ -33,7 +33,7 @@ func (w *stalledWriter) Write(text []byte) (int, error) {
 func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := newStalledWriter()
-		d := &detachedWriter{file: file, reportLost: reportLostLines}
+		d := &nonblockingWriter{file: file, reportLost: reportLostLines}
 		line := strings.Repeat("x", 1023) + "\n"
 		start := time.Now()
 		for range 2000 {
@@ -62,7 +62,7 @@ func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 		file := &failingWriter{err: errors.New("broken pipe")}
 		log := logFlags{}
 		log.format.value = "json"
-		d := &detachedWriter{file: file, reportLost: log.reportLost}
+		d := &nonblockingWriter{file: file, reportLost: log.reportLost}
 		for range 3 {
 			if _, err := io.WriteString(d, "lost\n"); err != nil {
 				t.Fatal(err)
