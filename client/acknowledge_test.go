@@ -44,7 +44,7 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 	})
 }
 
-// A change is acknowledged when all consumers ask for the next one, or at once if there are none.
+// A change is acknowledged when all consumers ask for the next one, or immediately if there are none.
 func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")

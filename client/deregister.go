@@ -41,7 +41,7 @@ func (r *Registration) withdraw(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
 	if err := r.deregister(ctx); err != nil {
-		r.group.logger.Warn("could not take back a registration; its lease expires",
+		r.group.logger.Warn("could not roll back a registration; its lease expires",
 			"service", r.name.Service, "id", r.name.ID, "error", err)
 	}
 }

@@ -60,7 +60,7 @@ func TestDelayedRegistrationIsNotAppliedAfterClose(t *testing.T) {
 	})
 }
 
-// Here the earlier registration was given up, could not be taken back, and was retried.
+// Here the earlier registration was given up, could not be rolled back, and was retried.
 func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {

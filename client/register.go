@@ -43,7 +43,7 @@ func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
 
-// InBackground makes [Client.Register] return at once. The client registers the instance as soon as a node responds.
+// InBackground makes [Client.Register] return immediately. The client registers the instance as soon as a node responds.
 // If the registry refuses the instance, [Registration.Status] tells why.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
@@ -53,7 +53,7 @@ func InBackground() RegisterOption {
 // client sends heartbeats, and registers the instance again if the registry has lost it or holds another document.
 //
 // Register returns when the registration is acknowledged. While no node accepts it, Register retries until ctx ends.
-// If it returns an error, the instance is not registered: the client takes back what may have been applied. An application
+// If it returns an error, the instance is not registered: the client rolls back what may have been applied. An application
 // that must start without the registry uses [InBackground].
 //
 // Another call with the same service and id replaces the document and returns the same [Registration]. If that fails,

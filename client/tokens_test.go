@@ -110,7 +110,7 @@ func TestClientOutlastsARevokedToken(t *testing.T) {
 		_, err := c.client.Register(limited(t), registry.Instance{Service: "payments", Address: "127.0.0.1", Port: 81})
 		if _, readErr := c.client.Discover(limited(t), "orders"); !errors.Is(err, ErrUnauthorized) || !errors.Is(readErr, ErrUnauthorized) ||
 			time.Since(start) > time.Second {
-			t.Errorf("new calls return %v and %v after %s, want ErrUnauthorized at once", err, readErr, time.Since(start))
+			t.Errorf("new calls return %v and %v after %s, want ErrUnauthorized immediately", err, readErr, time.Since(start))
 		}
 
 		c.writeToken("payments", "orders")

@@ -29,7 +29,7 @@ const (
 )
 
 // batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An idle
-// batcher sends a command at once. On the leader a batch becomes a log entry, and on a follower a call to the leader.
+// batcher sends a command immediately. On the leader a batch becomes a log entry, and on a follower a call to the leader.
 type batcher struct {
 	send     func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
 	maxKeys  int                                          // limits the keys of a batch with several commands
@@ -159,10 +159,10 @@ func (b *batcher) run(ctx context.Context) {
 	}
 }
 
-// awaitMore waits until n more commands are queued, but no longer than limit. It returns at once if n is 1, so that a
+// awaitMore waits until n more commands are queued, but no longer than limit. It returns immediately if n is 1, so that a
 // light load never waits, or if the last batch has left commands in the queue.
 //
-// The callers of a finished batch often send their next commands at once. Without the wait, they and the callers in the queue
+// The callers of a finished batch often send their next commands immediately. Without the wait, they and the callers in the queue
 // would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count or a time.
 func (b *batcher) awaitMore(n int, limit time.Duration) {
 	queued, backlog := b.queued()
@@ -209,7 +209,7 @@ func (b *batcher) next() []*proposal {
 			size, keys = size+len(p.Data), keys+len(p.Keys)
 		}
 		for _, key := range p.Keys {
-			used[key] = true // also if p stays in the queue, or later commands could keep it there forever
+			used[key] = true // even if p stays in the queue, or later commands could keep it there forever
 		}
 	}
 	clear(b.queue[len(rest):])

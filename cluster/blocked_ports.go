@@ -133,7 +133,7 @@ func (u *udpMonitor) update(raftID, description string) {
 }
 
 // blockedNode returns the node that can't be reached over UDP according to a message of memberlist. The reason may be a firewall on
-// the way, or one on this machine that rejects the packet at once.
+// the way, or one on this machine that rejects the packet immediately.
 func (g *gossip) blockedNode(message string) (gossipNode, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

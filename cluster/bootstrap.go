@@ -214,7 +214,7 @@ func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.
 	if len(waiting) == 0 {
 		return formed, refusef("only read replicas wait for a cluster, and they can't form one")
 	}
-	// One node forms the cluster, also if two operators ask different nodes.
+	// One node forms the cluster, even if two operators ask different nodes.
 	first := waiting[0]
 	err = b.directory.callJSON(ctx, first.RaftID, callInit, force, &formed)
 	if err != nil && first.RaftID != b.raft.id {

@@ -84,6 +84,6 @@ func TestCommitNotifierSendsOneMessagePerFollowerAtATime(t *testing.T) {
 	t.Parallel()
 	n := &commitNotifier{}
 	if !n.begin("x") || n.begin("x") || !n.begin("y") {
-		t.Error("a follower gets two messages at once, or none because of another follower")
+		t.Error("a follower gets two messages at the same time, or none because of another follower")
 	}
 }

@@ -77,7 +77,7 @@ type Config struct {
 
 	CommandVersion int // the highest version of commands that Machine supports
 
-	// CheckCanLead returns why this node should not be the leader at present, for example because its disk is full. It returns nil
+	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It returns nil
 	// if the node can lead. A leader that can't lead transfers leadership. Without the function, the node can always lead.
 	CheckCanLead func() error
 

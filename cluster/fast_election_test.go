@@ -58,7 +58,7 @@ func TestStoppedLeaderIsReplacedAtOnce(t *testing.T) {
 	})
 }
 
-// The other voters can poll again while the candidate's requests for votes are on their way.
+// The other voters can poll again while the candidate's requests for votes are in flight.
 func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

@@ -163,7 +163,7 @@ func (r *forwardReceiver) check(data []byte) (c EncodedCommand, err error) {
 	return c, c.checkVersion(r.versions)
 }
 
-// sentCommand is a command on its way to the leader.
+// sentCommand is a command in flight to the leader.
 type sentCommand struct {
 	data        []byte // [EncodedCommand.Data]
 	traceparent string // "" if the command is not traced

@@ -75,7 +75,7 @@ func (m nodeMeta) url() string {
 	}
 }
 
-// fits checks that the metadata is small enough, also after the node has joined a cluster.
+// fits checks that the metadata is small enough, even after the node has joined a cluster.
 func (m nodeMeta) fits() error {
 	m.ClusterID = strings.Repeat("0", ulid.EncodedSize)
 	_, err := m.encode()

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// UpdateGossipKeys makes gossip use the present keys of [Config.TLS]. It must not be called concurrently.
+// UpdateGossipKeys makes gossip use the current keys of [Config.TLS]. It must not be called concurrently.
 func (m *Member) UpdateGossipKeys() error {
 	return setKeys(m.gossip.keyring, m.config.TLS.GossipKeys())
 }

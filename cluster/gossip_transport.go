@@ -57,7 +57,7 @@ func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 // guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On an insecure node,
 // it checks the size of messages; see [isPlainPacket].
 //
-// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the present
+// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the current
 // one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it gets one of its own
 // messages with the old version. It also sends such a message to every unauthenticated client that connects.
 type guardedTransport struct {

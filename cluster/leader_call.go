@@ -135,7 +135,7 @@ func (c leaderCall) run(ctx context.Context) error {
 	}
 }
 
-// explainTimeout adds why writes fail at present, if that is known.
+// explainTimeout adds why writes currently fail, if that is known.
 func (c leaderCall) explainTimeout(err error) error {
 	if reason := c.writeError(); reason != nil {
 		return fmt.Errorf("%w: %s", err, reason.Error())

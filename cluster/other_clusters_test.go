@@ -66,7 +66,7 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.logs.waitFor(t, "this node has seen a cluster")
 		}
 
-		// The operator stops the last nodes that have the data. The others know that without gossip, also after a restart.
+		// The operator stops the last nodes that have the data. The others know that without gossip, even after a restart.
 		for _, n := range left {
 			n.stop()
 		}

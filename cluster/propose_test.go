@@ -105,7 +105,7 @@ func TestAppendEntryEndsWithItsContext(t *testing.T) {
 			<-n.machine.held
 			cancel()
 		}()
-		if _, err := n.appender.appendEntry(ctx, []byte("on its way")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
+		if _, err := n.appender.appendEntry(ctx, []byte("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
 			t.Errorf("while the entry is replicated: %v, want ErrTimeout with an unknown outcome", err)
 		}
 	})

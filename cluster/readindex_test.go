@@ -185,7 +185,7 @@ func TestReadIndexWaitsForALimitedTime(t *testing.T) {
 		m.rounds.close()
 		start = time.Now()
 		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) || time.Since(start) > 0 {
-			t.Errorf("after the member was closed: %v after %v, want ErrNoLeader at once", err, time.Since(start))
+			t.Errorf("after the member was closed: %v after %v, want ErrNoLeader immediately", err, time.Since(start))
 		}
 	})
 }

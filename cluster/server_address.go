@@ -29,7 +29,7 @@ type Server struct {
 //
 // It has more than the network address, because all nodes agree on the configuration, and it survives a restart of all of
 // them. The name identifies a node that is down. The Raft id is sent with each connection, because a node that lost its disk
-// may listen at the address of the node that it was. The command version limits the commands that are used, also while the
+// may listen at the address of the node that it was. The command version limits the commands that are used, even while the
 // node is down.
 func (s Server) String() string {
 	name := s.Name + "/" + s.RaftID

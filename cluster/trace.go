@@ -39,8 +39,8 @@ func (r *forwardReceiver) startSpan(ctx context.Context, traceparent string) tra
 // timedMachine is a state machine whose responses are each a [timedResponse]. Only a node with a tracer uses it.
 type timedMachine struct{ StateMachine }
 
-// timedResponse is the response to a log entry, with the time in which the state machine has applied it. Raft passes several entries at
-// once, and readers see them together. So they have the same times.
+// timedResponse is the response to a log entry, with the time in which the state machine has applied it. Raft passes several entries in
+// one batch, and readers see them together. So they have the same times.
 type timedResponse struct {
 	response   any
 	index      uint64

@@ -68,8 +68,8 @@ func (w *voteWatcher) VoteError() error {
 
 func (w *voteWatcher) isVoter() bool { return slices.Contains(w.directory.Voters(), w.raft.id) }
 
-// run asks the leader until it confirms the vote, and again after the vote was lost. It returns when ctx ends, and at
-// once on a read replica.
+// run asks the leader until it confirms the vote, and again after the vote was lost. It returns when ctx ends, and
+// immediately on a read replica.
 func (w *voteWatcher) run(ctx context.Context) {
 	for !w.replica {
 		interval := leaderRetryInterval

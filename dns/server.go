@@ -54,7 +54,7 @@ func Listen(ctx context.Context, address string) (*Ports, error) {
 		}
 		udp, err := config.ListenPacket(ctx, "udp", tcp.Addr().String())
 		if err == nil {
-			// An answer must come from the address that was asked, also if the socket has several. One of the calls may not apply.
+			// An answer must come from the address that was asked, even if the socket has several. One of the calls may not apply.
 			_ = ipv4.NewPacketConn(udp).SetControlMessage(ipv4.FlagDst, true)
 			_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst, true)
 			return &Ports{udp.(*net.UDPConn), tcp}, nil

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// BenchmarkExpireManyLeases expires 100,000 leases at once, with 512 operations per entry. The history is full at the start.
+// BenchmarkExpireManyLeases expires 100,000 leases at the same time, with 512 operations per entry. The history is full at the start.
 func BenchmarkExpireManyLeases(b *testing.B) {
 	const leases, together = 100_000, 512
 	for _, size := range []int{10, 1000, leases} {

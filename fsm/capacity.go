@@ -22,7 +22,7 @@ func (m *Machine) SetCapacity(bytes int) { m.capacity = bytes }
 func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
 
 // CheckCapacity returns an error if the registry is full and a valid command would make it larger. The leader calls it before the
-// command enters the log. So nodes with less memory still apply the same writes. Writes that are already on their way can exceed
+// command enters the log. So nodes with less memory still apply the same writes. Writes that are already in flight can exceed
 // the capacity a little.
 func (m *Machine) CheckCapacity(command Command) error {
 	if m.capacity == 0 {

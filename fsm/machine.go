@@ -153,7 +153,7 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 		responses[i] = t.apply(e)
 		m.hashes.add(entry.Index, t.hash())
 	}
-	t.publish() // Also after an unreadable entry: the writers of the entries before it get their results.
+	t.publish() // Even after an unreadable entry: the writers of the entries before it get their results.
 	return responses
 }
 

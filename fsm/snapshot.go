@@ -44,7 +44,7 @@ type snapshotHeader struct {
 // errReplaying means that the state is newer than the last entry from Raft, which gives the snapshot its index.
 var errReplaying = errors.New("no snapshot while the log is replayed up to the checkpoint")
 
-// Snapshot implements [raft.FSM]. It returns at once; Persist writes the snapshot while further entries are applied.
+// Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further entries are applied.
 func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

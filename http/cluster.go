@@ -40,7 +40,7 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 	return w.respond(h.node.Cluster(r.Context(), w.caller))
 }
 
-// clusterEvents returns what happened to the cluster. It reads the state of this node, also without a leader.
+// clusterEvents returns what happened to the cluster. It reads the state of this node, even without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	since, until := p.period()

@@ -57,7 +57,7 @@ func FuzzRegister(f *testing.F) {
 }
 
 // FuzzRequest sends a request with any method, path, query, header and body to a node with one instance. Time is virtual, so
-// watches and waits end at once.
+// watches and waits end immediately.
 func FuzzRequest(f *testing.F) {
 	for _, target := range []string{
 		"/v1/services", "/v1/services/payments", instance1, instance1 + "/health", "/v1/batch", "/metrics", "*", "//", "/..",

@@ -191,7 +191,7 @@ paths:
         - $ref: '#/components/parameters/Muster-Cluster'
       responses:
         '200':
-          description: The instance is deregistered, also if some watches have not confirmed it.
+          description: The instance is deregistered, even if some watches have not confirmed it.
           headers: &headers
             Muster-Node: {$ref: '#/components/headers/Muster-Node'}
             Muster-Cluster: {$ref: '#/components/headers/Muster-Cluster'}
@@ -932,7 +932,8 @@ components:
     operatorCertificate:
       type: mutualTLS
       description: >-
-        The certificate of an operator, from `muster tls init`. It has all permissions. If a request also has a token, the token takes precedence.
+        The certificate of an operator, from `muster tls init`. It has all permissions. If a request also has a token,
+        the token takes precedence.
 
   parameters:
     service:
@@ -1310,7 +1311,7 @@ components:
             output: {type: string}
             preserved:
               type: boolean
-              description: The check times out but stays a warning, because too many instances of the service do so at once.
+              description: The check times out but stays a warning, because too many instances of the service do so at the same time.
             changed_at: {$ref: '#/components/schemas/Time', description: 'When `status` or `preserved` last changed, or the check began.'}
     Report:
       type: object

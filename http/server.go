@@ -26,7 +26,7 @@ import (
 )
 
 // shutdownDelay is how long a stopping server still accepts requests. It closes each connection after the response. If
-// it closed them at once, clients could not know whether requests in transit were handled.
+// it closed them immediately, clients could not know whether requests in transit were handled.
 const shutdownDelay = 250 * time.Millisecond
 
 // Config is the configuration of a [Server].

@@ -549,7 +549,7 @@ func TestWatchResumesAheadOfNode(t *testing.T) {
 		start := time.Now()
 		w := n.watch("service=payments&index=2")
 		defer w.close()
-		wantDuration(t, start, 0) // The response begins at once.
+		wantDuration(t, start, 0) // The response begins immediately.
 		time.AfterFunc(20*time.Second, func() { n.register("payments", "p2") })
 		w.want("bookmark 2") // The client has this state already.
 		wantDuration(t, start, 20*time.Second)

@@ -51,7 +51,7 @@ func (p *lowestCost) pick(_ string, tried *Tried, now time.Duration, stream bool
 }
 
 // peakCost is the product of latency and calls in flight. It is the strategy of Finagle: the latency is a moving average that
-// a slow call raises at once. It ignores errors.
+// a slow call raises immediately. It ignores errors.
 func (p *lowestCost) peakCost(e *endpoint, now time.Duration, stream bool) float64 {
 	calls, waits := e.inFlight.load(stream)
 	latency := float64(e.average().latency)
@@ -83,7 +83,7 @@ const (
 	reportLifetime = 5
 
 	// remoteWeight is the weight of a reported request of another client, compared to an own call. Reports are late and
-	// the same for all clients: with a higher weight, all clients would choose the same endpoint at once.
+	// the same for all clients: with a higher weight, all clients would choose the same endpoint at the same time.
 	remoteWeight = 0.1
 
 	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a third, in decay times.
@@ -91,7 +91,7 @@ const (
 )
 
 // adaptiveCost estimates the time until a successful response: the latency, times the calls in flight, divided by the square of
-// the success rate. Without the success rate, an endpoint that fails at once would be the best.
+// the success rate. Without the success rate, an endpoint that fails immediately would be the best.
 //
 // If the server reports its load, the reported latency replaces the measured one, and a part of the reported requests
 // in flight is added to the calls of this client.

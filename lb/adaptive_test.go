@@ -15,7 +15,7 @@ func always(d time.Duration) func(string) time.Duration {
 	return func(string) time.Duration { return d }
 }
 
-// callWithBadInstance makes calls of 10 ms. Those to one instance end at once with the given outcome. It returns their
+// callWithBadInstance makes calls of 10 ms. Those to one instance end immediately with the given outcome. It returns their
 // number.
 func callWithBadInstance(t *testing.T, s *lb.Service, calls int, bad string, outcome lb.Outcome) (n int) {
 	t.Helper()
@@ -131,7 +131,7 @@ func TestCanceledCallsHaveNoEffect(t *testing.T) {
 }
 
 // TestLoadReportsOfOthersHaveLittleWeight: all clients get the same reports. If the reports had full weight, all clients
-// would choose the instance with the shortest queue at once.
+// would choose the instance with the shortest queue at the same time.
 func TestLoadReportsOfOthersHaveLittleWeight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "adaptive", instances(2))

@@ -23,7 +23,7 @@ type Ejection struct {
 	MinInstances int           // default: 5
 
 	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to MaxTime. Each
-	// Interval without an ejection takes back one such step. The defaults are 30 s and 5 min.
+	// Interval without an ejection undoes one such step. The defaults are 30 s and 5 min.
 	Time, MaxTime time.Duration
 
 	// MaxShare is the share of the healthy instances that can be ejected at the same time. At least one instance can be

@@ -67,7 +67,7 @@ func ExampleLoad_String() {
 	// true <nil>
 }
 
-// A choice sees each change of an in-memory registry at once.
+// A choice sees each change of an in-memory registry immediately.
 func ExampleLocal() {
 	reg := registry.New()
 	b, _ := lb.New("round-robin", lb.Local(reg))

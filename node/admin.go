@@ -81,7 +81,7 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
-// open, and the limit 0 means all events. ClusterEvents reads the state of this node, also without a leader.
+// open, and the limit 0 means all events. ClusterEvents reads the state of this node, even without a leader.
 func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
 	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
 		return nil, err

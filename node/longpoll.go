@@ -26,7 +26,7 @@ type Poll struct {
 	Nothing     bool           // or only the timeout
 }
 
-// Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns at once if the index of the
+// Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns immediately if the index of the
 // caller is not in the log of this cluster.
 func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (View, error) {
 	service := p.Service

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// flushInterval is how long a part of a response with a Content-Length may wait for more. Other responses are flushed at once.
+	// flushInterval is how long a part of a response with a Content-Length may wait for more. Other responses are flushed immediately.
 	flushInterval = 20 * time.Millisecond
 
 	// idleTimeout is how long an idle connection stays open. Node.js, uvicorn and Apache close theirs after 5 s, and a request that

@@ -138,7 +138,7 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 	api := nodeAddress{flag: "--http-addr", advertiseFlag: "--advertise-http", bound: c.HTTPAddr, advertised: c.AdvertiseHTTP}
 	if ip, ok := api.ip(); ok && ip.IsLoopback() {
 		warnings = append(warnings, fmt.Sprintf("%s is the loopback address %s: clients on other machines can't use this node, "+
-			"also when it is the leader; set --http-addr or --advertise-http", api, ip))
+			"even when it is the leader; set --http-addr or --advertise-http", api, ip))
 	}
 	return append(warnings, c.checkJoinPorts()...), nil
 }

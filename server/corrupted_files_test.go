@@ -369,7 +369,7 @@ func (r results) String() string {
 }
 
 // startCorrupted starts a node with a corrupted file, and returns the result. The node must have the state that check
-// expects, also after another write. Or it must stop with an error that explains in one line what to do.
+// expects, and again after another write. Or it must stop with an error that explains in one line what to do.
 func (n *testNode) startCorrupted(c testutil.Corruption, check func() error) (result string) {
 	n.t.Helper()
 	logged := len(n.log.String())

@@ -177,7 +177,7 @@ func (n *testNode) changeLeases(service string) {
 	time.Sleep(10 * time.Second)
 }
 
-// registerChecks must come before the Raft snapshot. A node that replayed the registration would run the checks at once.
+// registerChecks must come before the Raft snapshot. A node that replayed the registration would run the checks immediately.
 func (n *testNode) registerChecks() {
 	n.request(201, "PUT /v1/services/old/instances/checked", `{"address": "127.0.0.10", "port": 10, "checks": [
 		{"name": "web", "type": "http", "port": 11, "interval": "24h", "timeout": "3s", "rise": 2, "fall": 4, "path": "/p", "method": "POST",

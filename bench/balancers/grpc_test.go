@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/serviceconfig"
 )
 
-// clientConn is a gRPC client without a network. Its connections are ready at once.
+// clientConn is a gRPC client without a network. Its connections are ready immediately.
 type clientConn struct {
 	balancer.ClientConn
 

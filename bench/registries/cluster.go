@@ -68,7 +68,7 @@ func randomHost() string {
 	return fmt.Sprintf("127.%d.%d.%d", 100+rand.IntN(100), rand.IntN(256), 1+rand.IntN(254))
 }
 
-// withClusters is like withCluster for several systems at once.
+// withClusters is like withCluster for several systems at the same time.
 func withClusters(ctx context.Context, systems []*system, use func([]*cluster) error) error {
 	if len(systems) == 0 {
 		return use(nil)

@@ -50,7 +50,7 @@ const (
 	// CPU time.
 	batchDelay = 10 * time.Millisecond
 
-	// smallService is the number of ready connections up to which each change is published at once.
+	// smallService is the number of ready connections up to which each change is published immediately.
 	smallService = 16
 )
 
@@ -127,7 +127,7 @@ func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 	return nil
 }
 
-// UpdateState is called for each change of a connection. A new state is published at once, unless it only adds a few
+// UpdateState is called for each change of a connection. A new state is published immediately, unless it only adds a few
 // connections to many.
 func (b *clientBalancer) UpdateState(s balancer.State) {
 	b.mu.Lock()

@@ -55,7 +55,7 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	}
 }
 
-// recordingPicker records the outcome of each try, also if no instance can be called.
+// recordingPicker records the outcome of each try, even if no instance can be called.
 type recordingPicker struct {
 	balancer.Picker
 	recorder traffic.Recorder

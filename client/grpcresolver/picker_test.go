@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// fakeClientConn is a gRPC client without a network. Its connections are ready at once.
+// fakeClientConn is a gRPC client without a network. Its connections are ready immediately.
 type fakeClientConn struct {
 	balancer.ClientConn // no other methods are called
 
@@ -140,7 +140,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 			defer b.Close()
 			synctest.Wait()
 			if n := cc.conns(); n < c.atOnce {
-				t.Errorf("%d of %d connections are used at once, want %d", n, c.instances, c.atOnce)
+				t.Errorf("%d of %d connections are used immediately, want %d", n, c.instances, c.atOnce)
 			}
 			time.Sleep(batchDelay)
 			synctest.Wait()

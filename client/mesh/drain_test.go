@@ -63,7 +63,7 @@ func (s *confirmingSource) confirmed() uint64 {
 	return lowest
 }
 
-// TestRemovalIsConfirmedAfterRunningRequests: meanwhile, later changes are used at once.
+// TestRemovalIsConfirmedAfterRunningRequests: meanwhile, later changes are used immediately.
 func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
 	for _, latency := range []time.Duration{50 * time.Millisecond, time.Hour} {
 		t.Run(latency.String(), func(t *testing.T) {
@@ -192,7 +192,7 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	var finished atomic.Bool
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	defer finished.Store(true) // also after t.Fatal
+	defer finished.Store(true) // even after t.Fatal
 	made := int64(0)
 	calls.Go(func() {
 		for ; !finished.Load(); made++ {

@@ -150,7 +150,7 @@ func (g *tryGroup) hasFreePermit() bool {
 	return g.free > 0
 }
 
-// canHedge reports whether a request may be sent to several instances at once. The caller sets the values of a trailer while
+// canHedge reports whether a request may be sent to several instances at the same time. The caller sets the values of a trailer while
 // the body is read, so only one try at a time can read them.
 func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
 

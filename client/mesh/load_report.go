@@ -45,7 +45,7 @@ func (l *serverLoad) begin() time.Duration {
 	return max(minLoadLimit, time.Duration(loadLimitLatencies*l.latency*float64(time.Second)))
 }
 
-// end counts the end of a request. Failed ones are not responses: otherwise a server that fails at once would report
+// end counts the end of a request. Failed ones are not responses: otherwise a server that fails immediately would report
 // the best latency.
 func (l *serverLoad) end(failed bool) {
 	l.mu.Lock()

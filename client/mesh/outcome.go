@@ -109,7 +109,7 @@ func (t *try) resultOfBody() lb.Result {
 const grpcStatusHeader = "Grpc-Status"
 
 // statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. If only that counted, an
-// instance that fails at once would look like the fastest one, and get all calls.
+// instance that fails immediately would look like the fastest one, and get all calls.
 func statusOf(r *http.Response) int {
 	if r.StatusCode != http.StatusOK {
 		return r.StatusCode

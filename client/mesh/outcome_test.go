@@ -49,7 +49,7 @@ func TestBrokenPathBlocksNoOther(t *testing.T) {
 	}
 }
 
-// TestBadInstance responds with errors at once, while the others take some time.
+// TestBadInstance responds with errors immediately, while the others take some time.
 func TestBadInstance(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
 		t.Run(strategy, func(t *testing.T) {

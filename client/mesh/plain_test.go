@@ -37,7 +37,7 @@ type step struct {
 	Mistake      string
 	Timeout      time.Duration
 	Times        int
-	Parallel     bool // whether all are made at once
+	Parallel     bool // whether all are made concurrently
 }
 
 var (

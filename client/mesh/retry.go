@@ -157,7 +157,7 @@ func (c *call) prepareRetry(r result) bool {
 	if r.response != nil {
 		c.statusRetries++
 		if len(r.response.Header["Retry-After"]) > 0 {
-			c.noRepeat = true // Only other instances may be called at once.
+			c.noRepeat = true // Only other instances may be called immediately.
 		}
 		prefetch(r.response)
 	}

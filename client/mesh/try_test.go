@@ -35,7 +35,7 @@ func TestMisbehavingInstance(t *testing.T) {
 		})
 	})
 	for name, serve := range map[string]func(net.Conn){
-		"closes at once":       func(net.Conn) {},
+		"closes immediately":   func(net.Conn) {},
 		"closes after request": func(c net.Conn) { readRequest(c) },
 		"resets":               func(c net.Conn) { readRequest(c); _ = c.(*net.TCPConn).SetLinger(0) },
 		"invalid response":     func(c net.Conn) { readRequest(c); fmt.Fprint(c, "what?\r\n\r\n") },

@@ -8,7 +8,7 @@ import "github.com/hashicorp/raft"
 // term of another leader (hashicorp/raft 695). Without the handler, only the main loop changes the term, the state and the leader.
 func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// handleHeartbeat responds to a heartbeat at once, and queues it for Raft's main loop.
+// handleHeartbeat responds to a heartbeat immediately, and queues it for Raft's main loop.
 //
 // The response must not wait for the main loop, which may be waiting for the disk. The leader would step down whenever the disks
 // of its followers are slow. The early response is safe: it keeps the leader from stepping down, and commits nothing. See

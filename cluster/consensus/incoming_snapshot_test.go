@@ -27,7 +27,7 @@ func TestNodeVotesWhileItReceivesASnapshot(t *testing.T) {
 		time.Sleep(time.Second)
 		start := time.Now()
 		if _, vote := candidate.askForVote(3, position{2, 8}); !vote || time.Since(start) > ElectionTimeout/10 {
-			t.Errorf("the vote was granted: %t, after %s, want it at once", vote, time.Since(start))
+			t.Errorf("the vote was granted: %t, after %s, want it immediately", vote, time.Since(start))
 		}
 		if <-accepted {
 			t.Error("the snapshot of the previous term was accepted")

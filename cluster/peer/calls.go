@@ -130,12 +130,12 @@ const (
 	stopTimeout = time.Second
 )
 
-// A Handler handles the calls of other nodes. It may run on many goroutines at once. The context ends when the caller gives
+// A Handler handles the calls of other nodes. It may run on many goroutines concurrently. The context ends when the caller gives
 // up. The caller gets an equivalent error: with the same message, and the same result of [errors.Is] for [fault.ErrNotLeader] and the
 // errors of packages fault and registry, and of [fault.IsUnknown].
 type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
-// A StreamHandler responds to the calls of other nodes with any number of bytes. It may run on many goroutines at once. The
+// A StreamHandler responds to the calls of other nodes with any number of bytes. It may run on many goroutines concurrently. The
 // context ends when the caller gives up. If the handler returns an error, the caller can't read the stream to its end.
 type StreamHandler = func(ctx context.Context, request []byte, to io.Writer) error
 
@@ -202,7 +202,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	receive, finish := p.limitCall(w, r, isMember)
 	defer finish()
 	if isUntrusted(r.Context()) {
-		w.Header().Set("Connection", "close") // The caller opens a new connection, with its present certificate.
+		w.Header().Set("Connection", "close") // The caller opens a new connection, with its current certificate.
 	}
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
@@ -325,7 +325,7 @@ func (w *streamWriter) Write(b []byte) (int, error) {
 	return w.to.Write(b)
 }
 
-// EncodedError is an error on its way to another node, as JSON.
+// EncodedError is an error in flight to another node, as JSON.
 type EncodedError struct {
 	Text     string   `json:"text"`
 	Code     api.Code `json:"code"`

@@ -150,7 +150,7 @@ func TestIdleConnectionsAreClosedButNotThoseOfMembers(t *testing.T) {
 		start := time.Now()
 		requireClosed(t, idle[0])
 		if got := pair.callee.Connections.Refusals.Load(); got != 1 || time.Since(start) > 0 || len(running) > 0 {
-			t.Errorf("%d connections were closed after %s, and %d calls ended, want 1 at once and no call",
+			t.Errorf("%d connections were closed after %s, and %d calls ended, want 1 immediately and no call",
 				got, time.Since(start), len(running))
 		}
 	})

@@ -44,7 +44,7 @@ The services call each other through the SDK. A live line shows the calls. All d
 Keys, which are also read from a pipe:
   k  kill the leader with SIGKILL; it restarts after 10 s
   p  pause an instance of payments
-  r  resume the instance, and restart a killed node at once
+  r  resume the instance, and restart a killed node immediately
   t  print a recent trace, by preference one with a retry
   q  quit
 

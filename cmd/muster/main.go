@@ -25,7 +25,7 @@ func main() {
 	os.Exit(p.run(untilSignal(context.Background()), os.Args[1:]))
 }
 
-// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the process at once. A
+// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the process immediately. A
 // second SIGHUP does not, because a terminal that is closed may send several.
 func untilSignal(ctx context.Context) context.Context {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

@@ -33,7 +33,7 @@ func withPprof(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// servePprof serves profiles until stop is called, also after ctx has ended: a process may hang while it stops.
+// servePprof serves profiles until stop is called, even after ctx has ended: a process may hang while it stops.
 //
 // Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
 // --insecure.

@@ -102,7 +102,7 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	flags.addTo(cmd.Flags(), "", "127.0.0.1:7380")
 	cmd.Flags().StringVar(&caller, "caller", "proxy", "name of the calling application in the dashboard and in traces")
 	cmd.Flags().DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
-		"longest time that a stop waits for requests and connections; 0 closes them at once")
+		"longest time that a stop waits for requests and connections; 0 closes them immediately")
 	annotate(cmd.Flags(), zeroAllowedFlag, "stop-timeout")
 	log.addTo(cmd.Flags(), "info")
 	p.disableConnectionFlags(cmd, "addr", "token-file", "ca-file", "tls-dir")

@@ -79,7 +79,7 @@ func (p *process) server() *cobra.Command {
 		Use:   "server --data-dir DIR",
 		Short: "Run one node",
 		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests and exits.
-A second SIGINT or SIGTERM terminates the process at once, without loss of acknowledged writes.
+A second SIGINT or SIGTERM terminates the process immediately, without loss of acknowledged writes.
 
 If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
 its user.

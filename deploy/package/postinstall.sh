@@ -2,7 +2,7 @@
 # dpkg and rpm run this after an installation or an upgrade.
 #
 # It does not start the node, which would form a cluster of one before it is configured. It does not restart the node either,
-# because an upgrade of several machines at once would then stop the majority.
+# because an upgrade of several machines at the same time would then stop the majority.
 set -e
 
 getent group muster >/dev/null || groupadd --system muster

@@ -21,7 +21,7 @@ import (
 // gossipDelay is how long gossip takes at most to notice that a node has failed.
 const gossipDelay = 7 * time.Second
 
-// testCluster is a cluster in fake time. Calls arrive at once, and proposals are committed at once.
+// testCluster is a cluster in fake time. Calls arrive immediately, and proposals are committed immediately.
 type testCluster struct {
 	*testing.T
 	nodes map[string]*testNode

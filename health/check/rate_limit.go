@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/health/probe"
 )
 
-// targetRate is how many checks a node sends to one address and port in a second, and how many it may send at once.
+// targetRate is how many checks a node sends to one address and port in a second, and how many it may send in a burst.
 const targetRate = 100
 
 // rateLimit limits the checks of each address and port. The zero value is ready to use. It is safe for concurrent use.

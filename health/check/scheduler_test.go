@@ -158,7 +158,7 @@ func TestNewCheckRunsAtOnceAndThenAtItsInterval(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		s.apply(register("web-1"))
 		if probes, runs := s.after(0); len(probes) != 1 || runs[0].Status != registry.Healthy {
-			t.Fatalf("%v, %+v; want one healthy run at once", probes, runs)
+			t.Fatalf("%v, %+v; want one healthy run immediately", probes, runs)
 		}
 		s.setStatus("web-1", registry.Healthy)
 		probes, _ := s.after(5 * time.Minute)
@@ -228,7 +228,7 @@ func TestReassignedChecksRunWithinTheirInterval(t *testing.T) {
 		assigned = true
 		s.scheduler.Reassign()
 		if probes, _ := s.after(20 * time.Millisecond); len(probes) > 5 {
-			t.Errorf("%d checks run at once; want at most 5", len(probes))
+			t.Errorf("%d checks run in a burst; want at most 5", len(probes))
 		}
 		probes, _ := s.after(10*time.Second - 20*time.Millisecond)
 		if n := len(probes); n < 90 || n > 99 || slices.ContainsFunc(probes, func(p probed) bool { return p.address == "web-7" }) {
@@ -254,20 +254,20 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 		_, runs := s.after(10 * time.Second)
 		if len(probes) != 0 || len(runs) != 1 || runs[0].Status != registry.Unhealthy ||
 			runs[0].Instance.Incarnation == before[0].Instance.Incarnation {
-			t.Errorf("after a new tag: %v, then %+v; want no run at once, then an unhealthy one of the new incarnation", probes, runs)
+			t.Errorf("after a new tag: %v, then %+v; want no run immediately, then an unhealthy one of the new incarnation", probes, runs)
 		}
 
 		s.respond("web-1", probe.Passed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81 }))
 		if probes, runs = s.after(0); len(probes) != 1 || runs[0].Status != registry.Healthy {
-			t.Errorf("after a new port: %v: %+v; want one healthy run at once", probes, runs)
+			t.Errorf("after a new port: %v: %+v; want one healthy run immediately", probes, runs)
 		}
 
 		s.respond("web-1", probe.Failed, 0)
 		s.apply(register("web-1", func(i *registry.Instance) { i.Port = 81; i.Checks[0].Path = "/other" }))
 		probes, runs = s.after(newCheckInterval)
 		if len(probes) != 1 || runs[0].Check.Path != "/other" || runs[0].Status != registry.Unhealthy {
-			t.Errorf("after a new path: %v: %+v; want one unhealthy run of /other at once", probes, runs)
+			t.Errorf("after a new path: %v: %+v; want one unhealthy run of /other immediately", probes, runs)
 		}
 
 		s.respond("web-1", probe.Failed, 2*time.Second)
@@ -291,7 +291,7 @@ func TestChecksBeginAgainAfterTheLeaseExpired(t *testing.T) {
 		s.respond("web-1", probe.Failed, 0)
 		s.apply(process)
 		if probes, runs := s.after(0); len(probes) != 1 || runs[0].Status != registry.Unhealthy {
-			t.Errorf("the next process: %v: %+v; want one unhealthy run at once", probes, runs)
+			t.Errorf("the next process: %v: %+v; want one unhealthy run immediately", probes, runs)
 		}
 	})
 }
@@ -306,7 +306,7 @@ func TestReplacedStateKeepsRunningChecks(t *testing.T) {
 		}
 		s.scheduler.Replaced(txn.Commit())
 		if probes, _ := s.after(0); len(probes) != 0 || s.scheduler.Stats().Assigned != 2 {
-			t.Errorf("%v at once, %+v; want none at once and 2 assigned", probes, s.scheduler.Stats())
+			t.Errorf("%v immediately, %+v; want none immediately and 2 assigned", probes, s.scheduler.Stats())
 		}
 		if probes, _ := s.after(10 * time.Second); len(probes) != 2 {
 			t.Errorf("%v; want 2 runs", probes)

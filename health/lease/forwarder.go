@@ -33,7 +33,7 @@ const (
 	maxRequests = 8
 
 	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the connection
-	// when they give up, and thousands of new connections at once can cost the nodes their leader again.
+	// when they give up, and thousands of new connections in a burst can cost the nodes their leader again.
 	forwardTimeout = 2 * time.Second
 
 	// requestTimeout is a bit shorter, because the error of the request explains to the client why there is no leader.

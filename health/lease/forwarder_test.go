@@ -50,7 +50,7 @@ func TestFullBatchIsSentAtOnce(t *testing.T) {
 			t.Fatalf("%d instances are missing: %v; want %d", len(r.Missing), err, len(heartbeats))
 		}
 		if n, took := c.nodes["n2"].forwarder.Requests(), time.Since(start); n != 2 || took != 0 {
-			t.Errorf("%d requests in %s, want 2 at once", n, took)
+			t.Errorf("%d requests in %s, want 2 immediately", n, took)
 		}
 	})
 }

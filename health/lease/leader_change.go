@@ -17,7 +17,7 @@ const (
 	// transferTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
 	transferTimeout = 5 * time.Second
 
-	// agesPerLock is the number of ages that are sent and passed to the lessor at once. Heartbeats wait meanwhile.
+	// agesPerLock is the number of ages that are sent and passed to the lessor in one batch. Heartbeats wait meanwhile.
 	agesPerLock = 1024
 )
 

@@ -25,12 +25,12 @@ const (
 	maxOperations = 512
 
 	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them, for example because the
-	// disk is full, their leases are due again at once. Without a limit, the leader might then retry them without a pause,
+	// disk is full, their leases are due again immediately. Without a limit, the leader might then retry them without a pause,
 	// and not notice the end of its term.
 	maxDueBatches = 16
 
 	// maxProposals limits the proposals at the same time. They fill the entries of the Raft log, but leave the leader enough
-	// time for its other work if all leases expire at once.
+	// time for its other work if all leases expire at the same time.
 	maxProposals = 4
 
 	// proposalTimeout limits how long a proposal waits for its commit. Then its leases become due again.

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// testCluster is a cluster in memory, without Raft: the test elects the leaders, and operations are committed at once unless
+// testCluster is a cluster in memory, without Raft: the test elects the leaders, and operations are committed immediately unless
 // the log is blocked.
 type testCluster struct {
 	t     *testing.T

@@ -223,7 +223,7 @@ func TestReadOfAKeyIsLoggedAndWaits(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a, start := c.from("10.0.0.1"), time.Now()
 		if w := a.want(404, "", "GET", "kv/app/color?index=70", ""); indexOf(w) != 1 || time.Since(start) > 0 || w.Body.Len() > 0 {
-			t.Errorf("got index %d and body %q after %s, want index 1 and no body at once", indexOf(w), w.Body, time.Since(start))
+			t.Errorf("got index %d and body %q after %s, want index 1 and no body immediately", indexOf(w), w.Body, time.Since(start))
 		}
 		if got := c.logged.String(); !strings.Contains(got, "key=app/color from=10.0.0.1") {
 			t.Errorf("the log has %q, want the key and the caller", got)

@@ -105,7 +105,7 @@ func (c *call) readAll() (node.View, error) {
 	return c.read(node.Poll{AnyService: true}, func(v node.View) (uint64, error) { return v.ChangeIndex(), nil })
 }
 
-// readNothing is [call.read] for a response that never changes. Its index is 1. A client with a higher one gets the response at once.
+// readNothing is [call.read] for a response that never changes. Its index is 1. A client with a higher one gets the response immediately.
 func (c *call) readNothing() error {
 	_, err := c.read(node.Poll{Nothing: true}, func(node.View) (uint64, error) { return 1, nil })
 	return err

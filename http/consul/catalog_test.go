@@ -136,7 +136,7 @@ func TestIndexOfAnotherClusterIsServedAtOnce(t *testing.T) {
 		a, start := c.from("10.0.0.1"), time.Now()
 		a.register(`{"Name": "web"}`)
 		if got := indexOf(a.send("GET", "health/service/web?index=9000", "")); got != 2 || time.Since(start) > 0 {
-			t.Errorf("got the index %d after %s, want 2 at once", got, time.Since(start))
+			t.Errorf("got the index %d after %s, want 2 immediately", got, time.Since(start))
 		}
 		a.register(`{"Name": "other"}`)
 		if got := indexOf(a.send("GET", "health/service/web?index=3&wait=1s", "")); got != 3 {

@@ -85,7 +85,7 @@ func (r *checkRequest) check(id string, i *registry.Instance, host node.Host) (r
 		return c, nil
 	}
 	if c.Status == registry.Unhealthy {
-		c.Status = registry.Unknown // It is shown as critical too, and its first run begins at once.
+		c.Status = registry.Unknown // It is shown as critical too, and its first run begins immediately.
 	}
 	c.Interval = between(r.Interval, 0, time.Second, 24*time.Hour)
 	c.Timeout = between(r.Timeout, defaultTimeout, 0, min(time.Duration(c.Interval), registry.MaxCheckTimeout))

@@ -48,7 +48,7 @@ type DiscoverResponse struct {
 	Preserved *Preservation `json:"preserved,omitempty"` // nil if no instance is preserved
 }
 
-// Preservation explains that unresponsive instances stay healthy, because too many stopped responding at once.
+// Preservation explains that unresponsive instances stay healthy, because too many stopped responding at the same time.
 type Preservation struct {
 	Reason string `json:"reason"`
 }

@@ -20,7 +20,7 @@ import (
 
 const (
 	dialTimeout      = 2 * time.Second
-	handshakeTimeout = 10 * time.Second // long, because many clients may connect at once; each call has its own limit
+	handshakeTimeout = 10 * time.Second // long, because many clients may connect at the same time; each call has its own limit
 	continueTimeout  = 2 * time.Second  // for the response to Expect: 100-continue
 	idleConnTimeout  = 90 * time.Second
 )
@@ -66,7 +66,7 @@ func (t *tlsTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// transports returns the transports for the present files. After a change of the files, no request uses an old connection.
+// transports returns the transports for the current files. After a change of the files, no request uses an old connection.
 func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

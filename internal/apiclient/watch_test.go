@@ -190,7 +190,7 @@ func TestWatchFailsOnlyIfItNeverStarted(t *testing.T) {
 	}
 }
 
-// A proxy may accept each watch and close it at once.
+// A proxy may accept each watch and close it immediately.
 func TestUnstableWatchesBackOff(t *testing.T) {
 	brief := slices.Repeat([]func() (*http.Response, error){sends(nil, delta5)}, 60)
 	long := drips(stableAfter, slices.Values([]string{delta5 + "\n", delta5 + "\n", "<html>\n"}))

@@ -47,7 +47,7 @@ func Notify(signal chan<- struct{}) {
 	}
 }
 
-// Sleep waits for d and returns true. If ctx ends first, Sleep returns false at once.
+// Sleep waits for d and returns true. If ctx ends first, Sleep returns false immediately.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 { // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
 		return ctx.Err() == nil

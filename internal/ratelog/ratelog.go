@@ -10,7 +10,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A logger writes burst lines at once, and then one in each interval.
+// A logger writes burst lines in a burst, and then one in each interval.
 const (
 	burst    = 30
 	interval = time.Second

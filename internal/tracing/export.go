@@ -74,7 +74,7 @@ func (e *Exporter) Provider(service, instance string, others ...sdktrace.SpanPro
 	return nil
 }
 
-// Close exports the remaining spans for up to 2 s, also if ctx has ended.
+// Close exports the remaining spans for up to 2 s, even if ctx has ended.
 func (e *Exporter) Close(ctx context.Context) {
 	if e == nil {
 		return

@@ -119,7 +119,7 @@ func (s *sum) p99() time.Duration {
 		total += float64(count)
 	}
 	for n, count := range slices.Backward(s.Latencies[:]) {
-		if above += float64(count); above*100 > total*1.0001 { // Exactly 1% is not enough, also after rounding errors.
+		if above += float64(count); above*100 > total*1.0001 { // Exactly 1% is not enough, even after rounding errors.
 			return bounds[n]
 		}
 	}

@@ -211,7 +211,7 @@ func (w *Watch) Sent(index uint64) {
 	}
 }
 
-// Notify receives a value when a drain waits for an index that the client was not sent. Send it the newest state at once, or
+// Notify receives a value when a drain waits for an index that the client was not sent. Send it the newest state immediately, or
 // a bookmark if nothing has changed for it.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 

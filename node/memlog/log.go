@@ -1,5 +1,5 @@
 // Package memlog is a replicated log in memory, for tests. Its members are real nodes with real state machines. Only Raft, the
-// network and the disks are missing: an entry is committed at once, and a test chooses the leader. It works in testing/synctest.
+// network and the disks are missing: an entry is committed immediately, and a test chooses the leader. It works in testing/synctest.
 //
 // This package is part of the Muster server. It is not a stable API.
 package memlog
@@ -65,7 +65,7 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 }
 
 // SetLeader begins a new term with a leader, or without one if the member is nil. Without a leader, writes, heartbeats and
-// linearizable reads fail at once with [fault.ErrNoLeader].
+// linearizable reads fail immediately with [fault.ErrNoLeader].
 func (l *Log) SetLeader(m *Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

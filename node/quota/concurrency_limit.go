@@ -50,7 +50,7 @@ func (l *ConcurrencyLimit) Do(ctx context.Context, c Client, weight int, maxWait
 		deadline = time.Now().Add(maxWait)
 	}
 	if !acquire(ctx, own.Weighted, n, deadline) {
-		return l.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at once")
+		return l.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at the same time")
 	}
 	defer own.Release(n)
 	if !acquire(ctx, l.all, n, deadline) {

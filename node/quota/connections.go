@@ -19,7 +19,7 @@ const (
 	// minIdle is how long a connection must be idle to be closed regardless of its client. A new one has no request yet.
 	minIdle = 2 * time.Second
 
-	// One in closeOneIn connections is closed at once, because the choice must sort all of them.
+	// One in closeOneIn connections is closed in one batch, because the choice must sort all of them.
 	closeOneIn = 64
 
 	// parsedSize is how many bytes of memory a received byte can take while the headers of a request are parsed.
@@ -186,7 +186,7 @@ func (c *Conn) Context() context.Context { return c.ctx }
 //
 // Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
 // its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each CPU enters it at
-// a time. On an idle node, acquireSlot returns at once.
+// a time. On an idle node, acquireSlot returns immediately.
 func (c *Conn) acquireSlot() bool {
 	select {
 	case c.address.slots <- struct{}{}:
@@ -197,7 +197,7 @@ func (c *Conn) acquireSlot() bool {
 	}
 }
 
-// yield waits for a slot and releases it at once.
+// yield waits for a slot and releases it immediately.
 func (c *Conn) yield() {
 	if c.acquireSlot() {
 		<-c.address.slots
@@ -256,8 +256,8 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// BeforeWrite waits for a slot if the address is busy, and releases it at once. The front end calls it for a response or events, before it
-// copies or encrypts the bytes. So waiting connections hold no buffers.
+// BeforeWrite waits for a slot if the address is busy, and releases it immediately. The front end calls it for a response or events, before
+// it copies or encrypts the bytes. So waiting connections hold no buffers.
 func (c *Conn) BeforeWrite(bytes int) {
 	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && bytes > smallWrite {
 		c.yield()

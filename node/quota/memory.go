@@ -146,7 +146,7 @@ func (m *Memory) refusal(reserved, wanted, capacity int) error {
 		return fmt.Errorf("%w: limit %s: other clients have reserved all %s of this node; retry later or ask another node",
 			fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, and must leave as much for others; use less at once",
+	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, and must leave as much for others; use less memory",
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 

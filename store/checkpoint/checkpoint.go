@@ -181,7 +181,7 @@ func (c *File) save(s store.State) error {
 	write := func(tx *bbolt.Tx) (err error) {
 		c.changedBytes = 0
 		saved, err = c.write(tx, s, header)
-		// bbolt now writes the changed pages. It syncs them all at once, so the time for that depends on their size.
+		// bbolt now writes the changed pages. It syncs them all together, so the time for that depends on their size.
 		stats := tx.Stats()
 		endWatch = c.Stalls.Begin(c.path, c.changedBytes+stats.GetNodeCount()*int64(c.db.Info().PageSize))
 		return err

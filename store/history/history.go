@@ -29,7 +29,7 @@ type History struct {
 func (h History) Hash() codec.Hash { return h.hash }
 
 // Add adds a transition and sets its cause. Consecutive transitions with the same cause share its memory, because many
-// leases can expire at once.
+// leases can expire at the same time.
 func (h History) Add(t *Transition, cause Cause) History {
 	if last := h.Newest(); last != nil && last.Cause.Equal(&cause) {
 		t.Cause = last.Cause

@@ -32,7 +32,7 @@ type scenario string
 const (
 	someSlow     scenario = "a fifth of the servers three times slower"
 	changingSlow scenario = "slowness changes: each server three times slower for 5 s out of 25 s"
-	oneFails     scenario = "one server fails at once for a third of the run"
+	oneFails     scenario = "one server fails immediately for a third of the run"
 )
 
 var scenarios = []scenario{someSlow, changingSlow, oneFails}
@@ -69,7 +69,7 @@ func (c serverConfig) fails(now time.Time) bool {
 	return c.Scenario == oneFails && c.Server == 0 && at >= c.Period.Duration/3 && at < c.Period.Duration*2/3
 }
 
-// workers is how many calls a server handles at once. Other calls wait in a queue.
+// workers is how many calls a server handles concurrently. Other calls wait in a queue.
 const workers = 8
 
 // runServer sends its address, receives its configuration, and serves until its input ends.

@@ -43,7 +43,7 @@ func TestConsistencyUnderRandomFaults(t *testing.T) {
 	r.observeLeaders()
 	r.startWatchers(50)
 	start := time.Now()
-	defer func() { t.Log(r.summary(time.Since(start))) }() // also after a failure
+	defer func() { t.Log(r.summary(time.Since(start))) }() // even after a failure
 	for time.Since(start) < duration {
 		r.round()
 	}

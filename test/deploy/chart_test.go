@@ -191,7 +191,7 @@ func (r *release) awaitEndpoints(t *testing.T, pods ...string) {
 	}
 }
 
-// awaitRoles waits until each node sees exactly the three voters and these read replicas, alive and at their present addresses.
+// awaitRoles waits until each node sees exactly the three voters and these read replicas, alive and at their current addresses.
 func (r *release) awaitRoles(t *testing.T, replicas ...string) {
 	t.Helper()
 	names := slices.Concat(voters, replicas)

@@ -70,7 +70,7 @@ func killRandomNodes(l *load, random *rand.Rand) {
 	l.cluster.AwaitReady()
 }
 
-// All nodes lose power at once, and with it everything that was not synced to disk.
+// All nodes lose power at the same time, and with it everything that was not synced to disk.
 func TestPowerFailureLosesNoAcknowledgedWrite(t *testing.T) {
 	disks, data := make([]*testcluster.Disk, 3), make([]string, 3)
 	for i := range disks {

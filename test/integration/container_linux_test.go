@@ -49,7 +49,7 @@ func TestPID1ReapsOrphans(t *testing.T) {
 	}
 }
 
-// muster recover chooses its user like muster server, and then exits at once, because the directory has no data.
+// muster recover chooses its user like muster server, and then exits immediately, because the directory has no data.
 func TestRootWithoutCapabilities(t *testing.T) {
 	t.Parallel()
 	dropAll := []string{"setpriv", "--groups", "2000", "--bounding-set", "-all", "--inh-caps", "-all"}

@@ -325,7 +325,7 @@ func (r *rotation) requireServed(p *testcluster.Process, want string) {
 	}
 }
 
-// collectKeys adds the lines of the present keys to the secrets.
+// collectKeys adds the lines of the current keys to the secrets.
 func (r *rotation) collectKeys() {
 	for _, pattern := range []string{"*.key*", "*/*.key*"} {
 		paths, _ := filepath.Glob(filepath.Join(r.pki, pattern)) // The pattern is valid.

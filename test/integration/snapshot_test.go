@@ -59,7 +59,7 @@ func TestRestoreSnapshot(t *testing.T) {
 	waitForWatches(t, watches, "s1", "s2")
 }
 
-// readDuringRestore reads the names of the services until ctx ends. They must change at once, and only once.
+// readDuringRestore reads the names of the services until ctx ends. They must change atomically, and only once.
 func readDuringRestore(ctx context.Context, t *testing.T, p *testcluster.Process) {
 	last, lastIndex := "", uint64(0)
 	for {

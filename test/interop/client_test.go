@@ -37,7 +37,7 @@ func TestConsulClientPassesItsOwnTests(t *testing.T) {
 	}
 	t.Setenv("PATH", standIn+":"+filepath.Dir(testcluster.Binary(t))+":"+os.Getenv("PATH"))
 
-	// Each test waits 2 s for its server, so many can run at once.
+	// Each test waits 2 s for its server, so many can run concurrently.
 	suite := command(t, "go", "test", "-json", "-count=1", "-vet=off", "-parallel=12", "-run", "^("+strings.Join(names, "|")+")$",
 		"github.com/hashicorp/consul/api")
 	suite.Stderr = t.Output()

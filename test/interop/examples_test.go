@@ -131,7 +131,7 @@ func requireFollows(t *testing.T, used func() string) {
 	await(t, "after the last deregistration", none, used)
 }
 
-// startInstance starts an instance of payments and registers it. It serves requests also while its check fails and after its
+// startInstance starts an instance of payments and registers it. It serves requests even while its check fails and after its
 // deregistration, so a tool can learn of both only from Muster.
 func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	t.Helper()

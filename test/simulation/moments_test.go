@@ -17,7 +17,7 @@ type moment struct {
 	// cause makes the cluster do it. The returned function is called after the faults have ended.
 	cause func(*simulation) (end func())
 
-	// begins reports whether a message shows that it has begun. Nil means at once.
+	// begins reports whether a message shows that it has begun. Nil means immediately.
 	begins func(message) bool
 }
 
@@ -50,7 +50,7 @@ func (s *simulation) awaitMoment(m moment) (involved []*node, end func()) {
 	return []*node{s.leader(), s.anyNode()}, end
 }
 
-// loseLeader kills or isolates the leader. Half of the time, it returns at once.
+// loseLeader kills or isolates the leader. Half of the time, it returns immediately.
 func (s *simulation) loseLeader() (end func()) {
 	leader := s.leader()
 	if s.random.IntN(2) == 0 {

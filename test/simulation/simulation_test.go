@@ -47,7 +47,7 @@ func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
 	clusters.Store(1)
 	for core := range runtime.GOMAXPROCS(0) {
 		cores.Go(func() {
-			if core == 0 { // also if the limit is 0
+			if core == 0 { // even if the limit is 0
 				simulate(t, first, stats)
 			}
 			for !t.Failed() && time.Since(start) < limit {
@@ -122,7 +122,7 @@ type simulation struct {
 	network    *simnet.Network
 	schedule   *schedule
 	invariants *invariants
-	nodes      []*node // also those that are not members at present
+	nodes      []*node // also those that are not currently members
 	mix        mix
 	log        *slog.Logger
 	logLines   *logBuffer

@@ -46,7 +46,7 @@ var TestOffset atomic.Int64
 	})
 }
 
-// SetClock sets the wall clock of a process that uses [ClockOverlay], at once or at its next start.
+// SetClock sets the wall clock of a process that uses [ClockOverlay], immediately or at its next start.
 func (p *Process) SetClock(c Clock) {
 	p.t.Helper()
 	p.clock = p.DataDir + ".clock"

@@ -40,7 +40,7 @@ func (r Response) Decode(into any) error {
 // Index returns the header Muster-Index.
 func (r Response) Index() string { return r.Header.Get("Muster-Index") }
 
-// Get sends a GET request. The error is nil for every response, also if its status is not 200.
+// Get sends a GET request. The error is nil for every response, even if its status is not 200.
 func Get(ctx context.Context, url string) (Response, error) { return Do(ctx, http.MethodGet, url, "") }
 
 // Do sends a request with a JSON body, which may be empty. Its error is like that of [Get].

@@ -81,7 +81,7 @@ func ip(namespace string, commands ...string) error {
 	if namespace != "" {
 		args = append([]string{"-netns", namespace}, args...)
 	}
-	command := exec.Command("ip", args...) //nolint:noctx // returns at once
+	command := exec.Command("ip", args...) //nolint:noctx // returns immediately
 	command.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
 	if output, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("ip: %w: %s: %q", err, output, commands)

@@ -25,7 +25,7 @@ func newMachine(state store.State) *fsm.Machine {
 
 func newEmptyMachine() *fsm.Machine { return newMachine(store.NewState()) }
 
-// commitLog is the log of a cluster. It commits each entry at once, and knows the state after each entry.
+// commitLog is the log of a cluster. It commits each entry immediately, and knows the state after each entry.
 type commitLog struct {
 	entries []*raft.Log
 	machine *fsm.Machine              // has applied all entries

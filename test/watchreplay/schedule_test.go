@@ -146,7 +146,7 @@ func (s *schedule) disconnectAll(n *node) {
 	}
 }
 
-// deleteService removes all instances of a service. Sometimes it registers another instance at once.
+// deleteService removes all instances of a service. Sometimes it registers another instance immediately.
 func (s *schedule) deleteService(t *rapid.T, name string) {
 	service := s.log.state().Service(name)
 	if service == nil {

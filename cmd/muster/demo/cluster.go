@@ -77,7 +77,7 @@ func (n *Node) isLeader(ctx context.Context) bool {
 }
 
 // Cluster runs nodes as child processes of this binary. The processes and their data are removed when this process exits,
-// also after SIGKILL. The methods are not safe for concurrent use.
+// even after SIGKILL. The methods are not safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
 	Dir   string // has the data directories and the logs

@@ -26,7 +26,7 @@ const (
 	confirmDelay = 1500 * time.Millisecond
 
 	clockSamples = 3
-	maxTries     = 10 // of a request that is refused at once
+	maxTries     = 10 // of a request that is refused immediately
 )
 
 // Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster

@@ -75,7 +75,7 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 }
 
 // sentByTerminal reports whether the terminal sends a signal to the whole process group. The child has received it
-// already, and many applications exit at once after a second one.
+// already, and many applications exit immediately after a second one.
 func sentByTerminal(s os.Signal) bool {
 	if s != syscall.SIGINT && s != syscall.SIGQUIT && s != syscall.SIGWINCH {
 		return false
@@ -123,7 +123,7 @@ func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err 
 
 // ReapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start no children: their orphans come
 // from other processes in the container, such as probes. It takes the exit status of every child, so it must not run at the same
-// time as [Run] or [exec.Cmd.Wait]. In any other process than PID 1, it returns at once.
+// time as [Run] or [exec.Cmd.Wait]. In any other process than PID 1, it returns immediately.
 func ReapOrphans(ctx context.Context) {
 	if os.Getpid() == 1 {
 		_, _ = waitForChild(ctx, anyChild)

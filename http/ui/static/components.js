@@ -35,7 +35,7 @@ export function button(label, action, attributes = {class: 'quiet'}) {
 export function searchField(view, label, placeholder, attributes) {
   function oninput(event) {
     view.search = event.target.value.replace(/^\//, ''); // Users also press / when the field has the focus.
-    redrawAndFocus('#search'); // at once, because the next key may open the first result
+    redrawAndFocus('#search'); // immediately, because the next key may open the first result
   }
   return h('label', {class: 'search'},
     h('input', {

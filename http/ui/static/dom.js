@@ -68,7 +68,7 @@ function update(node, description) {
 /** Draws the page again with the next frame. main.js handles the event. */
 export const redraw = () => dispatchEvent(new Event('redraw'));
 
-/** Draws the page at once, and moves the focus to an element of it. */
+/** Draws the page immediately, and moves the focus to an element of it. */
 export const redrawAndFocus = selector => dispatchEvent(new CustomEvent('redraw', {detail: selector}));
 
 /** Reports whether the pointer or the keyboard focus is in the rows of a table. Its rows must not move then. */

@@ -10,7 +10,7 @@ import {SERIES_SPAN, calls, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
 const MIN_SPAN = 5 * MINUTE;
-const MAX_AGE = 130 * SECOND; // of a point that counts as the present. With one report a minute, the latest is up to 121 s old.
+const MAX_AGE = 130 * SECOND; // of a point that counts as current. With one report a minute, the latest is up to 121 s old.
 const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
 
 /** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
@@ -82,7 +82,7 @@ function statusChanges(transitions, axis) {
   });
 }
 
-/** The cells of a row of the overview: the present value of each measure, and a small plot that marks lost instances. */
+/** The cells of a row of the overview: the current value of each measure, and a small plot that marks lost instances. */
 export function plotCells(points, transitions, axis) {
   const current = currentPoint(points);
   const losses = statusChanges(transitions, axis).filter(change => change.condition === 'unhealthy');

@@ -16,7 +16,7 @@ import (
 // connectionTimeout limits how long a connection between two hosts survives without a link, like TCP_USER_TIMEOUT.
 const connectionTimeout = 11 * time.Second
 
-// packetBytes is how much arrives at once on a link with a limited rate.
+// packetBytes is how much arrives at a time on a link with a limited rate.
 const packetBytes = 1500
 
 var (
@@ -169,7 +169,7 @@ type stream struct {
 	segments []segment
 	closed   bool      // by the writer; the reader gets the segments first
 	orphaned bool      // The process of the writer was killed. Nothing that it still writes may arrive.
-	err      error     // for the reader, at once
+	err      error     // for the reader, immediately
 	deadline time.Time // of the reader
 	busy     time.Time // until when a link with a limited rate carries the bytes that were read last
 }
