@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -59,10 +60,7 @@ func (p *Permissions) Validate() error {
 	if len(p.Read)+len(p.Write) == 0 && !p.Metrics && !p.Operator {
 		return &registry.InvalidError{Field: "rights", Reason: "must include one of read, write, metrics and operator"}
 	}
-	if err := p.Read.Validate("rights.read"); err != nil {
-		return err
-	}
-	return p.Write.Validate("rights.write")
+	return cmp.Or(p.Read.Validate("rights.read"), p.Write.Validate("rights.write"))
 }
 
 // AllServices is the pattern that matches every service. As the name of a service, only this pattern matches it.

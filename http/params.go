@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -49,9 +50,7 @@ func (p *params) err() error {
 func (p *params) fail(name, format string, args ...any) { p.addError(invalid(name, format, args...)) }
 
 func (p *params) addError(err error) {
-	if p.firstErr == nil {
-		p.firstErr = err
-	}
+	p.firstErr = cmp.Or(p.firstErr, err)
 }
 
 func noParams(handle handlerFunc) handlerFunc {

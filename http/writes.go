@@ -98,10 +98,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	}
 	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
 	written, err := h.write(w, r, timeout, op)
-	if err != nil {
-		return err
-	}
-	return w.writeJSON(nethttp.StatusOK, api.DeregisterResponse{Index: written.Index, DrainResult: written.Drain})
+	return w.respond(api.DeregisterResponse{Index: written.Index, DrainResult: written.Drain}, err)
 }
 
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
