@@ -77,26 +77,22 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 	}
 	var mu sync.Mutex
 	var fetched []*cachedService
-	var fetching sync.WaitGroup
 	slots := make(chan struct{}, maxFetches)
-	for _, s := range outdated {
-		fetching.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
-			data, v, err := c.fetch(ctx, s.name)
-			if errors.Is(err, ErrForbidden) {
-				c.cache.forbid(ctx, s, err)
-			}
-			if err != nil {
-				return
-			}
-			c.cache.store(s, data, v)
-			mu.Lock()
-			defer mu.Unlock()
-			fetched = append(fetched, s)
-		})
-	}
-	fetching.Wait()
+	concurrent.ForEach(outdated, func(s *cachedService) {
+		slots <- struct{}{}
+		defer func() { <-slots }()
+		data, v, err := c.fetch(ctx, s.name)
+		if errors.Is(err, ErrForbidden) {
+			c.cache.forbid(ctx, s, err)
+		}
+		if err != nil {
+			return
+		}
+		c.cache.store(s, data, v)
+		mu.Lock()
+		defer mu.Unlock()
+		fetched = append(fetched, s)
+	})
 	if changed || len(fetched) > 0 {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()

@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -58,14 +57,13 @@ func (c *Checker) Start(ctx context.Context) error {
 	prober := probe.New(probe.Config{Guard: probe.Guard{Loopback: true, AnyBody: true}})
 	defer prober.Close()
 	scheduler := check.NewScheduler(check.SchedulerConfig{Prober: prober, Report: c.report, Default: &c.check})
-	var updating sync.WaitGroup
-	defer updating.Wait()
-	updating.Go(func() {
+	stopUpdates := concurrent.Start(ctx, func(ctx context.Context) {
 		for instances := range c.registry.WatchAll(ctx) {
 			scheduler.SetInstances(slices.Values(instances))
 			concurrent.Sleep(ctx, updateInterval)
 		}
 	})
+	defer stopUpdates()
 	scheduler.Run(ctx)
 	return nil
 }

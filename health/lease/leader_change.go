@@ -7,9 +7,9 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
 )
 
@@ -130,19 +130,15 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 func (m *Manager) takeOver(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
-	var calls sync.WaitGroup
-	for _, voter := range m.cluster.Voters() {
+	concurrent.ForEach(m.cluster.Voters(), func(voter string) {
 		if voter == m.cluster.RaftID() {
-			continue
+			return
 		}
-		calls.Go(func() {
-			count, err := m.takeOverFrom(ctx, voter, term)
-			if count > 0 || err != nil && ctx.Err() == nil {
-				m.logger.Debug("asked a voter for the ages of its leases", "raft_id", voter, "leases", count, "error", err)
-			}
-		})
-	}
-	calls.Wait()
+		count, err := m.takeOverFrom(ctx, voter, term)
+		if count > 0 || err != nil && ctx.Err() == nil {
+			m.logger.Debug("asked a voter for the ages of its leases", "raft_id", voter, "leases", count, "error", err)
+		}
+	})
 }
 
 func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (count int, err error) {

@@ -21,21 +21,26 @@ func Start(ctx context.Context, tasks ...func(context.Context)) (stop func()) {
 	}
 }
 
+// ForEach calls f for each item on a goroutine of its own, and waits until all calls have returned.
+func ForEach[T any](items []T, f func(T)) {
+	var calls sync.WaitGroup
+	for _, item := range items {
+		calls.Go(func() { f(item) })
+	}
+	calls.Wait()
+}
+
 // AskAll asks all nodes at the same time, waits for all, and returns the responses that came without an error.
 func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T {
 	responses := make(map[ID]T, len(nodes))
 	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range nodes {
-		calls.Go(func() {
-			if response, err := ask(id); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				responses[id] = response
-			}
-		})
-	}
-	calls.Wait()
+	ForEach(nodes, func(id ID) {
+		if response, err := ask(id); err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			responses[id] = response
+		}
+	})
 	return responses
 }
 

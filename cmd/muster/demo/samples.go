@@ -226,14 +226,10 @@ func (s *Samples) Close(ctx context.Context) {
 	s.Resume()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	var closing sync.WaitGroup
-	for _, i := range s.instances {
-		closing.Go(func() {
-			_ = i.registration.Close(ctx) // After an error, the lease expires.
-			i.close()
-		})
-	}
-	closing.Wait()
+	concurrent.ForEach(s.instances, func(i *instance) {
+		_ = i.registration.Close(ctx) // After an error, the lease expires.
+		i.close()
+	})
 }
 
 // instance is a running instance of a sample service.
