@@ -53,17 +53,17 @@ func reference(root yamlNode) string {
 	var index, routes, credentials, parameters, headers, schemas string
 	for _, tag := range root.list("tags") {
 		routes += paragraphs("## Routes: "+tag.text("name"), tag.text("description"))
-		var rows string
+		var rows strings.Builder
 		for url, item := range root.pairs("paths") {
 			for method, op := range item.pairs() {
 				if op.contains("tags", tag.text("name")) {
 					title := strings.ToUpper(method) + " " + url
-					rows += row(link(title), op.text("summary"))
+					rows.WriteString(row(link(title), op.text("summary")))
 					routes += paragraphs("### "+title) + route(components, item, op)
 				}
 			}
 		}
-		index += table(rows, tag.text("name"), "purpose")
+		index += table(rows.String(), tag.text("name"), "purpose")
 	}
 	for _, scheme := range components.pairs("securitySchemes") {
 		credentials += "- " + oneLine(scheme.text("description")) + "\n"
