@@ -4,9 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -34,15 +35,17 @@ type EvaluatorConfig struct {
 type Evaluator struct {
 	config EvaluatorConfig
 
-	mu       sync.Mutex // held for a whole batch, so that the next one sees its effects
-	term     uint64
-	removals *removals // in this term
+	evaluating *semaphore.Weighted // held for a whole batch, so that the next one sees its effects
+	term       uint64
+	removals   *removals // in this term
 
 	changes, preserved, damped atomic.Uint64
 }
 
 // NewEvaluator returns an evaluator.
-func NewEvaluator(c EvaluatorConfig) *Evaluator { return &Evaluator{config: c} }
+func NewEvaluator(c EvaluatorConfig) *Evaluator {
+	return &Evaluator{config: c, evaluating: semaphore.NewWeighted(1)}
+}
 
 // HandleReport handles [CallReport]. It returns after the changes were committed.
 func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, error) {
@@ -53,8 +56,10 @@ func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, e
 	if len(results) > maxBatch { // Each result can need a log entry of its own, and all other reports wait meanwhile.
 		return nil, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	if err := e.evaluating.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer e.evaluating.Release(1)
 	term, err := e.config.Term()
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/operation"
@@ -208,4 +209,31 @@ func TestReportWithTooManyResultsIsRefused(t *testing.T) {
 	if _, err := e.HandleReport(t.Context(), request); err == nil {
 		t.Errorf("a report with %d results is accepted, want an error", maxBatch+1)
 	}
+}
+
+// If reports wait for a sync.Mutex, this test hangs, because virtual time stands still.
+func TestReportsWaitForTheCommitOfAnEarlierOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEvaluatorTest(t)
+		e.register("", "i0")
+		e.config.Term = func() (uint64, error) { return 1, nil }
+		e.config.State = func() *catalog.State { return e.state }
+		e.config.Propose = func(_ context.Context, _ uint64, ops []operation.Operation) ([]operation.Result, error) {
+			time.Sleep(time.Second)
+			e.apply(ops...)
+			return []operation.Result{{Changed: true}}, nil
+		}
+		request, _ := json.Marshal([]Result{e.result("i0", registry.Unhealthy, false)})
+		go func() { _, _ = e.HandleReport(t.Context(), request) }()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, err := e.HandleReport(ctx, request); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a report whose sender gives up returns %v, want %v", err, context.DeadlineExceeded)
+		}
+		if _, err := e.HandleReport(t.Context(), request); err != nil || e.Changes() != 1 {
+			t.Errorf("%d changes after equal reports, error %v; want 1 change", e.Changes(), err)
+		}
+	})
 }
