@@ -200,10 +200,10 @@ func (g *gossip) GossipAddr() string {
 // updateMeta changes the metadata of this node.
 func (g *gossip) updateMeta(change func(*nodeMeta)) {
 	g.starting.Lock()
-	defer g.starting.Unlock()
 	g.mu.Lock()
 	change(&g.local)
 	g.mu.Unlock()
+	g.starting.Unlock() // An earlier start has set the list by now, and a later one reads the new metadata.
 	if list := g.list.Load(); list != nil {
 		if err := list.UpdateNode(time.Second); err != nil {
 			g.log.Debug("the new metadata of this node has not been spread yet", "error", err)

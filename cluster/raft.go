@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -66,7 +66,7 @@ type raftNode struct {
 	transport  *consensus.Transport
 	started    chan struct{} // closed when Raft is set
 	stopped    chan struct{}
-	stopping   sync.Once
+	stopping   atomic.Bool
 	stopErr    error
 }
 
@@ -133,28 +133,26 @@ func (r *raftNode) await(ctx context.Context, future raft.Future) error {
 }
 
 // stop stops Raft and closes the peer port. Further calls wait for the first one, and return its result.
+// It closes the peer port before it waits for Raft, because Raft waits for the responses of other nodes.
 func (r *raftNode) stop(port *peer.Port) error {
-	r.stopping.Do(func() { r.stopErr = r.shutDown(port) })
-	return r.stopErr
-}
-
-// shutDown closes the peer port before it waits for Raft, because Raft waits for the responses of other nodes.
-func (r *raftNode) shutDown(port *peer.Port) error {
+	if r.stopping.Swap(true) {
+		<-r.stopped
+		return r.stopErr
+	}
+	defer close(r.stopped)
 	var stopped raft.Future
-	var errs []error
 	if r.Raft != nil {
 		stopped = r.Shutdown()
 	}
 	if r.transport != nil {
-		errs = append(errs, r.transport.Close())
+		r.stopErr = r.transport.Close()
 		defer r.transport.Wait()
 	}
 	port.Close()
 	if stopped != nil {
-		errs = append(errs, stopped.Error())
+		r.stopErr = errors.Join(r.stopErr, stopped.Error())
 	}
-	close(r.stopped)
-	return errors.Join(errs...)
+	return r.stopErr
 }
 
 // More entries are kept than lie between two snapshots, because a snapshot for a follower costs more than entries.
