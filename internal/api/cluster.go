@@ -64,9 +64,10 @@ type Node struct {
 	StateHash      string `json:"state_hash,omitempty"`
 	StateHashIndex uint64 `json:"state_hash_index,omitempty"`
 
-	// Health is healthy, catching_up, stopped (in an orderly way) or unreachable.
+	// Health is healthy, catching_up, unhealthy, stopped (in an orderly way) or unreachable.
 	Health      string    `json:"health"`
 	HealthSince time.Time `json:"health_since,omitzero"` // of a node that is stopped or unreachable
+	Problem     string    `json:"problem,omitempty"`     // why the node is unhealthy, and what to do
 
 	// The following are missing if the node does not respond.
 	StartedAt   time.Time `json:"started_at,omitzero"`
@@ -85,6 +86,7 @@ const (
 const (
 	NodeHealthy     = "healthy"
 	NodeCatchingUp  = "catching_up"
+	NodeUnhealthy   = "unhealthy" // the node runs, but could not do its job
 	NodeStopped     = "stopped"
 	NodeUnreachable = "unreachable"
 )
@@ -113,6 +115,27 @@ type ClusterEvent struct {
 	PreviousVersion string `json:"previous_version,omitempty"`
 	PreviousCluster string `json:"previous_cluster,omitempty"` // id
 }
+
+// The values of [ClusterEvent.Type], with the fields that they have in addition to Time, Node and RaftID.
+const (
+	EventElected     = "leader_elected"   // Term; Cause, Reason and PreviousLeader if this node has known the previous leader
+	EventStarted     = "node_started"     // Version; Cause, PreviousVersion and LastSeen if this node has known the previous process
+	EventStopped     = "node_stopped"     // Version
+	EventUnreachable = "node_unreachable" // Reason; LastSeen if the node has responded before
+	EventReachable   = "node_reachable"
+	EventJoined      = "node_joined"
+	EventBecameVoter = "became_voter"
+	EventLostVote    = "lost_vote"
+	EventRemoved     = "node_removed"
+)
+
+// The values of [ClusterEvent.Cause].
+const (
+	CauseTransferred = "transferred" // the previous leader has announced a transfer
+	CauseLost        = "lost"        // it has not: it failed or lost its quorum
+	CauseAfterStop   = "after_stop"  // the previous process has announced its stop
+	CauseAfterCrash  = "after_crash" // it has not: it crashed, was killed, or could not reach this node
+)
 
 // Self is the response to GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
 type Self struct {
