@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -78,7 +78,7 @@ func (e *fastElector) currentLeader() leaderTerm {
 
 // replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own timeout is due.
 func (e *fastElector) replaceIfGone(ctx context.Context, l leaderTerm) {
-	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(consensus.HeartbeatTimeout))
+	ctx, cancel := context.WithTimeout(ctx, e.raft.scaled(workaround.HeartbeatTimeout))
 	defer cancel()
 	for e.currentLeader() == l && !e.port.HasRaftConnection(l.Leader) {
 		responses := e.poll(ctx, l)
@@ -126,7 +126,7 @@ func (e *fastElector) handleLeaderGone(ctx context.Context, l leaderTerm) ([]byt
 			return nil, ctx.Err()
 		}
 	}
-	return json.Marshal(pollResponse{e.raft.CurrentTerm(), consensus.LastTerm(e.raft.Raft), e.raft.LastIndex()})
+	return json.Marshal(pollResponse{e.raft.CurrentTerm(), workaround.LastTerm(e.raft.Raft), e.raft.LastIndex()})
 }
 
 // isGone reports whether the process that was the leader has exited. A closed port is not enough: a firewall may reject this node's

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
@@ -69,7 +69,7 @@ func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 		}
 		term := leader.Term()
 		leader.stop()
-		wantFastElection(t, followers[0], term, consensus.HeartbeatTimeout/2)
+		wantFastElection(t, followers[0], term, workaround.HeartbeatTimeout/2)
 		for _, n := range followers {
 			if lines := n.logs.lines("this node starts an election"); n != candidate && len(lines) > 0 {
 				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
@@ -204,7 +204,7 @@ func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 		for _, n := range followers {
 			w.disconnect(n.config.Name, leader.config.Name)
 		}
-		time.Sleep(consensus.HeartbeatTimeout * 3 / 4) // The last heartbeat was up to a fifth of the timeout ago.
+		time.Sleep(workaround.HeartbeatTimeout * 3 / 4) // The last heartbeat was up to a fifth of the timeout ago.
 		if followers[0].Term() != term {
 			t.Errorf("an election began within %s, want none before the timeout", time.Since(start))
 		}

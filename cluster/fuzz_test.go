@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -54,7 +54,7 @@ func FuzzPeerInput(f *testing.F) {
 		{`{"raft_id": "r2", "force": true, "reason": "old"}`, callOf(callRemove, 1)},
 		{`{"term": 1, "reason": "stop"}`, callOf(callAnnounceTransfer, 1)},
 		{string(relayRequest(callStatus, nil)), callOf(callRelay, 1)},
-		{`{"voters": ["r2", "r3"], "majority": 2}`, callOf(consensus.CallSyncMajority, 1)},
+		{`{"voters": ["r2", "r3"], "majority": 2}`, callOf(workaround.CallSyncMajority, 1)},
 	}
 	for n, input := range inputs {
 		f.Add(uint8(n), []byte(input.seed))

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -56,7 +56,7 @@ type Member struct {
 	confirmer       *confirmer
 	membership      *membership
 	voterManager    *voterManager
-	stallGuard      *consensus.StallGuard
+	stallGuard      *workaround.StallGuard
 
 	config  Config
 	started time.Time
@@ -121,7 +121,7 @@ func (m *Member) assemble() {
 	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
 	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
 	m.elector = &fastElector{raft: m.raft, directory: m.directory, port: m.port, log: c.Log}
-	m.stallGuard = &consensus.StallGuard{Disk: c.Stalls, Sync: m.raft.storage.Sync, Cluster: struct {
+	m.stallGuard = &workaround.StallGuard{Disk: c.Stalls, Sync: m.raft.storage.Sync, Cluster: struct {
 		*identity
 		*directory
 	}{m.identity, m.directory}}
@@ -222,8 +222,8 @@ func (m *Member) setHandlers() {
 	m.Handle(callAnnounceTransfer, peer.JSONHandler(m.transferrer.handleTransferNotice))
 	m.Handle(callHealth, m.voterManager.handleHealth)
 	m.Handle(callRelay, m.router.handleRelay)
-	m.Handle(consensus.CallSync, m.stallGuard.HandleSync)
-	m.Handle(consensus.CallSyncMajority, peer.JSONHandler(m.stallGuard.HandleSyncMajority))
+	m.Handle(workaround.CallSync, m.stallGuard.HandleSync)
+	m.Handle(workaround.CallSyncMajority, peer.JSONHandler(m.stallGuard.HandleSyncMajority))
 }
 
 // Handle sets the handler for the calls with a name. It must be called before [Member.Start].

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -59,7 +59,7 @@ func (m *Member) status() status {
 	st := status{
 		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
 		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(),
-		LastTerm: consensus.LastTerm(m.raft.Raft), Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
+		LastTerm: workaround.LastTerm(m.raft.Raft), Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
 		GossipAddr: m.GossipAddr(), Meta: m.gossip.localMeta(),
 	}
 	if m.config.StateHash != nil {

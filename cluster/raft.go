@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/store/raftlog"
 )
@@ -30,7 +30,7 @@ type Storage interface {
 	Log() raft.LogStore
 	Snapshots() raft.SnapshotStore
 
-	// Spool keeps a snapshot while it arrives; see [consensus.Config].
+	// Spool keeps a snapshot while it arrives; see [workaround.Config].
 	Spool(snapshot io.Reader, size int64) (io.ReadCloser, error)
 
 	// Sync writes to the disk without changing anything, to show that the disk works.
@@ -63,7 +63,7 @@ type raftNode struct {
 	id         string
 	multiplier int // [Config.RaftMultiplier]
 	storage    Storage
-	transport  *consensus.Transport
+	transport  *workaround.Transport
 	started    chan struct{} // closed when Raft is set
 	stopped    chan struct{}
 	stopping   atomic.Bool
@@ -73,18 +73,18 @@ type raftNode struct {
 // start starts Raft. It sends to leading whether this node became or ceased to be the leader.
 // The function locate returns a server of the configuration with its current address.
 func (r *raftNode) start(c Config, port *peer.Port, locate func(Server) Server, machine StateMachine, leading chan<- bool) error {
-	r.transport = consensus.NewTransport(consensus.Config{
+	r.transport = workaround.NewTransport(workaround.Config{
 		Stream: port.RaftLayer(func(a raft.ServerAddress) peer.Address { return locate(parseServer(string(a))).receiver() }),
 		Spool:  r.storage.Spool, Logger: raftLogger(c.Log.With("part", "raft")),
 	})
-	if err := consensus.DeleteReplacedLog(r.storage.Log(), r.storage.Snapshots()); err != nil {
+	if err := workaround.DeleteReplacedLog(r.storage.Log(), r.storage.Snapshots()); err != nil {
 		return err
 	}
 	skipSnapshot, err := r.storage.Recover(machine.Applied())
 	if err != nil {
 		return err
 	}
-	wrapped := consensus.NewMachine(machine, r.storage.Log(), r.storage.Snapshots())
+	wrapped := workaround.NewMachine(machine, r.storage.Log(), r.storage.Snapshots())
 	if r.Raft, err = r.storage.StartRaft(c.raftConfig(r.id, skipSnapshot, leading), wrapped, r.transport); err != nil {
 		return err
 	}
@@ -169,9 +169,9 @@ func (r *raftNode) scaled(timeout time.Duration) time.Duration {
 func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- bool) *raft.Config {
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(raftID)
-	config.HeartbeatTimeout = consensus.HeartbeatTimeout * time.Duration(c.RaftMultiplier)
-	config.ElectionTimeout = consensus.ElectionTimeout * time.Duration(c.RaftMultiplier)
-	config.LeaderLeaseTimeout = consensus.LeaderLeaseTimeout * time.Duration(c.RaftMultiplier)
+	config.HeartbeatTimeout = workaround.HeartbeatTimeout * time.Duration(c.RaftMultiplier)
+	config.ElectionTimeout = workaround.ElectionTimeout * time.Duration(c.RaftMultiplier)
+	config.LeaderLeaseTimeout = workaround.LeaderLeaseTimeout * time.Duration(c.RaftMultiplier)
 	config.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
 	config.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
 	if c.SnapshotThreshold > 0 {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/store/raftlog"
 )
@@ -44,7 +44,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := consensus.DeleteReplacedLog(r.store.Log(), r.store.Snapshots()); err != nil {
+	if err := workaround.DeleteReplacedLog(r.store.Log(), r.store.Snapshots()); err != nil {
 		return nil, errors.Join(err, r.store.Close())
 	}
 	if err := r.read(); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -151,7 +151,7 @@ func (t *transferrer) transferLeadership(
 
 // awaitLeader waits until this node knows that its successor was elected.
 func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
-	timeout := time.After(t.raft.scaled(2 * consensus.ElectionTimeout))
+	timeout := time.After(t.raft.scaled(2 * workaround.ElectionTimeout))
 	for {
 		leader, changed := t.leadership.Leader()
 		switch leader {

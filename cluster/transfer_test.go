@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
@@ -184,7 +184,7 @@ func TestFailedTransfersDoNotBlockALaterLeadership(t *testing.T) {
 		}
 		leader.commit("writes continue")
 		healOther := w.memory.Cut(other.host, leader.host)
-		time.Sleep(2 * consensus.LeaderLeaseTimeout) // The leader steps down.
+		time.Sleep(2 * workaround.LeaderLeaseTimeout) // The leader steps down.
 		heal()
 		healOther()
 		time.Sleep(time.Minute)

@@ -13,14 +13,14 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
-	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 )
 
 const timeout = 30 * time.Second // The machine may be busy.
 
 // prepareStart does what package cluster does before it starts Raft.
 func prepareStart(s *Store, applied uint64) (fromCheckpoint bool, err error) {
-	if err := consensus.DeleteReplacedLog(s.Log(), s.Snapshots()); err != nil {
+	if err := workaround.DeleteReplacedLog(s.Log(), s.Snapshots()); err != nil {
 		return false, err
 	}
 	return s.Recover(applied)

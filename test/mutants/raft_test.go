@@ -19,11 +19,11 @@ func simulationFinds(failure string) productTest {
 }
 
 func consensusTest(name string) productTest {
-	return productTest{dir: "cluster/consensus", name: name}
+	return productTest{dir: "cluster/consensus/workaround", name: name}
 }
 
 func inConsensus(file, old, replacement string) patch.SourceChange {
-	return patch.SourceChange{File: "cluster/consensus/" + file, Old: old, New: replacement}
+	return patch.SourceChange{File: "cluster/consensus/workaround/" + file, Old: old, New: replacement}
 }
 
 var raftHandlesHeartbeats = []patch.SourceChange{

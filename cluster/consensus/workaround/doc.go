@@ -1,4 +1,4 @@
-// Package consensus works around the faults of hashicorp/raft v1.8.0, without changing the library.
+// Package workaround works around the faults of hashicorp/raft v1.8.0, without changing the library.
 //
 // Each fault has one small piece of code, and a test that fails without it. The numbers are related issues and pull requests of
 // hashicorp/raft; for the other faults we have found none. Before you update the library, check which pieces it still needs.
@@ -22,4 +22,4 @@
 // Most pieces belong to [Transport], which sees every message between this node's Raft and the others.
 //
 // This package is part of the Muster server. It is not a stable API.
-package consensus
+package workaround
