@@ -1,0 +1,93 @@
+package consensus
+
+import (
+	"context"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// commitNotifier tells the followers immediately that an entry is committed.
+//
+// Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client that wrote on one node might
+// not find its write on another. A shorter CommitTimeout would send empty messages all the time. The notifier sends one
+// message per commit, with the same content as Raft's: an AppendEntries request without entries. A follower that does not
+// have the entry refuses the request. The response is ignored.
+type commitNotifier struct {
+	raft       *raftNode
+	leadership *leadership
+	directory  *directory
+
+	pending chan raft.Log // the newest committed entry that was not sent yet
+	sending sync.WaitGroup
+	busy    sync.Map // the keys are the followers that have not responded to the last notification
+}
+
+// committed is called on the goroutine on which Raft applies entries. It must not block.
+func (n *commitNotifier) committed(index, term uint64) {
+	if n.leadership.readyTerm.Load() != term {
+		return
+	}
+	select { // Discard an older entry. No other goroutine sends, so the channel has room afterwards.
+	case <-n.pending:
+	default:
+	}
+	n.pending <- raft.Log{Index: index, Term: term}
+}
+
+func (n *commitNotifier) run(ctx context.Context) {
+	defer n.sending.Wait()
+	for {
+		select {
+		case entry := <-n.pending:
+			if n.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
+				n.notify(entry)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (n *commitNotifier) notify(entry raft.Log) {
+	request := n.request(entry)
+	for _, s := range n.raft.others() {
+		if !n.begin(s.ID) {
+			continue
+		}
+		n.sending.Go(func() {
+			defer n.busy.Delete(s.ID)
+			// Without retries: the next message from Raft has the same news.
+			_ = n.raft.transport.NetworkTransport.AppendEntries(s.ID, s.Address, request, new(raft.AppendEntriesResponse))
+		})
+	}
+}
+
+func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
+	return &raft.AppendEntriesRequest{
+		RPCHeader:         n.directory.rpcHeader(),
+		Term:              entry.Term, // also the current term; see committed
+		PrevLogEntry:      entry.Index,
+		PrevLogTerm:       entry.Term,
+		LeaderCommitIndex: entry.Index,
+	}
+}
+
+// begin reports whether a follower may get a notification now.
+func (n *commitNotifier) begin(id raft.ServerID) bool {
+	_, busy := n.busy.LoadOrStore(id, true)
+	return !busy
+}
+
+// notifyingMachine is a state machine that reports the entries that it has applied.
+type notifyingMachine struct {
+	StateMachine
+	committed func(index, term uint64)
+}
+
+func (n notifyingMachine) ApplyBatch(entries []*raft.Log) []any {
+	responses := n.StateMachine.ApplyBatch(entries)
+	last := entries[len(entries)-1]
+	n.committed(last.Index, last.Term)
+	return responses
+}

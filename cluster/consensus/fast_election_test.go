@@ -1,0 +1,239 @@
+package consensus
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/internal/testutil/simnet"
+)
+
+// settledCluster starts a cluster whose nodes all have a vote and the same log.
+func (w *testNetwork) settledCluster(voters int) (c *testCluster, leader *testNode, followers []*testNode) {
+	c = w.startCluster(voters)
+	c.commit("before")
+	time.Sleep(5 * time.Second)
+	leader = c.leader()
+	return c, leader, c.others(leader)
+}
+
+// wantFastElection checks that the next term begins, and a write succeeds, within a time.
+func wantFastElection(t *testing.T, n *testNode, term uint64, within time.Duration) {
+	t.Helper()
+	start := time.Now()
+	write := commandOf("after")
+	write.Idempotent = true
+	if _, err := n.Propose(testContext(t), write); err != nil || time.Since(start) > within {
+		t.Errorf("the next write: error %v after %s, want success within %s", err, time.Since(start), within)
+	}
+	time.Sleep(5 * time.Second)
+	if n.Term() != term+1 {
+		t.Errorf("the term is %d, want %d: one election", n.Term(), term+1)
+	}
+}
+
+func byRaftID(a, b *testNode) int { return strings.Compare(a.RaftID(), b.RaftID()) }
+
+// forVoters runs a test with three and with five voters.
+func forVoters(t *testing.T, test func(t *testing.T, w *testNetwork, voters int)) {
+	t.Helper()
+	for _, voters := range []int{3, 5} {
+		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
+			t.Parallel()
+			simulate(t, func(t *testing.T, w *testNetwork) { test(t, w, voters) })
+		})
+	}
+}
+
+func TestStoppedLeaderIsReplacedAtOnce(t *testing.T) {
+	t.Parallel()
+	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+		_, leader, followers := w.settledCluster(voters)
+		term := leader.Term()
+		leader.stop()
+		wantFastElection(t, followers[0], term, pollTimeout/2)
+	})
+}
+
+// The other voters can poll again while the candidate's requests for votes are in flight.
+func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(5)
+		candidate := slices.MaxFunc(followers, byRaftID)
+		for _, n := range followers {
+			w.memory.SetQuality(candidate.host, n.host, simnet.Quality{Delay: 10 * time.Millisecond, Jitter: time.Millisecond})
+		}
+		term := leader.Term()
+		leader.stop()
+		wantFastElection(t, followers[0], term, workaround.HeartbeatTimeout/2)
+		for _, n := range followers {
+			if lines := n.logs.lines("this node starts an election"); n != candidate && len(lines) > 0 {
+				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
+			}
+		}
+	})
+}
+
+func TestChooseCandidate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		a, b pollResponse
+		want string
+	}{
+		"equal logs":             {pollResponse{3, 3, 9}, pollResponse{3, 3, 9}, "b"},
+		"a longer log":           {pollResponse{3, 3, 10}, pollResponse{3, 3, 9}, "a"},
+		"an entry of a new term": {pollResponse{3, 3, 9}, pollResponse{3, 2, 10}, "a"},
+		"an election has begun":  {pollResponse{4, 3, 9}, pollResponse{3, 3, 9}, ""},
+	} {
+		if got := chooseCandidate(map[string]pollResponse{"a": c.a, "b": c.b}, 3); got != c.want {
+			t.Errorf("%s: the candidate is %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// The followers find an open port, at which another process responds.
+func TestLeaderThatRestartsAtOnceIsReplacedAtOnce(t *testing.T) {
+	t.Parallel()
+	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+		c, leader, followers := w.settledCluster(voters)
+		term := leader.Term()
+		for _, n := range followers {
+			w.block(n.config.Name, leader.config.Name)
+		}
+		leader.stop()
+		leader.start()
+		w.reconnect()
+		wantFastElection(t, followers[0], term, pollTimeout/2)
+		if c.leader(); !leader.isApplied("after") {
+			t.Errorf("the previous leader has the log %q, want the later write in it", leader.machine.Entries())
+		}
+	})
+}
+
+func TestVoterWithTheMostRecentLogIsElectedAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(3)
+		slices.SortFunc(followers, byRaftID)
+		ahead, behind := followers[0], followers[1] // With equal logs, the higher id would win.
+		w.block(leader.config.Name, behind.config.Name)
+		leader.commit("only on one follower")
+		term := leader.Term()
+		leader.stop()
+		wantFastElection(t, behind, term, pollTimeout/2)
+		if !ahead.IsLeader() {
+			t.Error("the voter with the most recent log is not the leader")
+		}
+	})
+}
+
+func TestUnresponsiveVoterDelaysAFastElectionByOnePoll(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c, leader, followers := w.settledCluster(5)
+		for _, n := range c.others(followers[3]) {
+			w.disconnect(n.config.Name, followers[3].config.Name)
+		}
+		time.Sleep(time.Second)
+		term := leader.Term()
+		leader.stop()
+		wantFastElection(t, followers[0], term, 3*pollTimeout/2)
+	})
+}
+
+// The test tries each follower, because only the one with the highest id could become the candidate.
+func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
+	t.Parallel()
+	for name, block := range map[string]func(w *testNetwork, leader, follower string){
+		"both ways":       (*testNetwork).disconnect,
+		"from the leader": (*testNetwork).block,
+		"to the leader":   func(w *testNetwork, leader, follower string) { w.block(follower, leader) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+				w.rejecting = true
+				_, leader, followers := w.settledCluster(voters)
+				term := leader.Term()
+				for first := range followers {
+					for i := range voters / 2 {
+						block(w, leader.config.Name, followers[(first+i)%len(followers)].config.Name)
+					}
+					time.Sleep(2 * time.Second)
+					w.reconnect()
+					time.Sleep(3 * time.Second)
+					if !leader.IsLeader() || leader.Term() != term {
+						t.Fatalf("the previous leader is a %s in term %d, want the leader in term %d",
+							leader.RaftState(), leader.Term(), term)
+					}
+				}
+			})
+		})
+	}
+}
+
+// One follower loses the leader. The others find its port closed too, but still get its entries.
+func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
+	t.Parallel()
+	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+		w.rejecting = true
+		_, leader, followers := w.settledCluster(voters)
+		term := leader.Term()
+		for _, n := range followers {
+			w.block(n.config.Name, leader.config.Name)
+		}
+		cutOff := slices.MaxFunc(followers, byRaftID)
+		w.block(leader.config.Name, cutOff.config.Name)
+		time.Sleep(5 * time.Second)
+		if !leader.IsLeader() || leader.Term() != term {
+			t.Errorf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(), leader.Term(), term)
+		}
+	})
+}
+
+// The connections end, but nothing refuses new ones.
+func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
+	t.Parallel()
+	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+		c, leader, followers := w.settledCluster(voters)
+		term, start := leader.Term(), time.Now()
+		for _, n := range followers {
+			w.disconnect(n.config.Name, leader.config.Name)
+		}
+		time.Sleep(workaround.HeartbeatTimeout * 3 / 4) // The last heartbeat was up to a fifth of the timeout ago.
+		if followers[0].Term() != term {
+			t.Errorf("an election began within %s, want none before the timeout", time.Since(start))
+		}
+		c.leaderOf(followers...)
+	})
+}
+
+func TestReadReplicasDoNotCountInAPoll(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		w.rejecting = true
+		c, leader, followers := w.settledCluster(3)
+		term, voter := leader.Term(), followers[0]
+		var replicas []*testNode
+		for _, name := range []string{"r1", "r2"} {
+			replicas = append(replicas, c.add(name, func(c *Config) { c.NonVoter = true }).start())
+		}
+		c.waitForServers(c.nodes, c.serversWith(replicas...)...)
+		for _, n := range replicas {
+			w.disconnect(leader.config.Name, n.config.Name)
+		}
+		leader.commit("only on the voters") // So the voter that is cut off would be the candidate.
+		time.Sleep(time.Second)
+		w.disconnect(leader.config.Name, voter.config.Name)
+		time.Sleep(5 * time.Second)
+		for _, n := range c.nodes {
+			if n.Term() != term {
+				t.Errorf("%s is in term %d, want %d", n.config.Name, n.Term(), term)
+			}
+		}
+	})
+}

@@ -1,0 +1,191 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/span"
+)
+
+// EncodedCommand is a command for the state machine.
+type EncodedCommand struct {
+	Data []byte // encoded; a [CommandCodec] can read it
+
+	// Keys names what the command changes. Two commands with a common key never share a log entry, because the index of the
+	// entry must identify one version of what was changed. A command without keys gets an entry of its own.
+	Keys []string
+
+	// Version is the lowest command version that a node must support to apply the command.
+	Version int
+
+	// Idempotent means that the command has the same effect if it is applied twice.
+	Idempotent bool
+
+	span trace.Span // nil if the command is not traced
+}
+
+// CommandCodec is what a member must know about the commands of the state machine. It is used concurrently.
+type CommandCodec interface {
+	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and [EncodedCommand.Version].
+	CheckCommand(data []byte) (keys []string, version int, err error)
+
+	// EncodeEntry returns a log entry with the commands, of which version is the highest [EncodedCommand.Version]. The response of
+	// the state machine to the entry is an []any with a result or an error for each command.
+	EncodeEntry(version int, leader string, commands [][]byte) []byte
+
+	// EncodeResult and DecodeResult carry a result to the node that has sent the command.
+	EncodeResult(result any) []byte
+	DecodeResult(data []byte) (any, error)
+}
+
+// proposer takes commands from any node to the batcher of the leader.
+type proposer struct {
+	raft      *raftNode
+	router    *router
+	batcher   *batcher
+	forwarder *forwarder
+	versions  func() int // [contactTracker.supportedCommands]
+}
+
+// Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
+// [Member.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
+//
+// The error is that of the state machine, see [fault.IndexOf], or one of package fault.
+func (p *proposer) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
+	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
+		if to.leader == p.raft.id {
+			result, err = p.ProposeAsLeader(ctx, c)
+		} else if err = c.checkVersion(p.router.directory.configuredCommands); err == nil {
+			ctx, s := span.Child(ctx, "forward")
+			result, err = p.forwarder.batcher.propose(ctx, c)
+			span.End(s, api.Failure(err))
+		}
+		return err
+	})
+	call.idempotent = c.Idempotent
+	if err = call.run(ctx); err != nil {
+		return nil, err
+	}
+	return result, nil
+}
+
+// ProposeAsLeader is like [Member.Propose], for a decision that only this node as the leader can make. It returns
+// [fault.ErrNotLeader] if this node is not the leader.
+func (p *proposer) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result any, err error) {
+	if err := c.checkVersion(p.versions); err != nil {
+		return nil, err
+	}
+	return p.batcher.propose(ctx, c)
+}
+
+// newEntryBatcher returns the batcher that appends each batch to the log as one entry. The parameter leader is this node's Raft id.
+func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error)) *batcher {
+	commit := func(ctx context.Context, batch []*proposal) {
+		commands := make([][]byte, len(batch))
+		version := 1
+		for i, p := range batch {
+			commands[i] = p.Data
+			version = max(version, p.Version)
+		}
+		entry, start := codec.EncodeEntry(version, leader, commands), time.Now()
+		response, err := appendEntry(ctx, entry)
+		applied, timed := response.(timedResponse)
+		if timed {
+			response = applied.response
+		}
+		results, ok := response.([]any)
+		if err == nil && (!ok || len(results) != len(batch)) {
+			err = fault.Unknown(errors.New("the state machine of the leader has failed"))
+		}
+		for i, p := range batch {
+			if err != nil {
+				p.finish(nil, err)
+				continue
+			}
+			refusal, _ := results[i].(error)
+			p.finish(results[i], refusal)
+		}
+		recordEntry(batch, start, applied, err)
+	}
+	return newBatcher(commit, math.MaxInt, maxBytes, "on the leader")
+}
+
+const (
+	// enqueueTimeout is how long an entry waits for Raft to accept it if the disk is slow.
+	enqueueTimeout = 2 * time.Second
+
+	// enqueueTryTimeout is the part of that time after which the entry can be withdrawn.
+	enqueueTryTimeout = 50 * time.Millisecond
+)
+
+// appender passes the log entries of this leader to Raft.
+type appender struct {
+	raft            *raftNode
+	transferLock    *transferLock
+	stepDownMonitor *stepDownMonitor
+	name            string
+}
+
+// appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored the
+// entry and this node has applied it. It returns [fault.ErrNotLeader] if this node is not the leader.
+//
+// If [fault.IsUnknown] is true for an error, the entry may be or become committed. Otherwise it is not in the log.
+func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
+	if err := a.refusal(); err != nil {
+		return nil, err
+	}
+	if !a.transferLock.beginAppend() {
+		return nil, fault.ErrNotLeader // The leadership is being transferred.
+	}
+	defer a.transferLock.endAppend()
+	start := time.Now()
+	for {
+		if ctx.Err() != nil {
+			return nil, fmt.Errorf("%w before Raft accepted the write", fault.ErrTimeout)
+		}
+		future := a.raft.Apply(entry, enqueueTryTimeout)
+		err := a.raft.await(ctx, future)
+		switch {
+		case err == nil:
+			return future.Response(), nil
+		case errors.Is(err, raft.ErrEnqueueTimeout) && a.transferLock.locked.Load():
+			return nil, fault.ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
+		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
+			continue
+		case errors.Is(err, ctx.Err()):
+			return nil, fault.Unknown(fmt.Errorf("%w while the write was being replicated", fault.ErrTimeout))
+		default:
+			return nil, appendError(err)
+		}
+	}
+}
+
+// refusal returns why this leader takes no writes, or nil. It is [fault.ErrNotLeader] if another node is about to take over.
+func (a *appender) refusal() error {
+	err := a.stepDownMonitor.refusal()
+	if err == nil || errors.Is(err, fault.ErrNotLeader) {
+		return err
+	}
+	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", a.name, err)
+}
+
+// appendError converts an error of Raft. Only some errors mean that the entry is not in the log.
+func appendError(err error) error {
+	switch {
+	case errors.Is(err, raft.ErrNotLeader):
+		return fault.ErrNotLeader
+	case errors.Is(err, raft.ErrEnqueueTimeout):
+		return fmt.Errorf("%w: Raft on the leader has not accepted the write within %s; its disk or its CPU may be too slow",
+			fault.ErrOverloaded, enqueueTimeout)
+	default: // leadership lost, shutdown, a failed disk
+		return fault.Unknown(fmt.Errorf("%w has confirmed the write: %w", fault.ErrNoLeader, err))
+	}
+}

@@ -1,0 +1,219 @@
+package consensus
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/testutil"
+)
+
+// waitForError waits until an error of a node contains all strings.
+func (n *testNode) waitForError(of func() error, texts ...string) {
+	n.t.Helper()
+	testutil.Eventually(n.t, testTimeout, func() error {
+		err := of()
+		for _, text := range texts {
+			if err == nil || !strings.Contains(err.Error(), text) {
+				return fmt.Errorf("%s: the error %v does not contain %q", n.config.Name, err, text)
+			}
+		}
+		return nil
+	})
+}
+
+// The third node reaches both, so the leader stays the leader.
+func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		cutOff, between := c.others(leader)[0], c.others(leader)[1]
+		term := leader.Term()
+		w.disconnect(cutOff.config.Name, leader.config.Name)
+		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(),
+			"through "+between.config.Name)
+		if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
+			t.Errorf("the node does not follow a leader: %v", err)
+		}
+		if err := cutOff.WriteError(); err != nil {
+			t.Errorf("writes are said to fail: %v", err)
+		}
+		if got := cutOff.LeaderName(); got != leader.config.Name {
+			t.Errorf("the leader is said to be %q, want %q", got, leader.config.Name)
+		}
+		if _, err := cutOff.Health(testContext(t)); err != nil {
+			t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
+		}
+		cutOff.logs.waitFor(t, "can't reach the leader "+leader.config.Name)
+		if lines := cutOff.logs.lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
+			t.Errorf("the node speaks of an election: %s", lines)
+		}
+
+		read, err := cutOff.ReadIndex(testContext(t))
+		if err != nil || cutOff.machine.Applied() < read {
+			t.Errorf("nothing was written, but a read waits for index %d: %v", read, err)
+		}
+		result, err := cutOff.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 1})
+		if err != nil || result != "applied x" {
+			t.Errorf("the write returned %v, %v, want applied x", result, err)
+		}
+		if read, err = cutOff.ReadIndex(testContext(t)); err != nil || cutOff.machine.Applied() >= read {
+			t.Errorf("a read would miss the write: index %d, %v", read, err)
+		}
+		if !leader.IsLeader() || leader.Term() != term {
+			t.Errorf("the leader has changed: term %d instead of %d", leader.Term(), term)
+		}
+
+		w.reconnect()
+		if c.leader() != leader || leader.Term() != term {
+			t.Error("the leader has changed after the repair")
+		}
+		if err := cutOff.machine.WaitForIndex(testContext(t), read); err != nil {
+			t.Error(err)
+		}
+		cutOff.logs.waitFor(t, "requests reach the leader again")
+	})
+}
+
+// A firewall stops the connections between the leader and another node in one direction only.
+func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		other, between := c.others(leader)[0], c.others(leader)[1]
+		write := func(data string) {
+			t.Helper()
+			if _, err := other.Propose(testContext(t), EncodedCommand{Data: []byte(data), Version: 1}); err != nil {
+				t.Errorf("write %s: %v", data, err)
+			}
+		}
+		leaderFault := func() error { return errors.New(other.LeaderFault()) }
+
+		w.block(other.config.Name, leader.config.Name)
+		other.waitForError(leaderFault, "although the leader reaches this node", "through "+between.config.Name)
+		write("x")
+		if err := other.FollowError(); err != nil {
+			t.Errorf("the node receives new writes, but says: %v", err)
+		}
+		w.reconnect()
+		testutil.Eventually(t, testTimeout, func() error {
+			if text := other.LeaderFault(); text != "" {
+				return errors.New(text)
+			}
+			return nil
+		})
+
+		w.block(leader.config.Name, other.config.Name)
+		other.waitForError(other.FollowError, "gets no new writes", other.PeerAddr())
+		write("y")
+	})
+}
+
+// A node that sends its own requests through another node does not do so with requests of others. They could go in circles.
+func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		cutOff, between := c.others(leader)[0], c.others(leader)[1]
+		w.disconnect(cutOff.config.Name, leader.config.Name)
+		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
+		request := relayRequest(callReadIndex, nil)
+		if _, err := between.Call(testContext(t), cutOff.RaftID(), callRelay, request); !errors.Is(err, fault.ErrNotLeader) {
+			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
+		}
+		if _, err := cutOff.Call(testContext(t), between.RaftID(), callRelay, request); err != nil {
+			t.Errorf("a node with a connection to the leader returned %v, want the leader's response", err)
+		}
+	})
+}
+
+// The other node has had contact with the leader after the check began. That does not show that the leader is still running.
+func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		follower, other := c.others(leader)[0], c.others(leader)[1]
+		watcher := routeWatcher{raft: follower.raft, directory: follower.directory, diagnosis: follower.routeWatcher.diagnosis}
+
+		w.disconnect(follower.config.Name, leader.config.Name)
+		time.Sleep(time.Millisecond) // The follower notices the closed connection, so its check waits for a new one.
+		time.AfterFunc(routeTimeout*3/4, func() { w.disconnect(other.config.Name, leader.config.Name) })
+		if _, ok := watcher.check(t.Context(), leader.RaftID()); ok {
+			t.Fatal("the first check has a result, want none")
+		}
+		if view, _ := watcher.check(t.Context(), leader.RaftID()); view.via != "" {
+			t.Errorf("the node says %q, want no way to the leader", view.fault)
+		}
+	})
+}
+
+func TestChooseRoute(t *testing.T) {
+	t.Parallel()
+	asked := time.Now()
+	failing := asked.Add(-time.Second)
+	const recent, old = 100 * time.Millisecond, 2 * time.Second
+	for _, c := range []struct {
+		name     string
+		statuses map[raft.ServerID]status
+		want     route
+	}{
+		{name: "nobody responds"},
+		{
+			name:     "the other nodes have not noticed yet that the leader is lost",
+			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: old}},
+		},
+		{
+			name:     "another node has contact with the leader",
+			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: recent}},
+			want:     route{leader: "a", via: "b"},
+		},
+		{
+			name: "the leader responds",
+			statuses: map[raft.ServerID]status{
+				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "a", Term: 1, LastContact: recent},
+			},
+			want: route{leader: "a"},
+		},
+		{
+			name: "the previous leader does not know its successor",
+			statuses: map[raft.ServerID]status{
+				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "c", Term: 2, LastContact: recent},
+			},
+			want: route{leader: "c", via: "b"},
+		},
+		{
+			name:     "this node was the leader until now",
+			statuses: map[raft.ServerID]status{"b": {Leader: "self", Term: 1, LastContact: recent}},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			if got := chooseRoute(c.statuses, "self", asked, failing); got != c.want {
+				t.Errorf("the route is %+v, want %+v", got, c.want)
+			}
+		})
+	}
+}
+
+func TestWaitForTheClusterDoesNotCountAsFailingWrites(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		n := w.newNode("n1").open()
+		started := time.Now().Add(-time.Hour)
+		n.routeWatcher.failing = started
+		n.routeWatcher.logView(leaderView{noWrites: errors.New("no leader")})
+		if !n.routeWatcher.failing.After(started) {
+			t.Error("the first election will be logged as an outage")
+		}
+	})
+}

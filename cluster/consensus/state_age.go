@@ -1,0 +1,62 @@
+package consensus
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// freshness is the age of this node's state. The time since the last contact with the leader would not be enough: the
+// heartbeats of Raft carry no commit index, so a follower may get all of them and miss every write.
+type freshness struct {
+	asked  atomic.Pointer[time.Time] // when the newest read index was requested that is applied here; nil before the first
+	target atomic.Uint64             // the newest read index
+}
+
+// Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied. It
+// returns false if the node has not caught up since its start.
+func (r *reader) Age() (age time.Duration, ok bool) {
+	asked := r.freshness.asked.Load()
+	if asked == nil || r.removalWatcher.Removed() != nil {
+		return 0, false
+	}
+	return time.Since(*asked), true
+}
+
+// TargetIndex returns the index that this node must apply to have caught up since its start. It is 0 if the node has caught up
+// or does not know the index yet.
+func (r *reader) TargetIndex() uint64 {
+	if _, caughtUp := r.Age(); caughtUp {
+		return 0
+	}
+	return r.freshness.target.Load()
+}
+
+// keepFresh requests read indexes until ctx ends: often until the node has caught up, then at intervals.
+func (r *reader) keepFresh(ctx context.Context) {
+	for r.removalWatcher.Removed() == nil {
+		r.refresh(ctx)
+		interval := r.interval
+		if _, caughtUp := r.Age(); !caughtUp {
+			interval = leaderRetryInterval
+		}
+		if !concurrent.Sleep(ctx, interval) {
+			return
+		}
+	}
+}
+
+// refresh requests a read index and waits until it is applied.
+func (r *reader) refresh(ctx context.Context) {
+	asked := time.Now()
+	c, err := r.rounds.ask(ctx)
+	if err != nil {
+		return
+	}
+	r.freshness.target.Store(c.command)
+	if r.machine.WaitForIndex(ctx, c.command) == nil {
+		r.freshness.asked.Store(&asked)
+	}
+}

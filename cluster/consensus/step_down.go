@@ -1,0 +1,128 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+const (
+	// callCanLead asks a voter whether it is healthy enough to lead. If not, the voter returns an error.
+	callCanLead = "fit"
+
+	// canLeadInterval is how often a leader checks whether it can lead.
+	canLeadInterval = 100 * time.Millisecond
+
+	// canLeadTimeout limits how long another voter may take to respond to [callCanLead].
+	canLeadTimeout = 500 * time.Millisecond
+
+	// A node that is re-elected soon after stepping down backs off exponentially before it steps down again. Otherwise the voters would
+	// keep transferring leadership to each other when none of them can lead.
+	minStepDownPause = time.Second
+	maxStepDownPause = 30 * time.Second
+)
+
+var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
+
+// stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
+type stepDownCluster interface {
+	RaftID() string
+	IsLeader() bool
+	Leader() (raftID string, changed <-chan struct{})
+	Voters() []string
+	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+	transferToVoter(ctx context.Context, raftID, reason string) error
+}
+
+// stepDownMonitor transfers leadership to another voter if this node is the leader but can't lead; see [Config.CheckCanLead].
+type stepDownMonitor struct {
+	cluster      stepDownCluster
+	checkCanLead func() error // [Config.CheckCanLead]
+	log          *slog.Logger
+
+	stuck atomic.Bool // this node is the leader, can't lead, and found no successor
+
+	// Used only by run.
+	pause     time.Duration
+	lastTried time.Time
+}
+
+func (m *stepDownMonitor) run(ctx context.Context) {
+	tick := time.NewTicker(canLeadInterval)
+	defer tick.Stop()
+	for {
+		_, changed := m.cluster.Leader()
+		m.check(ctx)
+		select {
+		case <-tick.C:
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// check transfers leadership if necessary, unless a transfer was tried recently.
+func (m *stepDownMonitor) check(ctx context.Context) {
+	reason := m.checkCanLead()
+	if reason == nil || !m.cluster.IsLeader() {
+		m.stuck.Store(false)
+		return
+	}
+	since := time.Since(m.lastTried)
+	switch {
+	case since < m.pause:
+		m.stuck.Store(true)
+		return
+	case since > m.pause+maxStepDownPause:
+		m.pause = minStepDownPause
+	default:
+		m.pause = min(2*m.pause, maxStepDownPause)
+	}
+	err := m.stepDown(ctx, reason)
+	m.lastTried = time.Now()
+	if err != nil && !m.stuck.Swap(true) {
+		m.log.Warn("this node can't lead and could not transfer leadership", "reason", reason, "error", err)
+	}
+}
+
+func (m *stepDownMonitor) stepDown(ctx context.Context, reason error) error {
+	err := errNoEligibleVoter
+	for _, id := range m.eligibleVoters(ctx) {
+		m.log.Info("this node can't lead and transfers leadership", "reason", reason)
+		if err = m.cluster.transferToVoter(ctx, id, reason.Error()); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// eligibleVoters returns the other voters that confirm that they can lead.
+func (m *stepDownMonitor) eligibleVoters(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, canLeadTimeout)
+	defer cancel()
+	voters := slices.DeleteFunc(m.cluster.Voters(), func(id string) bool { return id == m.cluster.RaftID() })
+	eligible := concurrent.AskAll(voters, func(id string) ([]byte, error) { return m.cluster.Call(ctx, id, callCanLead, nil) })
+	return slices.Sorted(maps.Keys(eligible))
+}
+
+func (m *stepDownMonitor) handleCanLead(context.Context, []byte) ([]byte, error) {
+	return nil, m.checkCanLead()
+}
+
+// refusal returns the error for writes that reach this leader while it can't lead. While a transfer is still possible, the error is
+// ErrNotLeader, so writes wait for the new leader as they do during an election.
+func (m *stepDownMonitor) refusal() error {
+	reason := m.checkCanLead()
+	if reason != nil && !m.stuck.Load() {
+		return fault.ErrNotLeader
+	}
+	return reason
+}

@@ -1,0 +1,95 @@
+package consensus
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/musterhq/muster/internal/codec"
+)
+
+const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+
+// slowMachine takes a millisecond to apply entries.
+type slowMachine struct{ StateMachine }
+
+func (m slowMachine) ApplyBatch(entries []*raft.Log) []any {
+	time.Sleep(time.Millisecond)
+	return m.StateMachine.ApplyBatch(entries)
+}
+
+func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		recorder := tracetest.NewSpanRecorder()
+		tracer := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder)).Tracer("test")
+		leader := w.newNode("leader", func(c *Config) { c.Tracer = tracer }).open()
+		leader.Member.config.Machine = slowMachine{leader.machine}
+		if err := leader.Start(); err != nil {
+			t.Fatal(err)
+		}
+		c := &testCluster{t: t, network: w, nodes: []*testNode{leader.waitForCluster()}}
+		follower := c.add("follower", func(c *Config) { c.NonVoter, c.Tracer = true, nil }).start()
+		c.leader()
+
+		traced := func(name string) EncodedCommand {
+			ctx, _ := tracer.Start(t.Context(), name)
+			return commandOf(name).traced(ctx)
+		}
+		batch := follower.forwarder.batcher.enqueue(traced("a"), commandOf("untraced"), traced(newerPrefix), traced("b"))
+		for _, p := range batch {
+			_, _ = follower.forwarder.batcher.await(testContext(t), p)
+		}
+		time.Sleep(time.Second)
+		if got, want := leader.machine.Entries(), []string{commandPrefix + "a\nuntraced\nb"}; !slices.Equal(got, want) {
+			t.Errorf("the log has %q, want %q without trace context", got, want)
+		}
+		paths := map[string]string{} // by span ID
+		var got []string
+		for _, s := range recorder.Started() {
+			path := paths[s.Parent().SpanID().String()] + "/" + s.Name()
+			paths[s.SpanContext().SpanID().String()] = path
+			if !s.EndTime().IsZero() {
+				got = append(got, path+" "+s.Status().Description)
+			}
+			if took := s.EndTime().Sub(s.StartTime()); s.Name() == "apply" && took != time.Millisecond {
+				t.Errorf("%s took %s, want the millisecond of the state machine", path, took)
+			}
+		}
+		slices.Sort(got)
+		want := []string{
+			"/a/propose ", "/a/propose/apply ", "/a/propose/commit ", "/b/propose ", "/b/propose/apply ", "/b/propose/commit ",
+			fmt.Sprintf("/%s/propose node_too_old", newerPrefix),
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got the spans %q, want %q", got, want)
+		}
+	})
+}
+
+func TestLeaderWithoutATracerAppliesTracedWrites(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		ctx, _ := sdktrace.NewTracerProvider().Tracer("test").Start(testContext(t), "write")
+		if result, err := c.others(c.leader())[0].Propose(ctx, commandOf("a")); err != nil || result != "applied a" {
+			t.Errorf("result %v, error %v, want applied a", result, err)
+		}
+	})
+}
+
+func TestOlderVersionsReadABatchWithTraceContext(t *testing.T) {
+	var older [][]byte
+	olderFields := func(c *codec.Coder) {
+		codec.List(c, 1, "commands", &older, func(data *[]byte) { codec.Bytes(c, 1, "data", data) })
+	}
+	sent := commandBatch{{[]byte("a"), traceparent}, {data: []byte("b")}}
+	if err := codec.Decode(codec.Append(nil, sent.fields), olderFields); err != nil || fmt.Sprintf("%s", older) != "[a b]" {
+		t.Errorf("got %q and error %v, want a and b", older, err)
+	}
+}

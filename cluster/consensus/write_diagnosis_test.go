@@ -1,0 +1,64 @@
+package consensus
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/fault"
+)
+
+func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		leader := c.leader()
+		stopped, left := c.others(leader)[0], c.others(leader)[1]
+		for _, n := range c.nodes {
+			if err := n.WriteError(); err != nil {
+				t.Errorf("%s: %v", n.config.Name, err)
+			}
+		}
+		stopped.stop()
+		leader.stop()
+		left.waitForError(left.WriteError, "1 of 3 voters seen",
+			"no response from "+min(leader.config.Name, stopped.config.Name), max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
+		want := left.WriteError().Error()
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := left.Propose(ctx, EncodedCommand{Data: []byte("x"), Version: 1})
+		if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), want) {
+			t.Errorf("a write fails with %v, want %s", err, want)
+		}
+	})
+}
+
+// The disks of the majority hang. Raft's heartbeats go on, so the leader stays the leader.
+func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
+	t.Parallel()
+	log := &batchLog{delay: time.Minute}
+	batching(t, log, func(t *testing.T, b *batcher) {
+		m := &diagnosis{
+			raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{stepDownMonitor: &stepDownMonitor{checkCanLead: noError}},
+		}
+		done := make(chan struct{})
+		go func() {
+			_, _ = b.propose(t.Context(), EncodedCommand{Data: []byte("x"), Version: 1})
+			close(done)
+		}()
+		time.Sleep(maxEntryWait)
+		if err := m.leaderWriteError(); err != nil {
+			t.Errorf("after %s: %v", maxEntryWait, err)
+		}
+		time.Sleep(time.Second)
+		if err := m.leaderWriteError(); !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), "disks") {
+			t.Errorf("a write is not stored for more than %s: %v", maxEntryWait, err)
+		}
+		<-done
+		if err := m.leaderWriteError(); err != nil {
+			t.Errorf("after the write: %v", err)
+		}
+	})
+}

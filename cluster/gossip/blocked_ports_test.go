@@ -1,0 +1,46 @@
+package gossip
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+func TestBlockedUDPIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		logs := &logRecorder{}
+		g := newGossip(logs.log(), nil, "", nodeMeta{}, nil, nil)
+		log := gossipLogger(g)
+		g.known["01AAA"] = gossipNode{RaftID: "01AAA", nodeMeta: nodeMeta{Name: "n2"}, GossipAddr: "10.0.0.2:7302"}
+		g.known["01BBB"] = gossipNode{RaftID: "01BBB", nodeMeta: nodeMeta{Name: "n3"}, GossipAddr: "10.0.0.3:7302"}
+		probe := func(rounds int, blocked bool) {
+			for range rounds {
+				time.Sleep(time.Second)
+				if !blocked {
+					g.udp.NotifyPingComplete(&memberlist.Node{Name: "01AAA"}, time.Millisecond, nil)
+					g.udp.NotifyPingComplete(&memberlist.Node{Name: "01BBB"}, time.Millisecond, nil)
+					continue
+				}
+				log.Print("[WARN] memberlist: Was able to connect to 01AAA over TCP but UDP probes failed, network may be misconfigured")
+				log.Print("[ERR] memberlist: Failed to send UDP ping: write udp 10.0.0.1:7302->10.0.0.3:7302: " +
+					"sendto: operation not permitted")
+			}
+		}
+		probe(3, true)
+		probe(60, false)
+		if lines := logs.lines("gossip reaches"); len(lines) != 0 {
+			t.Errorf("a few lost packets are logged: %q", lines)
+		}
+		probe(60, true)
+		probe(60, false)
+		lines := logs.lines("gossip reaches")
+		if len(lines) != 2 || !strings.Contains(lines[0], `nodes="n2 (10.0.0.2:7302), n3 (10.0.0.3:7302)"`) ||
+			!strings.Contains(lines[1], "over UDP again") {
+			t.Errorf("got %q, want one line that names n2 and n3, and one for the end", lines)
+		}
+	})
+}

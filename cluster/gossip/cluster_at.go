@@ -1,0 +1,60 @@
+package gossip
+
+import (
+	"net"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none. The transport is
+// nil except in simulations.
+//
+// The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer, which no
+// node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist without a port
+// makes this one exchange, and takes no nodes from it.
+func (g *gossip) clusterAt(transport memberlist.Transport, address string) (string, error) {
+	query := &clusterQuery{gossipDelegate: gossipDelegate{g}, transport: transport}
+	config := g.memberlistConfig()
+	config.Transport, config.Delegate, config.Alive = query, query, query
+	config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 0, 0, 0
+	list, err := g.create(config)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = list.Shutdown() }() // It has nothing to close.
+	err = joinAt(list, address)
+	return query.response, err
+}
+
+// clusterQuery is the transport and the delegates of the memberlist of [gossip.clusterAt]. It can only open TCP connections.
+type clusterQuery struct {
+	gossipDelegate
+	transport memberlist.Transport
+	response  string
+}
+
+func (q *clusterQuery) MergeRemoteState(state []byte, _ bool) { q.response = string(state) }
+
+func (q *clusterQuery) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	if q.transport != nil {
+		return q.transport.DialTimeout(address, timeout)
+	}
+	return net.DialTimeout("tcp", address, timeout) //nolint:noctx // Memberlist has no context.
+}
+
+func (*clusterQuery) NotifyAlive(*memberlist.Node) error { return errNotMember }
+
+func (*clusterQuery) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return net.IPv4(127, 0, 0, 1), 0, nil
+}
+
+func (*clusterQuery) WriteTo([]byte, string) (time.Time, error) {
+	return time.Time{}, errGossipStopped
+}
+
+func (*clusterQuery) PacketCh() <-chan *memberlist.Packet { return nil }
+
+func (*clusterQuery) StreamCh() <-chan net.Conn { return nil }
+
+func (*clusterQuery) Shutdown() error { return nil }

@@ -1,0 +1,186 @@
+package gossip
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+const (
+	// The pause before the addresses in Config.Join are contacted again: short while this node is alone or has no cluster, long to
+	// find nodes again that gossip has lost in a long partition. Memberlist does not do this.
+	shortJoinPause = 250 * time.Millisecond
+	longJoinPause  = 10 * time.Second
+
+	// joinWarningDelay is how long a node may be alone or without a cluster before it logs a warning.
+	joinWarningDelay = 5 * time.Second
+
+	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which cluster to join.
+	firstJoinWait = time.Second
+)
+
+// gossipJoiner introduces this node to the gossip of the nodes at the addresses in [Config.Join].
+type gossipJoiner struct {
+	gossip    *gossip
+	join      []string
+	transport memberlist.Transport // see [Config.GossipTransport]
+	log       *slog.Logger
+
+	failures atomic.Pointer[[]joinFailure] // nil until all addresses were contacted once
+	clusters sync.Map                      // the ids of the clusters that have last responded at an address, as a []string
+}
+
+// isConfigured reports whether a member of a cluster responds at one of the addresses. It is only updated while this node has no cluster.
+func (j *gossipJoiner) isConfigured(clusterID string) bool {
+	return slices.ContainsFunc(j.join, func(address string) bool {
+		clusters, ok := j.clusters.Load(address)
+		return ok && slices.Contains(clusters.([]string), clusterID)
+	})
+}
+
+// run contacts the join addresses repeatedly, until ctx ends.
+func (j *gossipJoiner) run(ctx context.Context) {
+	nextWarning := time.Now().Add(joinWarningDelay)
+	unresolved := map[string]bool{}
+	for {
+		failures := j.joinGossip(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		j.failures.Store(&failures)
+		j.warnUnresolved(failures, unresolved)
+		interval := longJoinPause
+		alone := len(j.gossip.aliveNodes()) < 2
+		if len(j.join) > 0 && (alone || j.gossip.localMeta().ClusterID == "") {
+			interval = shortJoinPause
+		}
+		if len(j.join) > 0 && alone && time.Now().After(nextWarning) {
+			j.log.Warn("no node responds at the addresses to join: check that they are the gossip addresses of other nodes, "+
+				"that those nodes run, and that TCP and UDP are not blocked; still trying",
+				"join", j.join, "errors", describeFailures(failures))
+			nextWarning = time.Now().Add(6 * joinWarningDelay)
+		}
+		if !concurrent.Sleep(ctx, interval) {
+			return
+		}
+	}
+}
+
+// joinFailure is why no node was found at an address in Config.Join.
+type joinFailure struct {
+	address string
+	err     error
+}
+
+func describeFailures(failures []joinFailure) string {
+	texts := make([]string, len(failures))
+	for i, f := range failures {
+		texts[i] = f.err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+// warnUnresolved logs names that can't be resolved, once until they can be resolved. Names that were logged are in the map.
+func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]bool) {
+	unresolved := map[string]bool{}
+	for _, f := range failures {
+		if _, ok := errors.AsType[*net.DNSError](f.err); !ok {
+			continue
+		}
+		unresolved[f.address] = true
+		if !logged[f.address] {
+			j.log.Warn("a name in --join can't be resolved: correct it, or the name service of this machine; still trying",
+				"address", f.address, "error", f.err)
+		}
+	}
+	clear(logged)
+	maps.Copy(logged, unresolved)
+}
+
+// joinGossip contacts all join addresses at the same time. It returns the failures in the order of the addresses.
+func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
+	failures := make([][]joinFailure, len(j.join))
+	var calls sync.WaitGroup
+	for i, address := range j.join {
+		calls.Go(func() {
+			endpoints, err := Resolve(ctx, address)
+			if err != nil {
+				failures[i] = append(failures[i], joinFailure{address, err})
+			}
+			var clusters []string
+			for _, endpoint := range endpoints {
+				if ctx.Err() != nil {
+					return
+				}
+				clusterID, err := j.contact(endpoint.String())
+				if err != nil {
+					j.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
+					failures[i] = append(failures[i], joinFailure{address, err})
+				}
+				clusters = append(clusters, clusterID)
+			}
+			j.clusters.Store(address, clusters)
+		})
+	}
+	calls.Wait()
+	return slices.Concat(failures...)
+}
+
+// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it also
+// returns the cluster of that node.
+func (j *gossipJoiner) contact(endpoint string) (clusterID string, err error) {
+	if !slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.GossipAddr == endpoint }) {
+		err = j.gossip.join(endpoint)
+	}
+	foundMembers := slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" })
+	if err != nil || !foundMembers || j.gossip.localMeta().ClusterID != "" {
+		return "", err
+	}
+	return j.gossip.clusterAt(j.transport, endpoint)
+}
+
+// Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces. The error names the address.
+func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
+	host, portText, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not an address of the form host:port", address)
+	}
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil {
+		return nil, fmt.Errorf("%q has no port from 0 to 65535", address)
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", cmp.Or(host, "0.0.0.0"))
+	if err != nil {
+		return nil, fmt.Errorf("resolve %q: %w", address, err)
+	}
+	endpoints := make([]netip.AddrPort, len(ips))
+	for i, ip := range ips {
+		endpoints[i] = netip.AddrPortFrom(ip.Unmap(), uint16(port))
+	}
+	return endpoints, nil
+}
+
+// awaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
+// cluster that it finds for the only one.
+func (j *gossipJoiner) awaitFirstJoin(ctx context.Context) {
+	for start := time.Now(); len(j.join) > 0 && j.failures.Load() == nil && time.Since(start) < firstJoinWait; {
+		if !concurrent.Sleep(ctx, firstJoinWait/100) {
+			return
+		}
+	}
+}

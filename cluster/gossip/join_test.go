@@ -1,0 +1,126 @@
+package gossip
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestResolve(t *testing.T) {
+	t.Parallel()
+	for address, want := range map[string]string{
+		"127.0.0.1:7302": "127.0.0.1:7302", "[::1]:7302": "[::1]:7302", "[::ffff:127.0.0.1]:7302": "127.0.0.1:7302",
+		":65535": "0.0.0.0:65535",
+	} {
+		if got, err := Resolve(t.Context(), address); err != nil || len(got) != 1 || got[0].String() != want {
+			t.Errorf("%s: %v, %v, want %v", address, got, err, want)
+		}
+	}
+	got, err := Resolve(t.Context(), "localhost:7302")
+	if err != nil || len(got) == 0 {
+		t.Fatalf("localhost: %v, %v, want loopback addresses", got, err)
+	}
+	for _, address := range got {
+		if !address.Addr().IsLoopback() {
+			t.Errorf("localhost is resolved to %v, want loopback addresses", got)
+		}
+	}
+	for _, address := range []string{"", "nowhere", "127.0.0.1:", "127.0.0.1:http", "127.0.0.1:65536", "127.0.0.1:-1", "::1:7302"} {
+		if got, err := Resolve(t.Context(), address); err == nil || !strings.Contains(err.Error(), strconv.Quote(address)) {
+			t.Errorf("%q is %v (%v), want an error that names the address", address, got, err)
+		}
+	}
+}
+
+// newGossipOnly returns a member that expects three voters, and only runs gossip.
+func (w *testNetwork) newGossipOnly(join ...string) (*Member, *logRecorder) {
+	w.t.Helper()
+	n := w.newNode("n1", func(c *Config) { c.Join, c.BootstrapExpect = join, 3 }).open()
+	if err := n.advertiser.start(w.t.Context()); err != nil {
+		w.t.Fatal(err)
+	}
+	return n.Member, n.logs
+}
+
+const joinWarning = "no node responds at the addresses to join"
+
+func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		m, logs := w.newGossipOnly("127.0.0.1:1")
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan struct{})
+		go func() {
+			m.joiner.run(ctx)
+			close(done)
+		}()
+		for _, want := range []struct {
+			after    time.Duration
+			warnings int
+		}{
+			{joinWarningDelay - shortJoinPause, 0}, {joinWarningDelay + 2*shortJoinPause, 1},
+			{6 * joinWarningDelay, 1}, {8 * joinWarningDelay, 2},
+		} {
+			time.Sleep(time.Until(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(want.after)))
+			if n := len(logs.lines(joinWarning)); n != want.warnings {
+				t.Errorf("after %v there are %d warnings, want %d", want.after, n, want.warnings)
+			}
+		}
+		cancel()
+		<-done
+		if tries := len(logs.lines("a node to join did not respond")); tries < 100 {
+			t.Errorf("%d tries, want at least 100", tries)
+		}
+	})
+}
+
+func TestNodeWithoutJoinAddressesLogsNoWarning(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		m, logs := w.newGossipOnly()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		m.joiner.run(ctx)
+		if warnings := logs.lines("WARN"); len(warnings) > 0 {
+			t.Errorf("got %v, want none", warnings)
+		}
+	})
+}
+
+func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		unresponsive := w.listenUnresponsive()
+		other, _ := w.newGossipOnly()
+		m, _ := w.newGossipOnly(unresponsive, "127.0.0.1:1", "no address", other.GossipAddr())
+		began := time.Now()
+		joined := make(chan struct{})
+		go func() {
+			m.joiner.joinGossip(t.Context())
+			close(joined)
+		}()
+		for len(m.gossip.aliveNodes()) < 2 {
+			select {
+			case <-joined:
+				if len(m.gossip.aliveNodes()) < 2 {
+					t.Fatal("the live node was not found")
+				}
+			case <-time.After(time.Millisecond):
+			}
+		}
+		if took := time.Since(began); took >= gossipTimeout {
+			t.Errorf("the live node was found after %v, want less than %v", took, gossipTimeout)
+		}
+		<-joined
+
+		// Known nodes are not contacted again.
+		m.joiner.join = []string{other.GossipAddr()}
+		began = time.Now()
+		m.joiner.joinGossip(t.Context())
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the second call took %v, want 0", took)
+		}
+	})
+}

@@ -1,0 +1,209 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+	"github.com/hashicorp/memberlist"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+const (
+	// maxGossipConnections limits the accepted TCP connections. Each lasts for one exchange.
+	maxGossipConnections = 64
+
+	// maxGossipMessage limits the bytes of a message over TCP. A node takes less than 1 KiB in the list of nodes.
+	maxGossipMessage = 256 << 10
+
+	// The first byte of a message of memberlist is its kind.
+	compoundMessage   = 7  // a count, the length of each message in two bytes, and the messages
+	compressedMessage = 9  // Nodes send none.
+	checksumMessage   = 12 // a checksum of four bytes, and a message
+
+	// encryptionVersion is the first byte of each encrypted packet.
+	encryptionVersion = 1
+)
+
+// create starts a memberlist with a [guardedTransport]. It opens the port unless the configuration has a transport.
+func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
+	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
+	for try := 1; config.Transport == nil; try++ {
+		plain, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+			BindAddrs: []string{config.BindAddr}, BindPort: config.BindPort, Logger: config.Logger,
+		})
+		switch {
+		case err == nil && config.BindPort == 0:
+			config.Transport, config.AdvertisePort = plain, plain.GetAutoBindPort()
+		case err == nil:
+			config.Transport = plain
+		case config.BindPort != 0 || try == 10:
+			return nil, err
+		}
+	}
+	config.Transport = newGuardedTransport(config.Transport, g.tls, g.connections)
+	return memberlist.Create(config)
+}
+
+// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On an insecure node,
+// it checks the size of messages; see [isPlainPacket].
+//
+// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the current
+// one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it gets one of its own
+// messages with the old version. It also sends such a message to every unauthenticated client that connects.
+type guardedTransport struct {
+	memberlist.Transport
+	tls         *auth.NodeDir // nil if the node is insecure
+	connections *peer.Limit
+	streams     chan net.Conn
+	packets     chan *memberlist.Packet
+	stop        func()
+}
+
+func newGuardedTransport(plain memberlist.Transport, dir *auth.NodeDir, connections *peer.Limit) *guardedTransport {
+	t := &guardedTransport{
+		Transport: plain, tls: dir, connections: connections, streams: make(chan net.Conn), packets: make(chan *memberlist.Packet),
+	}
+	t.stop = concurrent.Start(context.Background(),
+		relay(plain.PacketCh(), t.packets, t.checkPacket), relay(plain.StreamCh(), t.streams, t.accept))
+	return t
+}
+
+func (t *guardedTransport) checkPacket(p *memberlist.Packet) (*memberlist.Packet, bool) {
+	if t.tls == nil {
+		return p, isPlainPacket(p.Buf)
+	}
+	return p, len(p.Buf) > 0 && p.Buf[0] == encryptionVersion
+}
+
+func (t *guardedTransport) accept(conn net.Conn) (net.Conn, bool) {
+	conn, _ = t.connections.Count(conn)
+	if t.tls == nil {
+		return &checkedConn{Conn: conn}, true
+	}
+	return tls.Server(conn, t.tls.PeerConfig()), true // The handshake begins with the first read, within memberlist's deadline.
+}
+
+func (t *guardedTransport) StreamCh() <-chan net.Conn { return t.streams }
+
+func (t *guardedTransport) PacketCh() <-chan *memberlist.Packet { return t.packets }
+
+func (t *guardedTransport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	plain, err := t.Transport.DialTimeout(address, timeout)
+	if err != nil || t.tls == nil {
+		return plain, err
+	}
+	return peer.DialTLS(ctx, plain, t.tls)
+}
+
+func (t *guardedTransport) Shutdown() error {
+	defer t.stop() // The other transport waits until its last packet and its last connection were taken.
+	return t.Transport.Shutdown()
+}
+
+// relay returns a task that passes values on. The function convert may replace a value, or drop it by returning false.
+func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(context.Context) {
+	return func(ctx context.Context) {
+		for {
+			select {
+			case value := <-from:
+				if value, ok := convert(value); ok {
+					select {
+					case to <- value:
+					case <-ctx.Done():
+					}
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the bytes that it announces. Memberlist v0.7.0
+// allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A secure node authenticates messages first.
+func isPlainPacket(b []byte) bool {
+	switch {
+	case len(b) < 2 || b[0] == compressedMessage:
+		return false
+	case b[0] == checksumMessage:
+		return len(b) > 5 && isPlainPacket(b[5:])
+	case b[0] == compoundMessage:
+		start := 2 + 2*int(b[1])
+		for n := range int(b[1]) {
+			if start > len(b) {
+				return false
+			}
+			end := start + int(binary.BigEndian.Uint16(b[2+2*n:]))
+			if end > len(b) || !isPlainPacket(b[start:end]) {
+				return false
+			}
+			start = end
+		}
+		return true
+	default:
+		return b[0] < checksumMessage && codec.NewDecoderBytes(b[1:], &codec.MsgpackHandle{}).Decode(&struct{}{}) == nil
+	}
+}
+
+// streamFields has all fields of the messages that memberlist sends over TCP: a ping, a list of nodes, and a message of its user.
+type streamFields struct {
+	Nodes, UserStateLen, UserMsgLen             uint64
+	SeqNo, SourcePort, Port, Incarnation, State uint64
+	Node, SourceNode, Name                      string
+	SourceAddr, Addr, Meta, Vsn                 []byte
+	Join                                        bool
+}
+
+// checkedConn is an accepted connection of an insecure node. It checks a message before memberlist reads it; see [isPlainPacket].
+type checkedConn struct {
+	net.Conn
+	message io.Reader // nil until it was checked
+}
+
+var errGossipMessage = errors.New("the message is compressed, too large, or no gossip of an insecure node")
+
+func (c *checkedConn) Read(b []byte) (int, error) {
+	if c.message == nil {
+		var read bytes.Buffer
+		var kind [1]byte
+		rest := io.LimitReader(c.Conn, maxGossipMessage)
+		start := io.TeeReader(rest, &read)
+		if _, err := io.ReadFull(start, kind[:]); err != nil {
+			return 0, err
+		}
+		if kind[0] >= compressedMessage || !isPlainStream(start) {
+			return 0, errGossipMessage
+		}
+		c.message = io.MultiReader(&read, rest)
+	}
+	return c.message.Read(b)
+}
+
+// isPlainStream reads the header of a message, and the nodes that it announces.
+func isPlainStream(r io.Reader) bool {
+	var handle codec.MsgpackHandle
+	handle.ErrorIfNoField = true // The library allocates the announced size of a field that it skips.
+	decoder := codec.NewDecoder(r, &handle)
+	var header, node streamFields
+	if decoder.Decode(&header) != nil || max(header.Nodes, header.UserStateLen, header.UserMsgLen) > 1024 {
+		return false
+	}
+	for range header.Nodes {
+		if decoder.Decode(&node) != nil {
+			return false
+		}
+	}
+	return true
+}

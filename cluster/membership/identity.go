@@ -1,0 +1,274 @@
+package membership
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/store/diskstall"
+)
+
+// identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and the
+// votes do. The node's name may change.
+type identity struct {
+	path   string
+	isNew  bool        // the file does not exist yet
+	failed func(error) // called when a write fails: the content of the file is unknown then
+	stalls *diskstall.Monitor
+
+	writing sync.Mutex // held during a change; readers do not wait for the disk
+
+	mu     sync.Mutex
+	rec    identityRecord
+	formed bool // this process took part in forming the cluster
+}
+
+type identityRecord struct {
+	RaftID    string         `json:"raft_id"`
+	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
+	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
+
+	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another beside
+	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
+	SeenClusters []string `json:"heard,omitempty"`
+
+	RecoveredFrom string `json:"recovered_from,omitempty"` // the former cluster, if this node has formed its cluster by a [Recovery]
+}
+
+// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters. One is enough.
+const maxSeenClusters = 8
+
+// isNews reports whether the node must store that a cluster exists.
+func (r identityRecord) isNews(clusterID string) bool {
+	return clusterID != "" && r.ClusterID == "" && (r.Vote == nil || r.Vote.ClusterID != clusterID) &&
+		len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
+}
+
+// bootstrapVote is a node's vote to form a new cluster of these servers. A data directory votes once.
+type bootstrapVote struct {
+	ClusterID string   `json:"cluster_id"`
+	Servers   []Server `json:"servers"`
+	Forced    bool     `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have seen
+}
+
+func (v bootstrapVote) equal(other bootstrapVote) bool {
+	return v.ClusterID == other.ClusterID && slices.Equal(v.Servers, other.Servers)
+}
+
+// openIdentity reads the identity in a data directory. If there is none, it returns a new one, which [identity.save] writes.
+func openIdentity(dir string, failed func(error)) (*identity, error) {
+	id := &identity{path: filepath.Join(dir, "node.json"), failed: failed}
+	// An interrupted write may have left a temporary file.
+	if err := os.Remove(id.path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	b, err := os.ReadFile(id.path)
+	if errors.Is(err, os.ErrNotExist) {
+		id.isNew = true
+		id.rec = identityRecord{RaftID: ulid.Make().String()}
+		return id, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if id.rec, err = decodeIdentity(b); err != nil {
+		return nil, fmt.Errorf("%s %w", id.path, err)
+	}
+	return id, nil
+}
+
+// save writes a new identity. Call it after the log was created: an identity without a log means that the log was lost.
+func (id *identity) save() error {
+	if !id.isNew {
+		return nil
+	}
+	return id.change(func(*identityRecord) error { return nil })
+}
+
+func (id *identity) get() identityRecord {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.rec
+}
+
+// RaftID returns the id of this data directory in Raft.
+func (id *identity) RaftID() string { return id.get().RaftID }
+
+// joinedCluster returns the id of the cluster, or "" if the node is no member yet.
+func (id *identity) joinedCluster() string { return id.get().ClusterID }
+
+// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither has
+// applied no entry, and the id is "".
+func (id *identity) ClusterID() string {
+	rec := id.get()
+	if rec.ClusterID == "" && rec.Vote != nil {
+		return rec.Vote.ClusterID
+	}
+	return rec.ClusterID
+}
+
+// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen another cluster.
+func (r identityRecord) canVote(v bootstrapVote) error {
+	switch {
+	case r.ClusterID == v.ClusterID:
+		return nil
+	case r.ClusterID != "":
+		return refusef("the node is a member of cluster %s", r.ClusterID)
+	case r.Vote != nil && !r.Vote.equal(v):
+		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
+	case r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced:
+		return refusef("the node has seen cluster %s and forms no other beside it. %s",
+			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
+	}
+	return nil
+}
+
+// recordCluster stores that a cluster exists, if the node is a member of none. It reports whether that was news.
+func (id *identity) recordCluster(clusterID string) bool {
+	if !id.get().isNews(clusterID) {
+		return false
+	}
+	return id.change(func(rec *identityRecord) error {
+		if !rec.isNews(clusterID) {
+			return errors.New("the cluster is known")
+		}
+		rec.SeenClusters = append(slices.Clone(rec.SeenClusters), clusterID)
+		return nil
+	}) == nil
+}
+
+// vote stores a vote to form a cluster, unless canVote returns an error.
+func (id *identity) vote(v bootstrapVote) error {
+	return id.change(func(rec *identityRecord) error {
+		if err := rec.canVote(v); err != nil || rec.ClusterID != "" {
+			return err
+		}
+		rec.Vote = &v
+		return nil
+	})
+}
+
+// FormedCluster reports whether this process has voted to form its cluster. Then no earlier process of this node had clients.
+func (id *identity) FormedCluster() bool {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.formed
+}
+
+// join stores that the node is a member of a cluster.
+func (id *identity) join(clusterID string) error {
+	return id.change(func(rec *identityRecord) error {
+		switch {
+		case clusterID == "":
+			return errors.New("the cluster has no id")
+		case rec.ClusterID != "" && rec.ClusterID != clusterID:
+			return fmt.Errorf("this node is a member of cluster %s, whose data it has, and can't join %s", rec.ClusterID, clusterID)
+		case rec.Vote != nil && rec.Vote.ClusterID != clusterID:
+			return fmt.Errorf("this node has voted to form cluster %s and can't join %s", rec.Vote.ClusterID, clusterID)
+		}
+		rec.ClusterID, rec.Vote, rec.SeenClusters = clusterID, nil, nil
+		return nil
+	})
+}
+
+func (id *identity) change(f func(*identityRecord) error) error {
+	id.writing.Lock()
+	defer id.writing.Unlock()
+	rec := id.get()
+	if err := f(&rec); err != nil {
+		return err
+	}
+	b, err := encodeIdentity(rec)
+	if err == nil {
+		err = id.stalls.Watch(id.path, func() error { return datadir.WriteFile(id.path, b) })
+	}
+	if err != nil {
+		err = fmt.Errorf("write this node's identity: %w", err)
+		id.failed(err)
+		return err
+	}
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.formed = id.formed || id.rec.Vote == nil && rec.Vote != nil
+	id.rec = rec
+	return nil
+}
+
+// identityFormat is the version of the file. A binary must not use a data directory with a higher version.
+const identityFormat = 1
+
+// identityFile is the content of the file. The checksum detects flipped bits, which could turn one node into another.
+type identityFile struct {
+	Format   int             `json:"format"`
+	Checksum string          `json:"checksum"` // CRC32C of the record without white space
+	Node     json.RawMessage `json:"node"`
+}
+
+func checksumOf(node []byte) (string, error) {
+	var compact bytes.Buffer
+	if err := json.Compact(&compact, node); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%08x", codec.Checksum(compact.Bytes())), nil
+}
+
+func encodeIdentity(rec identityRecord) ([]byte, error) {
+	node, err := json.Marshal(rec)
+	if err != nil {
+		return nil, err
+	}
+	sum, err := checksumOf(node)
+	if err != nil {
+		return nil, err
+	}
+	b, err := json.MarshalIndent(identityFile{Format: identityFormat, Checksum: sum, Node: node}, "", "  ")
+	return append(b, '\n'), err
+}
+
+func decodeIdentity(b []byte) (identityRecord, error) {
+	var file identityFile
+	err := json.Unmarshal(b, &file)
+	if err == nil && file.Format > identityFormat { // The rest of a newer format may have another meaning.
+		return identityRecord{}, fmt.Errorf("has format %d, and this muster supports up to %d: "+
+			"start a newer muster on this data directory", file.Format, identityFormat)
+	}
+	var rec identityRecord
+	if err == nil {
+		rec, err = file.record()
+	}
+	if err != nil {
+		return identityRecord{}, fmt.Errorf("is corrupted (%w): "+
+			"remove this node from the cluster, and let it join again with an empty data directory", err)
+	}
+	return rec, nil
+}
+
+func (f identityFile) record() (rec identityRecord, err error) {
+	if f.Format < 1 {
+		return rec, errors.New("the format is missing")
+	}
+	sum, err := checksumOf(f.Node)
+	if err != nil {
+		return rec, err
+	}
+	if sum != f.Checksum {
+		return rec, errors.New("the checksum is wrong")
+	}
+	if err := json.Unmarshal(f.Node, &rec); err != nil {
+		return rec, err
+	}
+	if rec.RaftID == "" {
+		return rec, errors.New("the Raft id is missing")
+	}
+	return rec, nil
+}

@@ -1,0 +1,113 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/testutil"
+)
+
+func TestNodeJoinsAsANonvoter(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		n := c.add("new").start().waitForCluster()
+		leader := c.leader()
+		if n.ClusterID() != leader.ClusterID() {
+			t.Errorf("the node is in cluster %s, the leader in %s, want the same", n.ClusterID(), leader.ClusterID())
+		}
+		server := slices.IndexFunc(leader.raft.servers(), func(s raft.Server) bool { return string(s.ID) == n.RaftID() })
+		if server < 0 || leader.raft.servers()[server].Suffrage != raft.Nonvoter {
+			t.Errorf("the servers are %v, want the node as a nonvoter", leader.raft.servers())
+		}
+		if err := n.machine.WaitForIndex(testContext(t), c.commit("hello")); err != nil {
+			t.Errorf("the node does not follow the log: %v", err)
+		}
+		n.stop()
+		n.start()
+		if err := n.machine.WaitForIndex(testContext(t), c.commit("again")); err != nil {
+			t.Errorf("after a restart: %v", err)
+		}
+	})
+}
+
+func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		twin := c.add("n1").start()
+		twin.logs.waitFor(t, "the cluster refuses this node")
+		if len(twin.logs.lines("--node-id")) == 0 {
+			t.Error("the message names no flag")
+		}
+		if twin.ClusterID() != "" || len(c.nodes[0].raft.servers()) != 1 {
+			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(), c.nodes[0].raft.servers())
+		}
+	})
+}
+
+func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1)
+		twins := []*testNode{c.add("twin"), w.newNode("twin", joining(c.nodes[0]))}
+		for _, n := range twins {
+			n.open()
+		}
+		for _, n := range twins {
+			if err := n.Start(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		testutil.Eventually(t, testTimeout, func() error {
+			refused := len(twins[0].logs.lines("refuses this node")) + len(twins[1].logs.lines("refuses this node"))
+			if refused == 0 {
+				return errors.New("no node was refused")
+			}
+			return nil
+		})
+		testutil.Eventually(t, testTimeout, func() error {
+			if (twins[0].ClusterID() == "") == (twins[1].ClusterID() == "") {
+				return fmt.Errorf("the nodes are in the clusters %q and %q", twins[0].ClusterID(), twins[1].ClusterID())
+			}
+			return nil
+		})
+		if len(c.nodes[0].raft.servers()) != 2 {
+			t.Errorf("servers %v, want 2", c.nodes[0].raft.servers())
+		}
+	})
+}
+
+func TestJoinWithAnOldCommandVersionIsRejected(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(1, supporting(5))
+		late := c.add("n2", supporting(4)).start()
+		late.logs.waitFor(t, "start a newer muster")
+		if late.joinedCluster() != "" {
+			t.Error("the node has joined")
+		}
+	})
+}
+
+func TestJoinWithTextsThatCannotBeStoredIsRejected(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		leader, long := w.startCluster(1).leader(), strings.Repeat("a", 2000)
+		for _, s := range []Server{
+			{RaftID: "r2", Name: long, PeerAddr: "127.0.0.9:1"},
+			{RaftID: "r2", Name: "n2", PeerAddr: long + ":1"},
+			{RaftID: "r2/7", Name: "n2", PeerAddr: "127.0.0.9:1"},
+		} {
+			s.CommandVersion = 1
+			if _, err := leader.membership.handleJoin(testContext(t), s); err == nil || !strings.Contains(err.Error(), "too long") {
+				t.Errorf("%.40s joins with the error %v, want one about its strings", s, err)
+			}
+		}
+	})
+}
