@@ -1,299 +1,158 @@
+// Package cluster makes a process a member of a Muster cluster. It assembles, starts and closes four parts:
+//
+//	peer        connects the nodes, and keeps a table of their statuses
+//	gossip      finds nodes and their addresses
+//	consensus   replicates a log of commands with Raft
+//	membership  decides who is a member
+//
+// They know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers for calls of other
+// nodes, and call [Member.Start].
+//
+// This package is part of the Muster server. It is not a stable API.
 package cluster
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-	"golang.org/x/sync/semaphore"
-
-	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/gossip"
+	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Member is this process as a member of a cluster. It assembles, starts and closes the parts. No part knows the member.
-// Its methods can be called concurrently.
+// Config is the configuration of a [Member]. The caller validates it, because only the caller can name the flag to correct.
+type Config struct {
+	// Self describes this node to the others. The member sets RaftID, ClusterID, HTTPS and GossipAddr. The default of PeerAddr is
+	// the address that the node listens on.
+	Self peer.Info
+
+	DataDir  string // the identity, the log, the vote and the snapshots; used by one process at a time
+	PeerAddr string // to listen on, host:port; port 0 takes a free port
+	Network  peer.Network
+	TLS      *auth.NodeDir // the certificates for connections between nodes, and the keys for gossip; nil means no encryption
+	Log      *slog.Logger
+
+	Gossip     gossip.Config
+	Raft       consensus.Config
+	Membership membership.Config
+
+	// StateHash returns the hash of the newest state and its index, for the status. Nil means that it is unknown.
+	StateHash func() (hash string, index uint64)
+
+	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
+	Storage consensus.Storage
+}
+
+// Member is this process as a member of a cluster. Its methods can be called concurrently.
 type Member struct {
-	// The exported methods of these parts are those of the member.
-	*identity
-	*gossip
-	*leadership
-	*directory
-	*bootstrapper
-	*removalWatcher
-	*voteWatcher
-	*transferrer
-	*diagnosis
-	*router
-	*proposer
-	*reader
-	*eventRecorder
-	*logLimiter
+	*peer.Table
+	*consensus.Node
+	*membership.Manager
+	Gossip *gossip.Gossip
 
-	port            *peer.Port
-	stepDownMonitor *stepDownMonitor
-	batcher         *batcher
-	forwarder       *forwarder
-	receiver        *forwardReceiver
-	elector         *fastElector
-	raft            *raftNode
-	seenClusters    *seenClusters
-	admission       *admission
-	advertiser      *advertiser
-	repairer        *gossipRepairer
-	notifier        *commitNotifier
-	joiner          *gossipJoiner
-	clusterSearch   *clusterSearch
-	contactTracker  *contactTracker
-	appender        *appender
-	routeWatcher    *routeWatcher
-	confirmer       *confirmer
-	membership      *membership
-	voterManager    *voterManager
-	stallGuard      *workaround.StallGuard
-
-	config  Config
-	started time.Time
-	cancel  context.CancelFunc // of the goroutines
-	wait    sync.WaitGroup     // for the goroutines
-	failed  chan error
-
-	stopAdvertiser func()
+	config   Config
+	started  time.Time
+	stopping atomic.Bool
+	cancel   context.CancelFunc // of the goroutines
+	running  sync.WaitGroup
+	failed   chan error
 }
 
 // New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
 func New(ctx context.Context, c Config) (*Member, error) {
-	m := &Member{config: c.withDefaults(), cancel: func() {}, stopAdvertiser: func() {}, failed: make(chan error, 1)}
-	var err error
-	if m.identity, err = openIdentity(c.DataDir, m.fail); err != nil {
-		return nil, err
-	}
-	m.identity.stalls = m.config.Stalls
-	if c.Rejoin.ClusterID != "" && m.identity.ClusterID() == "" {
-		m.config.BootstrapExpect = 0
-		m.config.Join = append(slices.Clone(c.Join), c.Rejoin.Gossip...)
-	}
-	storage, err := m.openStorage()
+	m := &Member{config: c, started: time.Now().UTC(), cancel: func() {}, failed: make(chan error, 1)}
+	identity, err := membership.OpenIdentity(c.DataDir, c.Raft.Stalls, m.fail, c.Log)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.identity.save(); err != nil {
-		return nil, errors.Join(err, storage.Close())
+	if c.Storage == nil {
+		m.config.Storage, err = raftlog.Open(raftlog.Config{
+			DataDir: c.DataDir, RaftID: identity.RaftID(), New: identity.IsNew(), OnFailure: m.fail, Stalls: c.Raft.Stalls,
+			Logger: c.Log, RaftLogger: consensus.RaftLogger(c.Log),
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
-	m.identity.recordCluster(c.Rejoin.ClusterID)
-	m.seenClusters = &seenClusters{identity: m.identity, log: c.Log}
-	m.raft = &raftNode{
-		id: m.RaftID(), multiplier: c.RaftMultiplier, storage: storage, started: make(chan struct{}), stopped: make(chan struct{}),
+	if err = identity.Save(); err == nil {
+		err = m.assemble(ctx, m.config, identity)
 	}
-	m.admission = newAdmission(m.raft, c.Log)
-	m.port, err = peer.Open(ctx, peer.Config{
-		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.AdvertisePeer, RaftID: m.RaftID(), ClusterID: m.ClusterID,
-		RecordCluster: m.seenClusters.recordPeerCluster, Admit: m.admission.admit, IsMember: m.admission.isMember, Log: c.Log,
-		CallBytes: c.MemoryLimit.PeerCalls() / 2,
-	})
 	if err != nil {
-		return nil, errors.Join(err, storage.Close())
-	}
-	m.admission.port = m.port
-	m.assemble()
-	m.setHandlers()
-	if c.TLS != nil {
-		err = m.UpdateGossipKeys()
-	}
-	if err := errors.Join(err, m.gossip.localMeta().fits()); err != nil {
-		return nil, errors.Join(err, m.Close(ctx))
+		return nil, errors.Join(err, m.config.Storage.Close())
 	}
 	return m, nil
 }
 
-// assemble creates the parts. Each depends only on parts that are created before it.
-func (m *Member) assemble() {
-	c, transferLock := m.config, newTransferLock()
-	self := Server{RaftID: m.RaftID(), Name: c.Name, PeerAddr: m.PeerAddr(), CommandVersion: c.CommandVersion}
-	m.gossip = newGossip(c.Log.With("part", "gossip"), c.TLS, self.RaftID, m.gossipMeta(), m.seenClusters, m.admission)
-	m.leadership = newLeadership(m.raft)
-	m.directory = &directory{raft: m.raft, gossip: m.gossip, admission: m.admission, port: m.port, self: self}
-	m.notifier = &commitNotifier{raft: m.raft, leadership: m.leadership, directory: m.directory, pending: make(chan raft.Log, 1)}
-	m.elector = &fastElector{raft: m.raft, directory: m.directory, port: m.port, log: c.Log}
-	m.stallGuard = &workaround.StallGuard{Disk: c.Stalls, Sync: m.raft.storage.Sync, Cluster: struct {
-		*identity
-		*directory
-	}{m.identity, m.directory}}
-
-	// Finding a cluster, and leaving it.
-	m.advertiser = &advertiser{gossip: m.gossip, config: c, fail: m.fail, log: c.Log}
-	m.joiner = &gossipJoiner{gossip: m.gossip, join: c.Join, transport: c.GossipTransport, log: c.Log}
-	m.repairer = &gossipRepairer{gossip: m.gossip, leadership: m.leadership, directory: m.directory}
-	m.bootstrapper = &bootstrapper{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, delay: c.BootstrapDelay,
-		expect: c.BootstrapExpect, log: c.Log, deciding: semaphore.NewWeighted(1),
-	}
-	m.clusterSearch = &clusterSearch{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, seenClusters: m.seenClusters, directory: m.directory, joiner: m.joiner,
-		bootstrapper: m.bootstrapper, rejoin: c.Rejoin, log: c.Log,
-	}
-	m.removalWatcher = &removalWatcher{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, log: c.Log,
-	}
-
-	// Writes on the leader.
-	m.contactTracker = &contactTracker{raft: m.raft, gossip: m.gossip, directory: m.directory}
-	m.transferrer = &transferrer{
-		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker,
-		transferLock: transferLock, log: c.Log, transferring: semaphore.NewWeighted(1),
-	}
-	m.stepDownMonitor = &stepDownMonitor{checkCanLead: c.CheckCanLead, log: c.Log, cluster: struct {
-		*identity
-		*leadership
-		*directory
-		*transferrer
-	}{m.identity, m.leadership, m.directory, m.transferrer}}
-	m.appender = &appender{raft: m.raft, transferLock: transferLock, stepDownMonitor: m.stepDownMonitor, name: c.Name}
-	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
-	m.batcher = newEntryBatcher(c.Machine, self.RaftID, queueBytes, m.appender.appendEntry)
-	sized, _ := m.raft.storage.(sizedLog)
-	m.logLimiter = &logLimiter{raft: m.raft, log: sized, applied: c.Machine.Applied, disk: c.Disk}
-	m.batcher.send = m.guard(m.batcher.send)
-
-	// Requests to the leader.
-	m.diagnosis = &diagnosis{
-		raft: m.raft, leadership: m.leadership, directory: m.directory, clusterSearch: m.clusterSearch, removalWatcher: m.removalWatcher,
-		appender: m.appender, batcher: m.batcher, stalls: c.Stalls,
-	}
-	m.routeWatcher = &routeWatcher{
-		identity: m.identity, raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis, log: c.Log,
-	}
-	m.router = &router{raft: m.raft, leadership: m.leadership, directory: m.directory, diagnosis: m.diagnosis}
-	m.voteWatcher = &voteWatcher{raft: m.raft, directory: m.directory, router: m.router, replica: c.NonVoter}
-	m.forwarder = newForwarder(m.router, c.Machine, queueBytes)
-	m.receiver = &forwardReceiver{
-		raft: m.raft, batcher: m.batcher, codec: c.Machine, versions: m.contactTracker.supportedCommands, tracer: c.Tracer,
-	}
-	m.proposer = &proposer{
-		raft: m.raft, router: m.router, batcher: m.batcher, forwarder: m.forwarder, versions: m.contactTracker.supportedCommands,
-	}
-	m.confirmer = &confirmer{raft: m.raft, leadership: m.leadership, directory: m.directory, machine: c.Machine}
-	m.confirmer.rounds = newCoalescer(m.confirmer.confirmAsLeader)
-	m.reader = &reader{
-		raft: m.raft, removalWatcher: m.removalWatcher, diagnosis: m.diagnosis, router: m.router, interval: c.ReadIndexInterval,
-		leadership: m.leadership, machine: c.Machine,
-	}
-	m.reader.rounds, m.reader.leaderRounds = newCoalescer(m.reader.confirm), newCoalescer(m.reader.askLeader)
-
-	// The leader's work on the cluster.
-	m.membership = &membership{
-		identity: m.identity, raft: m.raft, gossip: m.gossip, directory: m.directory, contactTracker: m.contactTracker,
-		transferrer: m.transferrer, confirmer: m.confirmer, addressSettling: c.addressSettling, log: c.Log,
-		changing: semaphore.NewWeighted(1),
-	}
-	m.voterManager = &voterManager{
-		raft: m.raft, contactTracker: m.contactTracker, membership: m.membership, deadAfter: c.DeadAfter, log: c.Log,
-	}
-	m.eventRecorder = &eventRecorder{
-		raft: m.raft, gossip: m.gossip, leadership: m.leadership, directory: m.directory, contactTracker: m.contactTracker,
-		transferrer: m.transferrer, proposer: m.proposer, membership: m.membership, voterManager: m.voterManager, process: c.Run,
-		recoveredFrom: m.identity.get().RecoveredFrom, events: c.Events, log: c.Log,
-	}
-}
-
-func (m *Member) setHandlers() {
-	m.Handle(callTerm, m.confirmer.handleTerm)
-	m.Handle(callReadIndex, m.confirmer.handleReadIndex)
-	m.Handle(callLeaderIndex, m.reader.handleLeaderIndex)
-	m.Handle(callStatus, m.handleStatus)
-	m.Handle(callCanVote, peer.JSONHandler(m.bootstrapper.handleCanVote))
-	m.Handle(callVote, peer.JSONHandler(m.bootstrapper.handleVote))
-	m.Handle(callInit, peer.JSONHandler(m.bootstrapper.handleInit))
-	m.Handle(callJoin, peer.JSONHandler(m.membership.handleJoin))
-	m.Handle(callRole, m.membership.handleRole)
-	m.Handle(callProcess, m.admission.handleProcess)
-	m.Handle(callPropose, m.receiver.handlePropose)
-	m.Handle(callProposeBatch, m.receiver.handleProposeBatch)
-	m.Handle(callLeaderGone, peer.JSONHandler(m.elector.handleLeaderGone))
-	m.Handle(callCanLead, m.stepDownMonitor.handleCanLead)
-	m.Handle(callTransfer, m.transferrer.handleTransfer)
-	m.Handle(callRemove, peer.JSONHandler(m.membership.handleRemove))
-	m.Handle(callAnnounceTransfer, peer.JSONHandler(m.transferrer.handleTransferNotice))
-	m.Handle(callHealth, m.voterManager.handleHealth)
-	m.Handle(callRelay, m.router.handleRelay)
-	m.Handle(workaround.CallSync, m.stallGuard.HandleSync)
-	m.Handle(workaround.CallSyncMajority, peer.JSONHandler(m.stallGuard.HandleSyncMajority))
-}
-
-// Handle sets the handler for the calls with a name. It must be called before [Member.Start].
-func (m *Member) Handle(name string, h peer.Handler) { m.port.Handle(name, h) }
-
-// HandleStream is like [Member.Handle], for the calls of [Member.Stream].
-func (m *Member) HandleStream(name string, h peer.StreamHandler) { m.port.HandleStream(name, h) }
-
-// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader; see
-// [Member.Leader]. After an error, call [Member.Close].
-func (m *Member) Start() error {
-	m.started = time.Now()
-	var ctx context.Context
-	ctx, m.cancel = context.WithCancel(context.Background())
-	if err := m.advertiser.start(ctx); err != nil {
+// assemble opens the peer port, and creates the parts.
+func (m *Member) assemble(ctx context.Context, c Config, identity *membership.Identity) error {
+	directory, err := peer.OpenDirectory(ctx, peer.Config{
+		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.Self.PeerAddr, CallBytes: c.Raft.MemoryLimit.PeerCalls() / 2,
+		RaftID: identity.RaftID(), ClusterID: identity.ClusterID, RecordCluster: identity.RecordPeerCluster, Log: c.Log,
+	}, c.Self.Member(), func(raftID string) (peer.Info, bool) { return m.Gossip.Node(raftID) })
+	if err != nil {
 		return err
 	}
-	machine := notifyingMachine{StateMachine: m.config.Machine, committed: m.notifier.committed}
-	if m.config.Tracer != nil {
-		machine.StateMachine = timedMachine{machine.StateMachine}
+	c.Self.RaftID, c.Self.ClusterID = identity.RaftID(), identity.JoinedCluster()
+	c.Self.PeerAddr, c.Self.HTTPS = directory.Self().PeerAddr, c.TLS != nil
+	if rejoin := c.Membership.Rejoin; rejoin.ClusterID != "" && identity.ClusterID() == "" {
+		c.Self.BootstrapExpect, c.Gossip.Join = 0, slices.Concat(c.Gossip.Join, rejoin.Gossip)
 	}
-	if err := m.raft.start(m.config, m.port, m.admission.locate, machine, m.leadership.changes); err != nil {
+	if m.Gossip, err = gossip.New(c.Gossip, c.Self, c.TLS, c.Log); err != nil {
+		directory.Port.Close()
 		return err
 	}
-	m.leadership.observe()
-	if err := m.raft.electOnlyVoter(); err != nil {
-		return err
-	}
-	m.clusterSearch.warnLoopback()
-	m.stopAdvertiser = concurrent.Start(ctx, m.advertiser.run)
-	m.wait.Go(func() {
-		if err := m.port.Serve(); err != nil && !errors.Is(err, net.ErrClosed) {
-			m.fail(fmt.Errorf("serve the peer port: %w", err))
-		}
-	})
-	for _, run := range []func(context.Context){
-		m.watchLeadership, m.elector.run, m.batcher.run, m.forwarder.run, m.stepDownMonitor.run, m.notifier.run, m.routeWatcher.run,
-		m.reader.keepFresh, m.joiner.run, m.repairer.run, m.admission.checkClaims,
-		m.clusterSearch.run, m.removalWatcher.run, m.voteWatcher.run, m.logLimiter.run, m.failIfStalled,
-	} {
-		m.wait.Go(func() { run(ctx) })
-	}
+	m.Table = peer.NewTable(directory, statusTimeout*time.Duration(c.Raft.Multiplier), m.status)
+	m.Node = consensus.New(c.Raft, c.Storage, m.Table, c.Log)
+	m.Manager = membership.New(c.Membership, identity, m.Node, m.Gossip, m.Table)
 	return nil
 }
 
-// gossipMeta returns the metadata of this node for gossip.
-func (m *Member) gossipMeta() nodeMeta {
-	c := m.config
-	return nodeMeta{
-		Name: c.Name, ClusterID: m.joinedCluster(), BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
-		HTTPAddr: c.AdvertiseHTTP, HTTPS: c.TLS != nil, PeerAddr: m.PeerAddr(),
-		Zone: c.Zone, DC: c.Datacenter, Version: c.Version, CommandVersion: c.CommandVersion, Extra: c.Meta,
+// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader. After an error, call
+// [Member.Close].
+func (m *Member) Start() error {
+	var ctx context.Context
+	ctx, m.cancel = context.WithCancel(context.Background())
+	if err := m.Gossip.Start(ctx, m.Manager, m.fail); err != nil {
+		return err
 	}
+	if err := m.Node.Start(m.Manager); err != nil {
+		return err
+	}
+	m.running.Go(func() {
+		if err := m.Port.Serve(); err != nil && !errors.Is(err, net.ErrClosed) {
+			m.fail(fmt.Errorf("serve the peer port: %w", err))
+		}
+	})
+	m.running.Go(func() { m.Table.Run(ctx) })
+	m.running.Go(func() { m.Gossip.Run(ctx) })
+	m.running.Go(func() { m.Node.Run(ctx, m.failStalled) })
+	m.running.Go(func() { m.Manager.Run(ctx) })
+	return nil
 }
 
-// PeerAddr returns the address at which other nodes reach the peer port.
-func (m *Member) PeerAddr() string { return m.port.Self().Addr }
+// StartedAt returns when the member was created.
+func (m *Member) StartedAt() time.Time { return m.started }
 
 // Refusals returns the counters of what this node has refused or closed, by the name of the limit.
 func (m *Member) Refusals() map[string]func() uint64 {
-	return map[string]func() uint64{
-		"members":            m.membership.refusals.Load,
-		"gossip_members":     m.gossip.refusals.Load,
-		"gossip_connections": m.gossip.connections.Refusals.Load,
-		"peer_connections":   m.port.Connections.Refusals.Load,
-		"peer_call_memory":   m.port.CallMemory.Refusals.Load,
-		"peer_call_time":     m.port.SlowCalls.Load,
-		"log_bytes":          m.logLimiter.refused.Load,
-		"queued_writes":      func() uint64 { return m.batcher.refusals.Load() + m.forwarder.batcher.refusals.Load() },
-	}
+	refusals := m.Node.Refusals()
+	refusals["members"] = m.RefusedJoins.Load
+	refusals["gossip_members"] = m.Gossip.Refusals.Load
+	refusals["gossip_connections"] = m.Gossip.Connections.Refusals.Load
+	refusals["peer_connections"] = m.Port.Connections.Refusals.Load
+	refusals["peer_call_memory"] = m.Port.CallMemory.Refusals.Load
+	refusals["peer_call_time"] = m.Port.SlowCalls.Load
+	return refusals
 }
 
 // Failed returns a channel with the error after which the process must exit.
@@ -306,31 +165,29 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// failIfStalled makes the member fail if its disk hangs and the others can continue.
-func (m *Member) failIfStalled(ctx context.Context) {
-	if err := m.stallGuard.Run(ctx); err != nil {
-		m.ClosePorts()
-		m.fail(err)
-	}
+func (m *Member) failStalled(err error) {
+	m.ClosePorts()
+	m.fail(err)
 }
 
 // ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel can keep a
 // process from exiting. With its ports closed, the other nodes treat it as stopped.
 func (m *Member) ClosePorts() {
-	m.port.Close()
-	m.stopAdvertiser()
-	_ = m.gossip.stop() // The process exits anyway.
+	m.Port.Close()
+	_ = m.Gossip.Stop() // The process exits anyway.
 }
 
-// Close stops the member and closes its files. The node stays in the cluster. Call [Member.StepDown] first. The context
+// AnnounceStop tells the other nodes that this one is about to stop, so that they no longer count on it.
+func (m *Member) AnnounceStop(ctx context.Context) {
+	m.stopping.Store(true)
+	m.Announce(ctx)
+}
+
+// Close stops the member and closes its files. The node stays in the cluster. Call AnnounceStop and StepDown first. The context
 // limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
 func (m *Member) Close(ctx context.Context) error {
 	m.cancel()
-	m.stopAdvertiser() // It must not start gossip again.
-	m.reader.rounds.close()
-	m.reader.leaderRounds.close()
-	m.confirmer.rounds.close()
-	err := errors.Join(m.gossip.stop(), m.port.StopServing(ctx), m.raft.stop(m.port))
-	m.wait.Wait()
-	return errors.Join(err, m.raft.storage.Close())
+	err := errors.Join(m.Gossip.Stop(), m.Stop(ctx))
+	m.running.Wait()
+	return errors.Join(err, m.config.Storage.Close())
 }

@@ -3,177 +3,210 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/diskspace"
 )
 
-// callStatus returns the [status] of a node.
-const callStatus = "status"
+const (
+	// statusTimeout is how long a member may take to report its status, before the multiplier.
+	statusTimeout = time.Second
 
-type status struct {
-	Name           string        `json:"name"`
-	PeerAddr       string        `json:"peer"`
-	GossipAddr     string        `json:"gossip"` // "" until gossip has started
-	Meta           nodeMeta      `json:"meta"`
-	CommandVersion int           `json:"command_version,omitempty"`
-	Replica        bool          `json:"replica,omitempty"` // the node must not become a voter
-	State          string        `json:"state"`
-	AppliedIndex   uint64        `json:"applied"`
-	LastIndex      uint64        `json:"last_index"`   // of the log
-	LastTerm       uint64        `json:"last_term"`    // of the entry at LastIndex
-	LastContact    time.Duration `json:"last_contact"` // since the leader's last message, or else since the start
-	Run            Run           `json:"run"`
+	// describeTimeout is how long the request of an operator waits for that.
+	describeTimeout = 500 * time.Millisecond
 
-	Disk diskspace.Usage `json:"disk"`
+	// linkTimeout is how long [Member.ProbeLinks] waits for a peer port. The probes of the gossip port can take equally long.
+	linkTimeout = 2 * time.Second
+)
 
-	Term     uint64             `json:"term"`
-	Leader   string             `json:"leader,omitempty"`    // Raft id of the leader, if this node follows it and reaches it directly
-	NoWrites *peer.EncodedError `json:"no_writes,omitempty"` // the [Member.WriteError] of this node
-
-	StateHash StateHash `json:"state_hash"`
-
-	// Unreachable has the servers that the leader can't reach, and since when. Only the leader sets it.
-	Unreachable map[raft.ServerID]time.Duration `json:"unreachable,omitempty"`
-}
-
-// StateHash is the hash of a node's state at an index.
-type StateHash struct {
-	Index uint64 `json:"index"`
-	Hash  string `json:"hash"`
-}
-
-func (m *Member) status() status {
-	st := status{
-		Name: m.config.Name, PeerAddr: m.PeerAddr(), CommandVersion: m.config.CommandVersion, Replica: m.config.NonVoter,
-		State: m.RaftState(), AppliedIndex: m.config.Machine.Applied(), LastIndex: m.raft.LastIndex(),
-		LastTerm: workaround.LastTerm(m.raft.Raft), Run: m.config.Run, Disk: m.config.Disk(), Term: m.Term(),
-		GossipAddr: m.GossipAddr(), Meta: m.gossip.localMeta(),
+// status returns what this node reports about itself.
+func (m *Member) status() peer.Status {
+	s := peer.Status{
+		Info: m.Gossip.Self(), RaftStatus: m.Status(), TLS: m.config.TLS.Status(),
+		StartedAt: m.started, Stopping: m.stopping.Load(), AwaitsVote: m.VoteError() != nil,
+	}
+	if err := cmp.Or(m.Removed(), m.config.TLS.Err(), m.Problem()); err != nil {
+		s.Problem = err.Error()
 	}
 	if m.config.StateHash != nil {
-		st.StateHash = m.config.StateHash()
+		s.StateHash, s.StateHashIndex = m.config.StateHash()
 	}
-	if err := m.WriteError(); err != nil {
-		st.NoWrites = new(peer.EncodeError(err))
-	}
-	leader, _ := m.Leader()
-	if to, _ := m.leadership.route(); to == (route{leader: leader}) {
-		st.Leader = leader
-	}
-	if m.IsLeader() {
-		st.Unreachable = m.contactTracker.unreachable()
-	} else {
-		st.LastContact = time.Since(cmp.Or(m.raft.LastContact(), m.started))
-	}
-	return st
+	return s
 }
 
-func (m *Member) handleStatus(context.Context, []byte) ([]byte, error) {
-	return json.Marshal(m.status())
-}
-
-// fetchStatus asks a node for its status, and records what the node says about itself.
-func (d *directory) fetchStatus(ctx context.Context, raftID string) (st status, err error) {
-	err = d.callJSON(ctx, raftID, callStatus, nil, &st)
-	if err == nil {
-		d.gossip.recordResponse(gossipNode{nodeMeta: st.Meta, RaftID: raftID, GossipAddr: st.GossipAddr})
+// Describe asks all members for their status, and describes the cluster, without Writes and StateCheck. It takes up to 500 ms. The
+// nodes are sorted by name, and several may have the same one.
+func (m *Member) Describe(ctx context.Context) api.Cluster {
+	view := m.Refresh(ctx, describeTimeout)
+	c := api.Cluster{
+		ID: m.ClusterID(), Term: m.Term(), CommitIndex: m.config.Raft.Machine.Applied(), Nodes: []api.Node{},
+		FailureTolerance: view.FailureTolerance(), Elections: m.Elections(), LeaderSince: m.LeaderSince().UTC(),
 	}
-	return st, err
-}
-
-// fetchStatuses asks servers for their status. Those that do not respond before ctx ends are missing in the result.
-func (d *directory) fetchStatuses(ctx context.Context, servers []raft.Server) map[raft.ServerID]status {
-	ids := make([]raft.ServerID, len(servers))
-	for i, s := range servers {
-		ids[i] = s.ID
-	}
-	return concurrent.AskAll(ids, func(id raft.ServerID) (status, error) { return d.fetchStatus(ctx, string(id)) })
-}
-
-// nodesTimeout is how long [Member.Nodes] waits for the status of a node.
-const nodesTimeout = 500 * time.Millisecond
-
-// Nodes returns the nodes of the cluster, sorted by name, without their health and elections. It asks each for its status.
-// Several nodes may have the same name.
-func (m *Member) Nodes(ctx context.Context) []api.Node {
-	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
-	defer cancel()
-	servers := m.raft.servers()
-	statuses := m.directory.fetchStatuses(ctx, servers)
-	leader, _ := m.Leader()
-	unreachable := statuses[raft.ServerID(leader)].Unreachable
-
-	nodes := make([]api.Node, len(servers))
-	for i, s := range servers {
-		n := m.directory.describe(s)
-		if st, ok := statuses[s.ID]; ok {
-			n.ID, n.State, n.StartedAt = st.Name, st.State, st.Run.StartedAt
-			n.AppliedIndex, n.StateHash, n.StateHashIndex = st.AppliedIndex, st.StateHash.Hash, st.StateHash.Index
-			n.DiskFree, n.DiskSize, n.DiskReserve = st.Disk.Free, st.Disk.Total, st.Disk.Reserve
-			n.LastContact = new(registry.Duration(st.LastContact)) // since the node's last contact with the leader
-		} else if elapsed, ok := unreachable[s.ID]; ok {
-			n.LastContact = new(registry.Duration(elapsed)) // since the leader's last contact with the node
+	if leader := m.KnownLeader(); leader != "" {
+		c.Leader = m.NameOf(leader)
+		if e := m.Get(leader); e.Leads() {
+			c.LeaderSince = e.Status.LeaderSince
 		}
-		nodes[i] = n
 	}
-	slices.SortFunc(nodes, compareNodes)
-	return nodes
+	health, elections := view.Health(), map[string]int{}
+	for _, event := range m.Events() {
+		if event.Type == api.EventElected {
+			elections[event.RaftID]++
+		}
+	}
+	for _, e := range sortedByName(view) {
+		n, s := m.describe(e), e.Status
+		n.Health, n.Problem, n.Elections, n.TLS = health[e.RaftID].State, health[e.RaftID].Problem, elections[e.RaftID], s.TLS
+		if e.Responds() {
+			n.State, n.StartedAt, n.LastContact = s.State, s.StartedAt, new(registry.Duration(s.LastContact))
+			n.AppliedIndex, n.StateHash, n.StateHashIndex = s.AppliedIndex, s.StateHash, s.StateHashIndex
+			n.DiskFree, n.DiskSize, n.DiskReserve = s.Disk.Free, s.Disk.Total, s.Disk.Reserve
+		} else if !e.RespondedAt.IsZero() {
+			n.HealthSince, n.LastContact = e.RespondedAt.UTC(), new(registry.Duration(time.Since(e.RespondedAt)))
+		}
+		c.Nodes = append(c.Nodes, n)
+		c.CommitIndex = max(c.CommitIndex, n.AppliedIndex) // What any node has applied is committed.
+	}
+	return c
 }
 
-// Members is like [Member.Nodes], but asks no node. Only the leader has a known state.
-func (m *Member) Members() (nodes []api.Node) {
+// Nodes is like the nodes of [Member.Describe], but asks no node, and has only what rarely changes. Only the leader has a known
+// state, and every node that runs counts as healthy.
+func (m *Member) Nodes() (nodes []api.Node) {
 	leader, _ := m.Leader()
-	for _, s := range m.raft.servers() {
-		n := m.directory.describe(s)
+	for _, e := range sortedByName(m.View()) {
+		n := m.describe(e)
 		if n.RaftID == leader {
 			n.State = api.StateLeader
 		}
+		switch {
+		case e.Status.Stopping:
+			n.Health = api.NodeStopped
+		case e.Unreachable():
+			n.Health = api.NodeUnreachable
+		default:
+			n.Health = api.NodeHealthy
+		}
 		nodes = append(nodes, n)
 	}
-	slices.SortFunc(nodes, compareNodes)
 	return nodes
 }
 
-func compareNodes(a, b api.Node) int {
-	return cmp.Or(strings.Compare(a.ID, b.ID), strings.Compare(a.RaftID, b.RaftID))
+func sortedByName(view peer.View) peer.View {
+	return slices.SortedFunc(slices.Values(view), func(a, b peer.Entry) int {
+		return cmp.Or(strings.Compare(a.CurrentName(), b.CurrentName()), strings.Compare(a.RaftID, b.RaftID))
+	})
 }
 
-// describe returns what Raft and gossip know of a server, and what it has said about itself.
-func (d *directory) describe(s raft.Server) api.Node {
-	at, _ := d.lookup(string(s.ID))
-	node := api.Node{RaftID: string(s.ID), ID: at.Name, Peer: at.PeerAddr, Role: "nonvoter", State: api.StateUnknown, GossipState: "dead"}
-	if s.Suffrage == raft.Voter {
+// describe returns the role and the addresses of a member, and how it has described itself.
+func (m *Member) describe(e peer.Entry) api.Node {
+	info := m.infoOf(e.RaftID)
+	node := api.Node{
+		RaftID: e.RaftID, ID: cmp.Or(info.Name, e.Name), Role: "nonvoter", State: api.StateUnknown, GossipState: "dead",
+		HTTP: info.URL(), Peer: m.Locate(e.Member).PeerAddr, Gossip: info.GossipAddr,
+		Zone: info.Zone, Datacenter: info.Datacenter, Version: info.Version, Meta: info.Meta,
+	}
+	if e.Voter {
 		node.Role = "voter"
 	}
-	if n, ok := d.gossip.confirmedNode(node.RaftID); ok {
-		node.HTTP, node.Gossip = n.url(), n.GossipAddr
-		node.Zone, node.Datacenter, node.Version, node.Meta = n.Zone, n.DC, n.Version, n.Extra
-	}
-	if d.gossip.isAlive(node.RaftID) {
+	if m.Gossip.Lists(e.RaftID) {
 		node.GossipState = "alive"
 	}
 	return node
 }
 
-// findNode finds a node by the name that [Member.Nodes] shows or by its Raft id. Names are compared here and not on the leader,
-// so that a command acts on the node that this member shows. If no node matches, the result has the argument as its Raft id,
-// because the leader may know more nodes.
+// infoOf returns how a member has last described itself. Clients never get what only gossip says.
+func (m *Member) infoOf(raftID string) peer.Info {
+	if raftID == m.Self().RaftID {
+		return m.Gossip.Self()
+	}
+	return m.Get(raftID).Status.Info
+}
+
+// LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
+func (m *Member) LeaderURL() string { return m.infoOf(m.KnownLeader()).URL() }
+
+// NodeURLs returns the base URLs of the API of all members. A URL is "" until its node has told it.
+func (m *Member) NodeURLs() (urls []string) {
+	for _, member := range m.Members() {
+		urls = append(urls, m.infoOf(member.RaftID).URL())
+	}
+	return urls
+}
+
+// Addresses returns each host:port that a member has told. Some may be "".
+func (m *Member) Addresses() (addresses []string) {
+	for _, raftID := range append(m.MemberIDs(), m.RaftID()) {
+		info := m.infoOf(raftID)
+		addresses = append(addresses, info.HTTPAddr, info.PeerAddr, info.GossipAddr)
+	}
+	return addresses
+}
+
+// ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and learn of new instances.
+func (m *Member) ActiveNodes() (ids []string) {
+	for _, e := range m.View() {
+		if e.RaftID != m.RaftID() && !e.Unreachable() && !e.Status.Stopping && !e.Status.MissesWrites {
+			ids = append(ids, e.RaftID)
+		}
+	}
+	return ids
+}
+
+// ProbeLinks opens new connections to the peer port and the gossip port of all other members. It takes up to about 2 s.
+func (m *Member) ProbeLinks(ctx context.Context) []api.Link {
+	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
+	defer cancel()
+	others := m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
+	links := make([]api.Link, len(others))
+	var probes sync.WaitGroup
+	for i, e := range others {
+		link := &links[i]
+		link.RaftID, link.ID = e.RaftID, e.CurrentName()
+		probes.Go(func() { link.PeerError = peer.DescribeError(m.Connect(ctx, e.Member)) })
+		probes.Go(func() {
+			hint, _ := m.Gossip.Node(e.RaftID)
+			tcp, udp := m.Gossip.Probe(peer.Info{RaftID: e.RaftID, GossipAddr: cmp.Or(e.Status.GossipAddr, hint.GossipAddr)})
+			link.GossipTCPError, link.GossipUDPError = peer.DescribeError(tcp), peer.DescribeError(udp)
+		})
+	}
+	probes.Wait()
+	return links
+}
+
+// TransferLeadership is [consensus.Node.RequestTransfer] for a node that an operator has named; see [Member.RemoveNode].
+func (m *Member) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
+	found, err := m.findNode(ctx, to)
+	if err != nil {
+		return "", err
+	}
+	leader, err = m.RequestTransfer(ctx, found.RaftID)
+	return cmp.Or(found.ID, leader), err
+}
+
+// RemoveNode is [membership.Manager.Remove] for the name that [Member.Describe] shows, or a Raft id. The error is a
+// [fault.ErrConflict] if several nodes have the name.
+func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error) {
+	found, err := m.findNode(ctx, node)
+	if err == nil {
+		err = m.Remove(ctx, found.RaftID, force, reason)
+	}
+	return api.RemoveNodeResponse{ID: found.ID, RaftID: found.RaftID}, err
+}
+
+// findNode compares names here and not on the leader, so that a command acts on the node that this member shows. If no node matches,
+// the result has the argument as its Raft id, because the leader may know more nodes.
 func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err error) {
 	found = api.Node{ID: node, RaftID: node}
 	var ids []string
-	for _, n := range m.Nodes(ctx) {
+	for _, n := range m.Describe(ctx).Nodes {
 		if n.ID == node || n.RaftID == node {
 			found = n
 			ids = append(ids, fmt.Sprintf("%s (%s)", n.RaftID, n.Peer))
@@ -184,8 +217,4 @@ func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err
 			fault.ErrConflict, node, len(ids), strings.Join(ids, ", "))
 	}
 	return found, nil
-}
-
-func unknownNodeError(node string) error {
-	return fmt.Errorf("%w: the cluster has no node %q", fault.ErrNodeNotFound, node)
 }

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -14,10 +15,7 @@ import (
 // message per commit, with the same content as Raft's: an AppendEntries request without entries. A follower that does not
 // have the entry refuses the request. The response is ignored.
 type commitNotifier struct {
-	raft       *raftNode
-	leadership *leadership
-	directory  *directory
-
+	node    *Node
 	pending chan raft.Log // the newest committed entry that was not sent yet
 	sending sync.WaitGroup
 	busy    sync.Map // the keys are the followers that have not responded to the last notification
@@ -25,7 +23,7 @@ type commitNotifier struct {
 
 // committed is called on the goroutine on which Raft applies entries. It must not block.
 func (n *commitNotifier) committed(index, term uint64) {
-	if n.leadership.readyTerm.Load() != term {
+	if n.node.readyTerm.Load() != term {
 		return
 	}
 	select { // Discard an older entry. No other goroutine sends, so the channel has room afterwards.
@@ -40,7 +38,7 @@ func (n *commitNotifier) run(ctx context.Context) {
 	for {
 		select {
 		case entry := <-n.pending:
-			if n.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
+			if n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
 				n.notify(entry)
 			}
 		case <-ctx.Done():
@@ -51,21 +49,22 @@ func (n *commitNotifier) run(ctx context.Context) {
 
 func (n *commitNotifier) notify(entry raft.Log) {
 	request := n.request(entry)
-	for _, s := range n.raft.others() {
-		if !n.begin(s.ID) {
+	for _, m := range n.node.peers.Members() {
+		id := raft.ServerID(m.RaftID)
+		if m.RaftID == n.node.id || !n.begin(id) {
 			continue
 		}
 		n.sending.Go(func() {
-			defer n.busy.Delete(s.ID)
+			defer n.busy.Delete(id)
 			// Without retries: the next message from Raft has the same news.
-			_ = n.raft.transport.NetworkTransport.AppendEntries(s.ID, s.Address, request, new(raft.AppendEntriesResponse))
+			_ = n.node.transport.NetworkTransport.AppendEntries(id, m.RaftAddress(), request, new(raft.AppendEntriesResponse))
 		})
 	}
 }
 
 func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
-		RPCHeader:         n.directory.rpcHeader(),
+		RPCHeader:         n.node.rpcHeader(),
 		Term:              entry.Term, // also the current term; see committed
 		PrevLogEntry:      entry.Index,
 		PrevLogTerm:       entry.Term,
@@ -82,12 +81,15 @@ func (n *commitNotifier) begin(id raft.ServerID) bool {
 // notifyingMachine is a state machine that reports the entries that it has applied.
 type notifyingMachine struct {
 	StateMachine
-	committed func(index, term uint64)
+	node *Node
 }
 
 func (n notifyingMachine) ApplyBatch(entries []*raft.Log) []any {
 	responses := n.StateMachine.ApplyBatch(entries)
 	last := entries[len(entries)-1]
-	n.committed(last.Index, last.Term)
+	n.node.notifier.committed(last.Index, last.Term)
+	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type == raft.LogConfiguration }) {
+		n.node.peers.Wake()
+	}
 	return responses
 }

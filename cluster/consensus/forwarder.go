@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -13,49 +12,21 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/internal/span"
 )
 
-const (
-	// callPropose asks the leader to apply a command. The request is its [EncodedCommand.Data], and the response its encoded result.
-	callPropose = "propose"
+// callPropose asks the leader to apply commands. Each has an outcome of its own.
+const callPropose rpc.Method[commandBatch, outcomeBatch] = "propose"
 
-	// callProposeBatch does so for several commands. The request is a [commandBatch], and the response an [outcomeBatch].
-	callProposeBatch = "propose-batch"
-)
-
-// forwarder sends the commands of a follower to the leader, in batches. Each command has an outcome of its own.
-type forwarder struct {
-	router  *router
-	codec   CommandCodec
-	batcher *batcher
-	calls   sync.WaitGroup
-}
-
-func newForwarder(r *router, c CommandCodec, maxBytes int) *forwarder {
-	f := &forwarder{router: r, codec: c}
-	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
-	f.batcher = newBatcher(f.send, api.MaxOperations, maxBytes, "for the leader")
-	return f
-}
-
-func (f *forwarder) run(ctx context.Context) {
-	f.batcher.run(ctx)
-	f.calls.Wait()
-}
-
-// send returns when the leader has responded, or when the route has changed. So a leader that is paused does not delay the commands
-// for its successor.
-func (f *forwarder) send(ctx context.Context, batch []*proposal) {
-	to, changed := f.router.leadership.route()
+// forward sends the commands of a follower to the leader. It returns when the leader has responded, or when the route has changed. So
+// a leader that is paused does not delay the commands for its successor.
+func (n *Node) forward(ctx context.Context, batch []*proposal) {
+	to, changed := n.route()
 	done := make(chan struct{})
-	f.calls.Go(func() {
+	n.forwarding.Go(func() {
 		defer close(done)
-		if len(batch) == 1 && batch[0].span == nil { // Only a batch has room for the trace context.
-			f.sendOne(ctx, to, batch[0])
-		} else {
-			f.sendTogether(ctx, to, batch)
-		}
+		n.sendBatch(ctx, to, batch)
 	})
 	select {
 	case <-done:
@@ -63,8 +34,8 @@ func (f *forwarder) send(ctx context.Context, batch []*proposal) {
 	}
 }
 
-// sendTogether finishes the commands with one call.
-func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposal) {
+// sendBatch finishes the commands with one call.
+func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 	commands := make(commandBatch, len(batch))
 	for i, p := range batch {
 		commands[i].data = p.Data
@@ -72,63 +43,27 @@ func (f *forwarder) sendTogether(ctx context.Context, to route, batch []*proposa
 			commands[i].traceparent = span.Traceparent(p.span)
 		}
 	}
-	var outcomes outcomeBatch
-	response, err := f.router.send(ctx, to, callProposeBatch, codec.Append(nil, commands.fields))
-	if err == nil {
-		outcomes, err = decodeOutcomes(response, len(batch))
+	outcomes, err := callPropose.Send(ctx, n.sender(to), commands)
+	if err == nil && len(outcomes) != len(batch) {
+		err = unreadableResponse(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), len(batch)))
 	}
 	for i, p := range batch {
 		if err != nil {
 			p.finish(nil, err)
 		} else {
-			p.finish(outcomes[i].decode(f.codec))
+			p.finish(outcomes[i].decode(n.config.Machine))
 		}
 	}
-}
-
-// sendOne finishes a command with a call of its own.
-func (f *forwarder) sendOne(ctx context.Context, to route, p *proposal) {
-	response, err := f.router.send(ctx, to, callPropose, p.Data)
-	if err != nil {
-		p.finish(nil, err)
-		return
-	}
-	p.finish(outcome{result: response}.decode(f.codec))
 }
 
 func unreadableResponse(err error) error {
 	return fault.Unknown(fmt.Errorf("can't read the leader's response: %w", err))
 }
 
-// forwardReceiver is the leader's side of a [forwarder].
-type forwardReceiver struct {
-	raft     *raftNode
-	batcher  *batcher
-	codec    CommandCodec
-	versions func() int   // [contactTracker.supportedCommands]
-	tracer   trace.Tracer // may be nil
-}
-
-func (r *forwardReceiver) handlePropose(ctx context.Context, data []byte) ([]byte, error) {
-	c, err := r.check(data)
-	if err != nil {
-		return nil, err
-	}
-	result, err := r.batcher.propose(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	return r.codec.EncodeResult(result), nil
-}
-
-func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte) ([]byte, error) {
-	var commands commandBatch
-	if err := codec.Decode(request, commands.fields); err != nil {
-		return nil, err
-	}
+func (n *Node) handlePropose(ctx context.Context, commands commandBatch) (outcomeBatch, error) {
 	outcomes := make(outcomeBatch, len(commands))
 	finish := func(position int, s trace.Span, result any, err error) {
-		outcomes[position] = encodeOutcome(r.codec, result, err)
+		outcomes[position] = encodeOutcome(n.config.Machine, result, err)
 		if s != nil {
 			span.End(s, api.Failure(err))
 		}
@@ -136,31 +71,31 @@ func (r *forwardReceiver) handleProposeBatch(ctx context.Context, request []byte
 	var valid []EncodedCommand
 	var positions []int // of the valid commands in the request
 	for i, sent := range commands {
-		s := r.startSpan(ctx, sent.traceparent)
-		if c, err := r.check(sent.data); err != nil {
+		s := n.startSpan(ctx, sent.traceparent)
+		if c, err := n.checkCommand(sent.data); err != nil {
 			finish(i, s, nil, err)
 		} else {
 			c.span = s
 			valid, positions = append(valid, c), append(positions, i)
 		}
 	}
-	for i, p := range r.batcher.enqueue(valid...) {
-		result, err := r.batcher.await(ctx, p)
+	for i, p := range n.entries.enqueue(valid...) {
+		result, err := n.entries.await(ctx, p)
 		finish(positions[i], p.span, result, err)
 	}
-	return codec.Append(nil, outcomes.fields), nil
+	return outcomes, nil
 }
 
-// check returns a command of another node, or why this node does not accept it.
-func (r *forwardReceiver) check(data []byte) (c EncodedCommand, err error) {
-	if !r.raft.isLeader() {
+// checkCommand returns a command of another node, or why this node does not accept it.
+func (n *Node) checkCommand(data []byte) (c EncodedCommand, err error) {
+	if !n.IsLeader() {
 		return c, fault.ErrNotLeader
 	}
 	c.Data = data
-	if c.Keys, c.Version, err = r.codec.CheckCommand(data); err != nil {
+	if c.Keys, c.Version, err = n.config.Machine.CheckCommand(data); err != nil {
 		return c, err
 	}
-	return c, c.checkVersion(r.versions)
+	return c, c.checkVersion(n.SupportedCommands)
 }
 
 // sentCommand is a command in flight to the leader.
@@ -171,7 +106,7 @@ type sentCommand struct {
 
 type commandBatch []sentCommand
 
-func (b *commandBatch) fields(c *codec.Coder) {
+func (b *commandBatch) Fields(c *codec.Coder) {
 	codec.List(c, 1, "commands", (*[]sentCommand)(b), func(sent *sentCommand) {
 		codec.Bytes(c, 1, "data", &sent.data)
 		codec.String(c, 2, "traceparent", &sent.traceparent)
@@ -188,22 +123,12 @@ type outcome struct {
 // outcomeBatch has the outcomes of a [commandBatch], in its order.
 type outcomeBatch []outcome
 
-func (b *outcomeBatch) fields(c *codec.Coder) {
+func (b *outcomeBatch) Fields(c *codec.Coder) {
 	codec.List(c, 1, "outcomes", (*[]outcome)(b), func(o *outcome) {
 		codec.Bytes(c, 1, "result", &o.result)
 		codec.Bytes(c, 2, "error", &o.err)
 		codec.Bool(c, 3, "not_leader", &o.notLeader)
 	})
-}
-
-func decodeOutcomes(response []byte, want int) (outcomes outcomeBatch, err error) {
-	if err := codec.Decode(response, outcomes.fields); err != nil {
-		return nil, unreadableResponse(err)
-	}
-	if len(outcomes) != want {
-		return nil, unreadableResponse(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), want))
-	}
-	return outcomes, nil
 }
 
 func encodeOutcome(c CommandCodec, result any, err error) outcome {

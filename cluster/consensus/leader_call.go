@@ -1,17 +1,17 @@
 package consensus
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
@@ -26,14 +26,6 @@ const (
 	lateResponseWait = 250 * time.Millisecond
 )
 
-// router sends calls to the leader, whichever node that is.
-type router struct {
-	raft       *raftNode
-	leadership *leadership
-	directory  *directory
-	diagnosis  *diagnosis
-}
-
 // CallLeader has the leader handle a request, and returns the response. If this node is the leader, its handler is called
 // directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
 //
@@ -43,19 +35,19 @@ type router struct {
 //
 // The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the request
 // although no response came, [fault.IsUnknown] is true.
-func (r *router) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
-	return r.callLeader(ctx, name, request, false)
+func (n *Node) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
+	return n.callLeader(ctx, name, request, false)
 }
 
-// CallLeaderIdempotent is like [Member.CallLeader], for requests that may be handled more than once: it also tries again if
+// CallLeaderIdempotent is like [Node.CallLeader], for requests that may be handled more than once: it also tries again if
 // the leader may have handled the request but did not respond.
-func (r *router) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
-	return r.callLeader(ctx, name, request, true)
+func (n *Node) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
+	return n.callLeader(ctx, name, request, true)
 }
 
-func (r *router) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (response []byte, err error) {
-	call := r.newCall(func(ctx context.Context, to route) (err error) {
-		response, err = r.send(ctx, to, name, request)
+func (n *Node) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (response []byte, err error) {
+	call := n.newCall(func(ctx context.Context, to route) (err error) {
+		response, err = n.sender(to)(ctx, name, request)
 		return err
 	})
 	call.idempotent = idempotent
@@ -63,32 +55,31 @@ func (r *router) callLeader(ctx context.Context, name string, request []byte, id
 	return response, err
 }
 
-func (r *router) newCall(try func(context.Context, route) error) leaderCall {
-	return leaderCall{route: r.leadership.route, writeError: r.diagnosis.WriteError, try: try}
+func (n *Node) newCall(try func(context.Context, route) error) leaderCall {
+	return leaderCall{route: n.route, writeError: n.WriteError, try: try}
 }
 
-// send is one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
-func (r *router) send(ctx context.Context, to route, name string, request []byte) (response []byte, err error) {
-	switch to.leader {
-	case "":
-		return nil, fault.ErrNotLeader
-	case r.raft.id:
-		return r.directory.Call(ctx, to.leader, name, request)
-	}
-	if to.via != "" {
-		name, request = callRelay, relayRequest(name, request)
-	}
-	err = untilSuccessor(ctx, r.leadership.route, to.leader, func(ctx context.Context) (err error) {
-		response, err = r.directory.Call(ctx, to.next(), name, request)
-		if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
-			return fault.ErrNotLeader
+// sender returns a function that makes one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
+func (n *Node) sender(to route) rpc.Sender {
+	return func(ctx context.Context, name string, request []byte) (response []byte, err error) {
+		switch to.leader {
+		case "":
+			return nil, fault.ErrNotLeader
+		case n.id:
+			return n.peers.Call(ctx, to.leader, name, request)
 		}
-		if errors.Is(err, peer.ErrNoResponse) {
-			return fault.Unknown(fmt.Errorf("%w has responded: %w", fault.ErrNoLeader, err))
-		}
-		return err
-	})
-	return response, err
+		err = untilSuccessor(ctx, n.route, to.leader, func(ctx context.Context) (err error) {
+			response, err = n.callVia(ctx, to, name, request)
+			if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
+				return fault.ErrNotLeader
+			}
+			if errors.Is(err, peer.ErrNoResponse) {
+				return fault.Unknown(fmt.Errorf("%w has responded: %w", fault.ErrNoLeader, err))
+			}
+			return err
+		})
+		return response, err
+	}
 }
 
 // routeSource is [leadership.route].
@@ -186,17 +177,32 @@ func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool
 	return concurrent.Sleep(ctx, lateResponseWait)
 }
 
-// callRelay asks a node to relay a request to the leader that it follows. The request has the name of the call, a line
-// break and the request for the leader.
-const callRelay = "forward"
+// callRelay asks a node to relay a request to the leader that it follows.
+const callRelay rpc.Method[relayed, relayed] = "relay"
 
-func relayRequest(name string, request []byte) []byte {
-	return slices.Concat([]byte(name), []byte("\n"), request)
+// relayed is the encoded request or response of another call.
+type relayed struct {
+	name string
+	body []byte
+}
+
+func (m *relayed) Fields(c *codec.Coder) {
+	codec.String(c, 1, "name", &m.name)
+	codec.Bytes(c, 2, "body", &m.body)
+}
+
+// callVia calls the leader directly, or through the node that the route names.
+func (n *Node) callVia(ctx context.Context, to route, name string, request []byte) ([]byte, error) {
+	if to.via == "" {
+		return n.peers.Call(ctx, to.leader, name, request)
+	}
+	response, err := callRelay.Call(ctx, n.peers, to.via, relayed{name, request})
+	return response.body, err
 }
 
 // handleRelay tries the leader once, and only directly, so a request is relayed at most once. The caller retries it if necessary.
-func (r *router) handleRelay(ctx context.Context, b []byte) ([]byte, error) {
-	name, request, _ := bytes.Cut(b, []byte("\n"))
-	leader, _ := r.leadership.Leader()
-	return r.send(ctx, route{leader: leader}, string(name), request)
+func (n *Node) handleRelay(ctx context.Context, request relayed) (relayed, error) {
+	leader, _ := n.Leader()
+	body, err := n.sender(route{leader: leader})(ctx, request.name, request.body)
+	return relayed{body: body}, err
 }

@@ -38,9 +38,8 @@ type sizedLog interface {
 // receives the newest snapshot has the other half to install it. If the entries after the newest snapshot alone reach the
 // limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
 type logLimiter struct {
-	raft    *raftNode
+	node    *Node
 	log     sizedLog // nil in simulations, which have no limit
-	applied func() uint64
 	disk    func() diskspace.Usage
 	refused atomic.Uint64
 }
@@ -55,14 +54,14 @@ func (l *logLimiter) limit() (bytes int64, snapshot uint64) {
 	return max(bytes, 2*size), snapshot // Snapshots must not cost more writes than the log does.
 }
 
-func (l *logLimiter) run(ctx context.Context) {
+func (l *logLimiter) limitLog(ctx context.Context) {
 	for l.log != nil && concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := l.limit()
 		if l.log.TrimLog(limit) != nil {
 			return // The storage has reported the error, and the process exits.
 		}
-		due := l.log.LogBytes(snapshot, l.applied()) >= limit/2 || l.log.NeedsSnapshot()
-		if due && l.raft.await(ctx, l.raft.Snapshot()) != nil {
+		due := l.log.LogBytes(snapshot, l.node.config.Machine.Applied()) >= limit/2 || l.log.NeedsSnapshot()
+		if due && l.node.await(ctx, l.node.raft.Snapshot()) != nil {
 			concurrent.Sleep(ctx, snapshotRetryInterval) // Raft has logged the error.
 		}
 	}
@@ -88,7 +87,7 @@ func (l *logLimiter) guard(send func(context.Context, []*proposal)) func(context
 
 // refusal returns why the log has no room for a command of a size, or nil.
 func (l *logLimiter) refusal(size int) error {
-	if size <= smallWriteBytes || l.log == nil || !l.raft.isLeader() {
+	if size <= smallWriteBytes || l.log == nil || !l.node.IsLeader() {
 		return nil
 	}
 	limit, snapshot := l.limit()

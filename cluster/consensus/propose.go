@@ -32,7 +32,7 @@ type EncodedCommand struct {
 	span trace.Span // nil if the command is not traced
 }
 
-// CommandCodec is what a member must know about the commands of the state machine. It is used concurrently.
+// CommandCodec is what a [Node] must know about the commands of the state machine. It is used concurrently.
 type CommandCodec interface {
 	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
@@ -46,26 +46,17 @@ type CommandCodec interface {
 	DecodeResult(data []byte) (any, error)
 }
 
-// proposer takes commands from any node to the batcher of the leader.
-type proposer struct {
-	raft      *raftNode
-	router    *router
-	batcher   *batcher
-	forwarder *forwarder
-	versions  func() int // [contactTracker.supportedCommands]
-}
-
 // Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
-// [Member.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
+// [Node.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
 //
 // The error is that of the state machine, see [fault.IndexOf], or one of package fault.
-func (p *proposer) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
-	call := p.router.newCall(func(ctx context.Context, to route) (err error) {
-		if to.leader == p.raft.id {
-			result, err = p.ProposeAsLeader(ctx, c)
-		} else if err = c.checkVersion(p.router.directory.configuredCommands); err == nil {
+func (n *Node) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
+	call := n.newCall(func(ctx context.Context, to route) (err error) {
+		if to.leader == n.id {
+			result, err = n.ProposeAsLeader(ctx, c)
+		} else if err = c.checkVersion(n.SupportedCommands); err == nil {
 			ctx, s := span.Child(ctx, "forward")
-			result, err = p.forwarder.batcher.propose(ctx, c)
+			result, err = n.forwards.propose(ctx, c)
 			span.End(s, api.Failure(err))
 		}
 		return err
@@ -77,13 +68,13 @@ func (p *proposer) Propose(ctx context.Context, c EncodedCommand) (result any, e
 	return result, nil
 }
 
-// ProposeAsLeader is like [Member.Propose], for a decision that only this node as the leader can make. It returns
+// ProposeAsLeader is like [Node.Propose], for a decision that only this node as the leader can make. It returns
 // [fault.ErrNotLeader] if this node is not the leader.
-func (p *proposer) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result any, err error) {
-	if err := c.checkVersion(p.versions); err != nil {
+func (n *Node) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result any, err error) {
+	if err := c.checkVersion(n.SupportedCommands); err != nil {
 		return nil, err
 	}
-	return p.batcher.propose(ctx, c)
+	return n.entries.propose(ctx, c)
 }
 
 // newEntryBatcher returns the batcher that appends each batch to the log as one entry. The parameter leader is this node's Raft id.
@@ -126,60 +117,54 @@ const (
 	enqueueTryTimeout = 50 * time.Millisecond
 )
 
-// appender passes the log entries of this leader to Raft.
-type appender struct {
-	raft            *raftNode
-	transferLock    *transferLock
-	stepDownMonitor *stepDownMonitor
-	name            string
-}
-
 // appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored the
 // entry and this node has applied it. It returns [fault.ErrNotLeader] if this node is not the leader.
 //
 // If [fault.IsUnknown] is true for an error, the entry may be or become committed. Otherwise it is not in the log.
-func (a *appender) appendEntry(ctx context.Context, entry []byte) (any, error) {
-	if err := a.refusal(); err != nil {
+func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
+	if err := n.leaderRefusal(); err != nil {
 		return nil, err
 	}
-	if !a.transferLock.beginAppend() {
+	if !n.transfers.lock.beginAppend() {
 		return nil, fault.ErrNotLeader // The leadership is being transferred.
 	}
-	defer a.transferLock.endAppend()
+	defer n.transfers.lock.endAppend()
 	start := time.Now()
 	for {
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w before Raft accepted the write", fault.ErrTimeout)
 		}
-		future := a.raft.Apply(entry, enqueueTryTimeout)
-		err := a.raft.await(ctx, future)
+		future := n.raft.Apply(entry, enqueueTryTimeout)
+		err := n.await(ctx, future)
 		switch {
 		case err == nil:
 			return future.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && a.transferLock.locked.Load():
+		case errors.Is(err, raft.ErrEnqueueTimeout) && n.transfers.lock.locked.Load():
 			return nil, fault.ErrNotLeader // The transfer must not wait for an entry that Raft has not accepted.
 		case errors.Is(err, raft.ErrEnqueueTimeout) && time.Since(start) < enqueueTimeout:
 			continue
-		case errors.Is(err, ctx.Err()):
-			return nil, fault.Unknown(fmt.Errorf("%w while the write was being replicated", fault.ErrTimeout))
 		default:
 			return nil, appendError(err)
 		}
 	}
 }
 
-// refusal returns why this leader takes no writes, or nil. It is [fault.ErrNotLeader] if another node is about to take over.
-func (a *appender) refusal() error {
-	err := a.stepDownMonitor.refusal()
+// leaderRefusal returns why this leader takes no writes, or nil. It is [fault.ErrNotLeader] if another node is about to take over.
+func (n *Node) leaderRefusal() error {
+	err := n.stepDown.refusal()
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {
 		return err
 	}
-	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", a.name, err)
+	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", n.peers.Self().Name, err)
 }
 
-// appendError converts an error of Raft. Only some errors mean that the entry is not in the log.
+// appendError converts an error of [Node.await]. Only some errors mean that the entry is not in the log.
 func appendError(err error) error {
 	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		return fault.Unknown(fmt.Errorf("%w while the write was being replicated", fault.ErrTimeout))
 	case errors.Is(err, raft.ErrNotLeader):
 		return fault.ErrNotLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):

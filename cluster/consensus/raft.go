@@ -1,11 +1,16 @@
+// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader, takes commands and other calls to that
+// leader, and confirms how current a read is. Package membership decides who takes part, and package workaround corrects the faults
+// of the library.
+//
+// This package is part of the Muster server. It is not a stable API.
 package consensus
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"io"
+	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,105 +18,166 @@ import (
 
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/store/raftlog"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// Storage keeps the log, the term, the vote and the snapshots of Raft. Recover, StartRaft and Close are not called concurrently.
-// The log is limited in bytes if the storage is also a [sizedLog].
-type Storage interface {
-	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
-	// snapshot. See [raftlog.Store.Recover].
-	Recover(applied uint64) (fromCheckpoint bool, err error)
+// Node is Raft on this node. Its methods can be called concurrently. Most of them need [Node.Start].
+type Node struct {
+	*leadership
+	*logLimiter
 
-	// StartRaft starts Raft with the stored state.
-	StartRaft(config *raft.Config, machine raft.BatchingFSM, transport raft.Transport) (*raft.Raft, error)
+	id        string
+	config    Config
+	peers     *peer.Table
+	storage   Storage
+	transport *workaround.Transport
+	log       *slog.Logger
 
-	// Log and Snapshots return the stores that Raft uses.
-	Log() raft.LogStore
-	Snapshots() raft.SnapshotStore
+	// Set by Start.
+	raft       *raft.Raft
+	membership Membership
+	started    time.Time
 
-	// Spool keeps a snapshot while it arrives; see [workaround.Config].
-	Spool(snapshot io.Reader, size int64) (io.ReadCloser, error)
+	entries    *batcher // makes log entries on the leader
+	forwards   *batcher // makes calls to the leader on a follower
+	forwarding sync.WaitGroup
+	notifier   *commitNotifier
+	reads      reads
+	transfers  transfers
+	stepDown   *stepDownMonitor
+	stallGuard *workaround.StallGuard
 
-	// Sync writes to the disk without changing anything, to show that the disk works.
-	Sync() error
-
-	// Close is called after Raft has stopped.
-	Close() error
+	stopping atomic.Bool
+	stopped  chan struct{}
+	stopErr  error
 }
 
-// openStorage opens the files of Raft in the data directory, unless the configuration has another storage.
-func (m *Member) openStorage() (Storage, error) {
-	c := m.config
-	if c.Storage != nil {
-		return c.Storage, nil
+// Membership tells a [Node] why it has no part in a cluster. Its methods are called concurrently.
+type Membership interface {
+	// JoinedCluster returns the id of the cluster, or "" if this node is no member yet.
+	JoinedCluster() string
+
+	// WaitsFor returns why this node knows no members yet, and what can be done about it.
+	WaitsFor() string
+
+	// Removed returns an error if this node was removed from its cluster.
+	Removed() error
+}
+
+// New returns a node, and sets the handlers for its calls. The caller closes the storage after [Node.Stop].
+func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
+	c = c.withDefaults()
+	n := &Node{id: peers.Self().RaftID, config: c, peers: peers, storage: storage, log: log, stopped: make(chan struct{})}
+	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
+	sized, _ := storage.(sizedLog)
+
+	n.transport = workaround.NewTransport(workaround.Config{Stream: peers.RaftLayer(), Spool: storage.Spool, Logger: RaftLogger(log)})
+	n.leadership = newLeadership()
+	n.logLimiter = &logLimiter{node: n, log: sized, disk: c.Disk}
+	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
+	n.entries.send = n.guard(n.entries.send)
+	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
+	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
+	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
+	n.stepDown = &stepDownMonitor{cluster: n, checkCanLead: c.CheckCanLead, log: log}
+	n.stallGuard = workaround.NewStallGuard(n.id, peers, c.Stalls, storage.Sync)
+	n.initReads()
+	n.initTransfers()
+
+	callPropose.Handle(peers, n.handlePropose)
+	callRelay.Handle(peers, n.handleRelay)
+	callLeaderGone.Handle(peers, n.handleLeaderGone)
+	return n
+}
+
+// Start starts Raft, and makes its configuration known to the table. Call it once, and then [Node.Run].
+func (n *Node) Start(membership Membership) error {
+	n.membership, n.started = membership, time.Now()
+	machine := notifyingMachine{n.config.Machine, n}
+	if n.config.Tracer != nil {
+		machine.StateMachine = timedMachine{machine.StateMachine}
 	}
-	disk, err := raftlog.Open(raftlog.Config{
-		DataDir: c.DataDir, RaftID: m.RaftID(), New: m.identity.isNew, OnFailure: m.fail, Stalls: c.Stalls,
-		Logger: c.Log, RaftLogger: raftLogger(c.Log.With("part", "raft")),
-	})
+	if err := workaround.DeleteReplacedLog(n.storage.Log(), n.storage.Snapshots()); err != nil {
+		return err
+	}
+	skipSnapshot, err := n.storage.Recover(machine.Applied())
 	if err != nil {
-		return nil, err
-	}
-	return disk, nil
-}
-
-// raftNode is Raft on this node, with its storage and transport.
-type raftNode struct {
-	*raft.Raft // nil before start
-
-	id         string
-	multiplier int // [Config.RaftMultiplier]
-	storage    Storage
-	transport  *workaround.Transport
-	started    chan struct{} // closed when Raft is set
-	stopped    chan struct{}
-	stopping   atomic.Bool
-	stopErr    error
-}
-
-// start starts Raft. It sends to leading whether this node became or ceased to be the leader.
-// The function locate returns a server of the configuration with its current address.
-func (r *raftNode) start(c Config, port *peer.Port, locate func(Server) Server, machine StateMachine, leading chan<- bool) error {
-	r.transport = workaround.NewTransport(workaround.Config{
-		Stream: port.RaftLayer(func(a raft.ServerAddress) peer.Address { return locate(parseServer(string(a))).receiver() }),
-		Spool:  r.storage.Spool, Logger: raftLogger(c.Log.With("part", "raft")),
-	})
-	if err := workaround.DeleteReplacedLog(r.storage.Log(), r.storage.Snapshots()); err != nil {
 		return err
 	}
-	skipSnapshot, err := r.storage.Recover(machine.Applied())
-	if err != nil {
+	config := n.config.raftConfig(n.id, skipSnapshot, n.changes, n.log)
+	wrapped := workaround.NewMachine(machine, n.storage.Log(), n.storage.Snapshots())
+	if n.raft, err = n.storage.StartRaft(config, wrapped, n.transport); err != nil {
 		return err
 	}
-	wrapped := workaround.NewMachine(machine, r.storage.Log(), r.storage.Snapshots())
-	if r.Raft, err = r.storage.StartRaft(c.raftConfig(r.id, skipSnapshot, leading), wrapped, r.transport); err != nil {
+	n.transport.Start(n.raft)
+	n.peers.Start(n.raft)
+	n.observeLeader()
+	return n.electOnlyVoter()
+}
+
+// Run does the background work until ctx ends. It calls fail with a [diskstall.ErrStalled] if the disk of this node hangs and the
+// other nodes can continue.
+func (n *Node) Run(ctx context.Context, fail func(error)) {
+	defer n.forwarding.Wait()
+	defer concurrent.Start(ctx, n.watchLeadership, n.watchLeaderProcess, (&routeWatcher{Node: n}).run, n.entries.run, n.forwards.run,
+		n.notifier.run, n.keepFresh, n.stepDown.run, n.limitLog, n.probeDisk)()
+	if err := n.stallGuard.Run(ctx); err != nil {
+		fail(err)
+	}
+	<-ctx.Done()
+	n.reads.close()
+}
+
+// Bootstrap starts a new cluster of these voters, unless this node has a log already.
+func (n *Node) Bootstrap(voters []peer.Member) error {
+	var configuration raft.Configuration
+	for _, m := range voters {
+		configuration.Servers = append(configuration.Servers, raft.Server{ID: raft.ServerID(m.RaftID), Address: m.RaftAddress()})
+	}
+	if err := n.raft.BootstrapCluster(configuration).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return err
 	}
-	r.transport.Start(r.Raft)
-	close(r.started)
-	return nil
+	return n.electOnlyVoter()
 }
 
-func (r *raftNode) isLeader() bool { return r.State() == raft.Leader }
-
-// servers returns the servers of the latest configuration, committed or not.
-func (r *raftNode) servers() []raft.Server {
-	return r.GetConfiguration().Configuration().Servers // neither blocks nor fails
+// ChangeMember changes the configuration, and waits for the commit. For a member that exists, [raft.AddNonvoter] only changes the
+// address. The errors are those of [Node.ProposeAsLeader].
+func (n *Node) ChangeMember(ctx context.Context, change raft.ConfigurationChangeCommand, m peer.Member) error {
+	var future raft.Future
+	switch id := raft.ServerID(m.RaftID); change {
+	case raft.AddVoter:
+		future = n.raft.AddVoter(id, m.RaftAddress(), 0, enqueueTimeout)
+	case raft.DemoteVoter:
+		future = n.raft.DemoteVoter(id, 0, enqueueTimeout)
+	case raft.RemoveServer:
+		future = n.raft.RemoveServer(id, 0, enqueueTimeout)
+	default:
+		future = n.raft.AddNonvoter(id, m.RaftAddress(), 0, enqueueTimeout)
+	}
+	return appendError(n.await(ctx, future))
 }
 
-func (r *raftNode) voters() []raft.Server {
-	return slices.DeleteFunc(slices.Clone(r.servers()), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+// Refusals returns the counters of the writes that this node has refused, by the name of the limit.
+func (n *Node) Refusals() map[string]func() uint64 {
+	return map[string]func() uint64{
+		"log_bytes":     n.refused.Load,
+		"queued_writes": func() uint64 { return n.entries.refusals.Load() + n.forwards.refusals.Load() },
+	}
 }
 
-// others returns all servers except this node.
-func (r *raftNode) others() []raft.Server {
-	return slices.DeleteFunc(slices.Clone(r.servers()), func(s raft.Server) bool { return string(s.ID) == r.id })
+// rpcHeader returns the header of a Raft message from this node.
+func (n *Node) rpcHeader() raft.RPCHeader {
+	return raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(n.id),
+		Addr:            n.transport.EncodePeer(raft.ServerID(n.id), raft.ServerAddress(n.peers.Self().PeerAddr)),
+	}
 }
 
 // await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures without a
 // result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
-func (r *raftNode) await(ctx context.Context, future raft.Future) error {
+func (n *Node) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)
 	go func() { result <- future.Error() }() // may stay until the process exits
 	var gaveUp error
@@ -120,7 +186,7 @@ func (r *raftNode) await(ctx context.Context, future raft.Future) error {
 		return err
 	case <-ctx.Done():
 		gaveUp = ctx.Err()
-	case <-r.stopped:
+	case <-n.stopped:
 		gaveUp = raft.ErrRaftShutdown
 	}
 	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome would be unknown.
@@ -132,74 +198,43 @@ func (r *raftNode) await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// stop stops Raft and closes the peer port. Further calls wait for the first one, and return its result.
-// It closes the peer port before it waits for Raft, because Raft waits for the responses of other nodes.
-func (r *raftNode) stop(port *peer.Port) error {
-	if r.stopping.Swap(true) {
-		<-r.stopped
-		return r.stopErr
+// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls. Further calls wait for the first
+// one, and return its result. Stop can be called without a start.
+func (n *Node) Stop(ctx context.Context) error {
+	if n.stopping.Swap(true) {
+		<-n.stopped
+		return n.stopErr
 	}
-	defer close(r.stopped)
+	defer close(n.stopped)
+	defer n.transport.Wait()
+	n.stopErr = n.peers.Port.StopServing(ctx)
 	var stopped raft.Future
-	if r.Raft != nil {
-		stopped = r.Shutdown()
+	if n.raft != nil {
+		stopped = n.raft.Shutdown()
 	}
-	if r.transport != nil {
-		r.stopErr = r.transport.Close()
-		defer r.transport.Wait()
-	}
-	port.Close()
+	n.stopErr = errors.Join(n.stopErr, n.transport.Close())
+	n.peers.Port.Close() // before the wait for Raft, which waits for the responses of other nodes
 	if stopped != nil {
-		r.stopErr = errors.Join(r.stopErr, stopped.Error())
+		n.stopErr = errors.Join(n.stopErr, stopped.Error())
 	}
-	return r.stopErr
+	return n.stopErr
 }
 
-// More entries are kept than lie between two snapshots, because a snapshot for a follower costs more than entries.
-const (
-	defaultSnapshotThreshold = 8192
-	defaultTrailingLogs      = 10240
-)
-
-// scaled multiplies a timeout by [Config.RaftMultiplier].
-func (r *raftNode) scaled(timeout time.Duration) time.Duration {
-	return timeout * time.Duration(r.multiplier)
-}
-
-func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- bool) *raft.Config {
-	config := raft.DefaultConfig()
-	config.LocalID = raft.ServerID(raftID)
-	config.HeartbeatTimeout = workaround.HeartbeatTimeout * time.Duration(c.RaftMultiplier)
-	config.ElectionTimeout = workaround.ElectionTimeout * time.Duration(c.RaftMultiplier)
-	config.LeaderLeaseTimeout = workaround.LeaderLeaseTimeout * time.Duration(c.RaftMultiplier)
-	config.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
-	config.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
-	if c.SnapshotThreshold > 0 {
-		config.SnapshotInterval = time.Second // how often Raft checks the threshold
-	}
-	config.NoSnapshotRestoreOnStart = skipSnapshot
-	config.NoLegacyTelemetry = true
-	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
-	config.MaxAppendEntries = min(max(c.MemoryLimit.LogBatch()>>20, 4), 16)
-	config.NotifyCh = leadership
-	config.Logger = raftLogger(c.Log.With("part", "raft"))
-	if c.TuneRaft != nil {
-		c.TuneRaft(config)
-	}
-	return config
+// Scaled multiplies a timeout by [Config.Multiplier].
+func (n *Node) Scaled(timeout time.Duration) time.Duration {
+	return timeout * time.Duration(n.config.Multiplier)
 }
 
 // electOnlyVoter starts an election if this node is the only voter. Otherwise it would first wait up to a second for the
 // heartbeats of a leader that can't exist.
-func (r *raftNode) electOnlyVoter() error {
-	voters := r.voters()
-	if len(voters) != 1 || voters[0].ID != raft.ServerID(r.id) {
+func (n *Node) electOnlyVoter() error {
+	if !slices.Equal(n.peers.Voters(), []string{n.id}) {
 		return nil
 	}
 	// Raft checks the heartbeats immediately when its timeout becomes shorter. It must not be shorter than the leader's lease.
-	config := r.ReloadableConfig()
+	config := n.raft.ReloadableConfig()
 	longer := config
 	longer.HeartbeatTimeout += time.Millisecond
 	longer.ElectionTimeout += time.Millisecond
-	return errors.Join(r.ReloadConfig(longer), r.ReloadConfig(config))
+	return errors.Join(n.raft.ReloadConfig(longer), n.raft.ReloadConfig(config))
 }

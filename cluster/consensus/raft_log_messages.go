@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log"
 	"log/slog"
 	"slices"
 	"strings"
@@ -12,10 +11,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger returns a logger for hashicorp/raft that writes to slog.
-func raftLogger(to *slog.Logger) hclog.Logger {
+// RaftLogger returns a logger for hashicorp/raft that writes to slog.
+func RaftLogger(to *slog.Logger) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off}) // Sinks get all levels.
-	logger.RegisterSink(slogSink{to})
+	logger.RegisterSink(slogSink{to.With("part", "raft")})
 	return logger
 }
 
@@ -32,7 +31,7 @@ func (s slogSink) Accept(_ string, level hclog.Level, message string, args ...an
 }
 
 // normalRaftMessages are the beginnings of warnings and errors that Raft logs while nodes start, stop, join and elect a leader,
-// some of them several times a second. This package logs unreachable nodes and elections once.
+// some of them several times a second. Muster logs unreachable nodes and elections once.
 var normalRaftMessages = []string{
 	"failed to get previous log", // The commit notifier was faster than the entry.
 	"previous log term mis-match",
@@ -55,11 +54,6 @@ var normalRaftMessages = []string{
 	"duplicate requestVote from",
 	"new leader elected, stepping down",
 	"peer has newer term, stopping replication",
-
-	// From autopilot, when a leadership ends or a node is removed. It tries again.
-	"failed to add raft voting peer",
-	"Error when computing next state",
-	"Failed to reconcile current state with the desired state",
 }
 
 func isNormalRaftMessage(message string) bool {
@@ -78,44 +72,4 @@ func slogLevel(level hclog.Level, message string) slog.Level {
 	default: // Raft logs each step of an election at the level info.
 		return slog.LevelDebug
 	}
-}
-
-// gossipLogger returns a logger for memberlist that writes to slog.
-func gossipLogger(g *gossip) *log.Logger {
-	return log.New(gossipWriter{g}, "", 0)
-}
-
-// gossipWriter receives lines such as "[WARN] memberlist: was able to reach ...".
-type gossipWriter struct{ g *gossip }
-
-// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved. This package
-// logs unreachable nodes, blocked packets and other clusters once.
-var repeatedGossipMessages = []string{
-	"Got ping for unexpected node",
-	"Failed fallback TCP ping",
-	"Push/Pull with",
-	"Failed to send",
-	"Refuting a",
-	"Was able to connect to",
-	"Conflicting address for",
-	errNotMember.Error(),
-}
-
-func (w gossipWriter) Write(line []byte) (int, error) {
-	level, message, found := strings.Cut(strings.TrimSpace(string(line)), " memberlist: ")
-	if !found {
-		level, message = "", level
-	}
-	if n, ok := w.g.blockedNode(message); ok {
-		w.g.udp.update(n.RaftID, fmt.Sprintf("%s (%s)", n.Name, n.GossipAddr))
-	}
-	isRepeated := slices.ContainsFunc(repeatedGossipMessages, func(text string) bool { return strings.Contains(message, text) })
-	to := slog.LevelDebug
-	if !isRepeated && (level == "[ERR]" || level == "[WARN]") {
-		to = slog.LevelWarn
-	}
-	if ctx := context.Background(); w.g.log.Enabled(ctx, to) {
-		w.g.libraryLog.Log(ctx, to, w.g.withNames(message))
-	}
-	return len(line), nil
 }

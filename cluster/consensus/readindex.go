@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,12 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
-	callTerm        = "term"         // returns the term of a node
-	callReadIndex   = "read-index"   // returns a [confirmation] of the leader
-	callLeaderIndex = "leader-index" // returns the applied index of the leader
+	callTerm        rpc.Method[rpc.None, uint64]       = "term"
+	callReadIndex   rpc.Method[rpc.None, confirmation] = "read-index"
+	callLeaderIndex rpc.Method[rpc.None, uint64]       = "leader-index" // returns the applied index of the leader
 )
 
 const (
@@ -31,23 +31,31 @@ const (
 
 // confirmation is the position of the leader at the start of a round in which a majority confirmed its leadership.
 type confirmation struct {
-	command   uint64 // the last committed command; no node had applied a later one
-	committed uint64 // the last committed entry of any type
+	Command   uint64 `json:"command"`   // the last committed command; no node had applied a later one
+	Committed uint64 `json:"committed"` // the last committed entry of any type
 }
 
-// reader gets read indexes from the leader.
-type reader struct {
-	raft           *raftNode
-	leadership     *leadership
-	removalWatcher *removalWatcher
-	diagnosis      *diagnosis
-	router         *router
-	interval       time.Duration
-	machine        StateMachine
+// reads is the state of the read indexes.
+type reads struct {
+	rounds        *coalescer[confirmation] // for the reads on this node
+	leaderRounds  *coalescer[uint64]       // for [Node.LeaderIndex]
+	confirmations *coalescer[confirmation] // for all nodes that ask this leader
+	freshness
+}
 
-	rounds       *coalescer[confirmation] // for the reads on this node
-	leaderRounds *coalescer[uint64]       // for [reader.LeaderIndex]
-	freshness    freshness
+func (n *Node) initReads() {
+	n.reads.rounds = newCoalescer(n.confirm)
+	n.reads.leaderRounds = newCoalescer(n.askLeader)
+	n.reads.confirmations = newCoalescer(n.confirmAsLeader)
+	callTerm.Handle(n.peers, func(context.Context, rpc.None) (uint64, error) { return n.Term(), nil })
+	callReadIndex.Handle(n.peers, n.handleReadIndex)
+	callLeaderIndex.Handle(n.peers, n.handleLeaderIndex)
+}
+
+func (s *reads) close() {
+	s.rounds.close()
+	s.leaderRounds.close()
+	s.confirmations.close()
 }
 
 // ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied it can
@@ -56,107 +64,103 @@ type reader struct {
 // has shown, a later one on another node shows too. Concurrent calls share a round.
 //
 // ReadIndex waits for a leader for 2 s times the Raft multiplier. The error is [fault.ErrNoLeader] then.
-func (r *reader) ReadIndex(ctx context.Context) (uint64, error) {
-	c, err := r.confirmation(ctx)
-	return c.command, err
+func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
+	c, err := n.confirmation(ctx)
+	return c.Command, err
 }
 
 // MaxCommitIndex returns an upper bound of the commit index at the time of the call: a client that has seen a later index
-// has seen the log of another cluster. See [Member.ReadIndex] for waiting and errors.
+// has seen the log of another cluster. See [Node.ReadIndex] for waiting and errors.
 //
 // It is not a read index: the last committed entry may never reach a state machine, so do not wait until it is applied.
-func (r *reader) MaxCommitIndex(ctx context.Context) (uint64, error) {
-	c, err := r.confirmation(ctx)
-	return c.committed, err
+func (n *Node) MaxCommitIndex(ctx context.Context) (uint64, error) {
+	c, err := n.confirmation(ctx)
+	return c.Committed, err
 }
 
-func (r *reader) confirmation(ctx context.Context) (confirmation, error) {
-	if err := r.removalWatcher.Removed(); err != nil {
+func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
+	if err := n.membership.Removed(); err != nil {
 		return confirmation{}, err
 	}
-	wait, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
+	wait, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
-	c, err := r.rounds.ask(wait)
+	c, err := n.reads.rounds.ask(wait)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fault.ErrNoLeader) {
-		err = noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
+		err = noLeaderError(n.WriteError(), "has confirmed a read")
 	}
 	return c, err
 }
 
 // confirm asks the leader for a confirmation. It is a round of all reads that wait on this node.
-func (r *reader) confirm(ctx context.Context) (confirmation, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
+func (n *Node) confirm(ctx context.Context) (confirmation, error) {
+	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
-	response, err := r.router.CallLeaderIdempotent(ctx, callReadIndex, nil)
+	c, err := callReadIndex.Send(ctx, n.CallLeaderIdempotent, rpc.None{})
 	if err != nil {
-		return confirmation{}, noLeaderError(r.diagnosis.WriteError(), "has confirmed a read")
+		return confirmation{}, noLeaderError(n.WriteError(), "has confirmed a read")
 	}
-	return decodeConfirmation(response)
+	return c, nil
 }
 
-// LeaderIndex is like [Member.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the leader. A
+// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the leader. A
 // leader that was paused or isolated can return an old index until it notices that.
-func (r *reader) LeaderIndex(ctx context.Context) (uint64, error) {
-	if r.leadership.ReadyTerm() != 0 {
-		return r.machine.Applied(), nil // A leader applies a write before it acknowledges it.
+func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
+	if n.ReadyTerm() != 0 {
+		return n.config.Machine.Applied(), nil // A leader applies a write before it acknowledges it.
 	}
-	return r.leaderRounds.ask(ctx)
+	return n.reads.leaderRounds.ask(ctx)
 }
 
-// askLeader is a round of [reader.LeaderIndex].
-func (r *reader) askLeader(ctx context.Context) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.raft.scaled(readIndexWait))
+// askLeader is a round of [Node.LeaderIndex].
+func (n *Node) askLeader(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
-	response, err := r.router.CallLeaderIdempotent(ctx, callLeaderIndex, nil)
-	if err != nil || len(response) != 8 {
-		return 0, noLeaderError(r.diagnosis.WriteError(), "has told its index")
-	}
-	return binary.BigEndian.Uint64(response), nil
-}
-
-func (r *reader) handleLeaderIndex(context.Context, []byte) ([]byte, error) {
-	if r.leadership.ReadyTerm() == 0 {
-		return nil, fault.ErrNotLeader
-	}
-	return binary.BigEndian.AppendUint64(nil, r.machine.Applied()), nil
-}
-
-// confirmer is the leader's side of a read index: it has a majority confirm its leadership.
-type confirmer struct {
-	raft       *raftNode
-	leadership *leadership
-	directory  *directory
-	machine    StateMachine
-
-	rounds *coalescer[confirmation] // for all nodes that ask this leader
-}
-
-func (f *confirmer) handleReadIndex(ctx context.Context, _ []byte) ([]byte, error) {
-	c, err := f.rounds.ask(ctx)
+	index, err := callLeaderIndex.Send(ctx, n.CallLeaderIdempotent, rpc.None{})
 	if err != nil {
-		return nil, fault.ErrNotLeader // There may be another leader, or this one may be confirmed soon.
+		return 0, noLeaderError(n.WriteError(), "has told its index")
 	}
-	return c.encode(), nil
+	return index, nil
+}
+
+func (n *Node) handleLeaderIndex(context.Context, rpc.None) (uint64, error) {
+	if n.ReadyTerm() == 0 {
+		return 0, fault.ErrNotLeader
+	}
+	return n.config.Machine.Applied(), nil
+}
+
+func (n *Node) handleReadIndex(ctx context.Context, _ rpc.None) (confirmation, error) {
+	c, err := n.reads.confirmations.ask(ctx)
+	if err != nil {
+		return c, fault.ErrNotLeader // There may be another leader, or this one may be confirmed soon.
+	}
+	return c, nil
+}
+
+// ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that this node is the leader.
+func (n *Node) ConfirmLeadership(ctx context.Context) error {
+	_, err := n.handleReadIndex(ctx, rpc.None{})
+	return err
 }
 
 // confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write that a
 // later leader acknowledges before the round makes the round fail.
-func (f *confirmer) confirmAsLeader(ctx context.Context) (confirmation, error) {
-	term := f.raft.CurrentTerm()
-	if !f.raft.isLeader() || f.leadership.readyTerm.Load() != term {
+func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
+	term := n.raft.CurrentTerm()
+	if !n.IsLeader() || n.readyTerm.Load() != term {
 		return confirmation{}, fmt.Errorf("%w: this node is not a leader that is ready", fault.ErrNoLeader)
 	}
-	committed := f.raft.CommitIndex()
-	command, err := f.lastCommand(committed)
+	committed := n.raft.CommitIndex()
+	command, err := n.lastCommand(committed)
 	if err != nil {
 		return confirmation{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.raft.scaled(confirmTimeout))
+	ctx, cancel := context.WithTimeout(ctx, n.Scaled(confirmTimeout))
 	defer cancel()
-	if err := f.confirmTerm(ctx, term); err != nil {
+	if err := n.confirmTerm(ctx, term); err != nil {
 		return confirmation{}, err
 	}
-	if f.raft.CurrentTerm() != term {
+	if n.raft.CurrentTerm() != term {
 		return confirmation{}, fmt.Errorf("%w: this node lost its leadership", fault.ErrNoLeader)
 	}
 	return confirmation{command, committed}, nil
@@ -164,10 +168,10 @@ func (f *confirmer) confirmAsLeader(ctx context.Context) (confirmation, error) {
 
 // lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the state
 // machine. The index that the state machine of this leader has applied may be lower, and a follower may have applied more.
-func (f *confirmer) lastCommand(committed uint64) (uint64, error) {
-	for index := committed; index > f.machine.Applied(); index-- {
+func (n *Node) lastCommand(committed uint64) (uint64, error) {
+	for index := committed; index > n.config.Machine.Applied(); index-- {
 		var entry raft.Log
-		err := f.raft.storage.Log().GetLog(index, &entry)
+		err := n.storage.Log().GetLog(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			break // A snapshot of the state machine includes it.
 		}
@@ -178,7 +182,7 @@ func (f *confirmer) lastCommand(committed uint64) (uint64, error) {
 			return index, nil
 		}
 	}
-	return f.machine.Applied(), nil
+	return n.config.Machine.Applied(), nil
 }
 
 // confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter stores a
@@ -186,21 +190,24 @@ func (f *confirmer) lastCommand(committed uint64) (uint64, error) {
 //
 // VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to heartbeats that were sent
 // before the call. A leader that had been paused could confirm a stale read.
-func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
-	voters := f.raft.voters()
+func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
+	voters := n.peers.Voters()
 	ctx, cancel := context.WithCancel(ctx)
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	defer cancel()
 	responses := make(chan bool, len(voters))
 	confirmed, pending := 0, 0
-	for _, v := range voters {
-		if string(v.ID) == f.raft.id {
+	for _, id := range voters {
+		if id == n.id {
 			confirmed++
 			continue
 		}
 		pending++
-		calls.Go(func() { responses <- f.isInTerm(ctx, string(v.ID), term) })
+		calls.Go(func() {
+			theirs, err := callTerm.Call(ctx, n.peers, id, rpc.None{})
+			responses <- err == nil && theirs == term
+		})
 	}
 	for confirmed <= len(voters)/2 {
 		if pending == 0 {
@@ -212,113 +219,4 @@ func (f *confirmer) confirmTerm(ctx context.Context, term uint64) error {
 		}
 	}
 	return nil
-}
-
-func (f *confirmer) isInTerm(ctx context.Context, raftID string, term uint64) bool {
-	response, err := f.directory.Call(ctx, raftID, callTerm, nil)
-	return err == nil && len(response) == 8 && binary.BigEndian.Uint64(response) == term
-}
-
-func (f *confirmer) handleTerm(context.Context, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, f.raft.CurrentTerm()), nil
-}
-
-func (c confirmation) encode() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.command), c.committed)
-}
-
-func decodeConfirmation(b []byte) (confirmation, error) {
-	if len(b) != 16 {
-		return confirmation{}, fmt.Errorf("the leader's confirmation has %d bytes, not 16", len(b))
-	}
-	return confirmation{command: binary.BigEndian.Uint64(b), committed: binary.BigEndian.Uint64(b[8:])}, nil
-}
-
-// errStopping is the error of requests to a closed coalescer.
-var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
-
-// coalescer serves concurrent requests with few rounds of one function. A request gets the result of a round that started
-// after the request.
-type coalescer[T any] struct {
-	do func(context.Context) (T, error)
-
-	mu      sync.Mutex
-	next    *round[T]          // for the requests since the current round started; nil if there are none
-	cancel  context.CancelFunc // of the current round; nil if there is none
-	closed  bool
-	running sync.WaitGroup
-}
-
-type round[T any] struct {
-	done   chan struct{}
-	result T
-	err    error
-}
-
-func newCoalescer[T any](do func(context.Context) (T, error)) *coalescer[T] {
-	return &coalescer[T]{do: do}
-}
-
-// ask returns the result of a round that starts after the call.
-func (c *coalescer[T]) ask(ctx context.Context) (result T, err error) {
-	r, err := c.join()
-	if err != nil {
-		return result, err
-	}
-	select {
-	case <-r.done:
-		return r.result, r.err
-	case <-ctx.Done():
-		return result, ctx.Err()
-	}
-}
-
-// join returns the next round, and starts it if there is no current one.
-func (c *coalescer[T]) join() (*round[T], error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return nil, errStopping
-	}
-	if c.next == nil {
-		c.next = &round[T]{done: make(chan struct{})}
-	}
-	if c.cancel == nil {
-		ctx, cancel := context.WithCancel(context.Background()) // No request may cancel the round of the others.
-		c.cancel = cancel
-		c.running.Go(func() { c.run(ctx) })
-	}
-	return c.next, nil
-}
-
-// run does rounds as long as there are requests.
-func (c *coalescer[T]) run(ctx context.Context) {
-	for r := c.start(); r != nil; r = c.start() {
-		r.result, r.err = c.do(ctx)
-		close(r.done)
-	}
-}
-
-// start makes the next round the current one. It returns nil if there are no requests.
-func (c *coalescer[T]) start() *round[T] {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.next
-	c.next = nil
-	if r == nil {
-		c.cancel()
-		c.cancel = nil
-	}
-	return r
-}
-
-// close cancels the current round and waits for it.
-func (c *coalescer[T]) close() {
-	c.mu.Lock()
-	c.closed = true
-	if c.cancel != nil {
-		c.cancel()
-	}
-	c.mu.Unlock()
-	c.running.Wait()
 }

@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // route is the way of a request to the leader. A node that the leader can't reach sends its requests through another node.
@@ -18,7 +15,7 @@ type route struct {
 	via    string // Raft id of the node that relays the request; "" if it is sent directly
 }
 
-// leaderView is what this node has found out about the leader by asking other nodes.
+// leaderView is what this node has found out about the leader from the table of peers.
 type leaderView struct {
 	route
 
@@ -27,10 +24,8 @@ type leaderView struct {
 }
 
 const (
-	// A node asks the leader for its status every routeInterval. While the leader does not respond, the node asks all others
-	// every shortRouteInterval.
-	routeInterval      = time.Second
-	shortRouteInterval = 250 * time.Millisecond
+	// routeInterval is how often a node asks all others for their status while no leader responds.
+	routeInterval = 250 * time.Millisecond
 
 	// routeTimeout is how long they may take to respond, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
@@ -44,14 +39,9 @@ const (
 // routeWatcher finds out how requests reach the leader. Raft only knows a leader that reaches this node. It is used by one
 // goroutine.
 type routeWatcher struct {
-	identity   *identity
-	raft       *raftNode
-	leadership *leadership
-	directory  *directory
-	diagnosis  *diagnosis
-	log        *slog.Logger
+	*Node
 
-	leader  string    // that this node follows
+	follows string    // the leader that this node follows
 	failing time.Time // when the leader stopped responding or was lost; zero while it responds
 
 	logged   string // the last warning; "" after the leader has responded again
@@ -59,56 +49,55 @@ type routeWatcher struct {
 }
 
 func (w *routeWatcher) run(ctx context.Context) {
-	for {
-		leader, changed := w.leadership.Leader()
+	for ctx.Err() == nil {
+		leader, leaderChanged := w.Leader()
+		tableChanged := w.peers.Changed()
 		if view, ok := w.check(ctx, leader); ok && ctx.Err() == nil {
-			w.leadership.setView(leader, view)
+			w.setView(leader, view)
 			w.logView(view)
 		}
-		pause := routeInterval
+		var retry <-chan time.Time
 		if !w.failing.IsZero() {
-			pause = shortRouteInterval
+			tableChanged, retry = nil, time.After(routeInterval) // Each check changes the table then.
 		}
 		select {
-		case <-changed:
-		case <-time.After(pause):
+		case <-leaderChanged:
+		case <-tableChanged:
+		case <-retry:
 		case <-ctx.Done():
-			return
 		}
 	}
 }
 
-// check asks the leader for its status, or all nodes if the leader is failing. It returns false if it has learned nothing: the
-// leader has missed a single check, and its response may be late.
+// check reads the status of the leader, or asks all nodes if the leader is failing. It returns false if it has learned nothing: the
+// leader has missed a single request, and its response may be late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
-	now := time.Now()
-	if leader != w.leader {
-		w.leader, w.failing = leader, time.Time{}
+	if leader != w.follows {
+		w.follows, w.failing = leader, time.Time{}
 	}
-	if leader == w.raft.id {
-		return leaderView{route: route{leader: leader}}, true
+	direct := leaderView{route: route{leader: leader}}
+	if leader == w.id {
+		return direct, true
 	}
-	ctx, cancel := context.WithTimeout(ctx, w.raft.scaled(routeTimeout))
-	defer cancel()
 	if leader != "" && w.failing.IsZero() {
-		st, err := w.directory.fetchStatus(ctx, leader)
-		if err == nil && st.State == api.StateLeader {
-			return leaderView{route: route{leader: leader}, noWrites: st.NoWrites.Decode()}, true
+		e := w.peers.Get(leader)
+		if e.AskedAt.Before(w.LeaderSince()) {
+			return view, false // The table asks a new leader as soon as this node knows it as a member.
 		}
-		w.failing = time.Now() // The leader may have run for a while after the request was sent.
-		return view, false
+		if !e.Leads() {
+			w.failing = time.Now() // The leader may have run for a while after the request was sent.
+		}
+		direct.noWrites = e.Status.NoWrites.Decode()
+		return direct, e.Leads()
 	}
-	if w.failing.IsZero() {
-		w.failing = now
-	}
-	others := w.raft.others()
-	statuses := w.directory.fetchStatuses(ctx, others)
-	view.route = chooseRoute(statuses, w.raft.id, now, w.failing)
+	w.failing = cmp.Or(w.failing, time.Now())
+	members := w.peers.Refresh(ctx, w.Scaled(routeTimeout))
+	view.route = chooseRoute(members, w.id, w.failing)
 	if view.leader == "" {
-		view.noWrites = w.diagnosis.describeNoLeader(leader, statuses)
+		view.noWrites = w.describeNoLeader(leader, members)
 		return view, true
 	}
-	view.noWrites = statuses[raft.ServerID(view.next())].NoWrites.Decode()
+	view.noWrites = w.peers.Get(cmp.Or(view.via, view.leader)).Status.NoWrites.Decode()
 	view.fault = w.describeFault(leader, view.route)
 	if view.fault == "" {
 		w.failing = time.Time{}
@@ -116,21 +105,18 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	return view, true
 }
 
-// next returns the node to which a request is sent.
-func (r route) next() string { return cmp.Or(r.via, r.leader) }
-
-// chooseRoute returns the way to the leader with the highest term, from the statuses that other nodes have sent since the time
-// asked. A node can relay requests if it has had contact with the leader after the leader began to fail for this node. Otherwise
-// the leader may have crashed, and the other node has not noticed it yet.
-func chooseRoute(statuses map[raft.ServerID]status, self string, asked, failing time.Time) (best route) {
+// chooseRoute returns the way to the leader with the highest term. A node can relay requests if it has had contact with the leader
+// after the leader began to fail for this node. Otherwise the leader may have crashed, and the other node has not noticed it yet.
+func chooseRoute(members peer.View, self string, failing time.Time) (best route) {
 	var term uint64
-	for id, st := range statuses {
-		r := route{leader: st.Leader, via: string(id)}
-		if st.State == api.StateLeader {
-			r = route{leader: string(id)}
+	for _, e := range members.Filter(peer.Entry.Responds) {
+		st := e.Status
+		r := route{leader: st.Leader, via: e.RaftID}
+		if e.Leads() {
+			r = route{leader: e.RaftID}
 		}
-		reachesLeader := r.via == "" || asked.Add(-st.LastContact).After(failing)
-		if r.leader == "" || r.leader == self || !reachesLeader {
+		reachesLeader := r.via == "" || e.RespondedAt.Add(-st.LastContact).After(failing)
+		if r.leader == "" || r.leader == self || r.via == self || !reachesLeader {
 			continue
 		}
 		// The direct way comes first. Of the others it is always the same one, so that the way does not change needlessly.
@@ -148,11 +134,11 @@ func (w *routeWatcher) logView(view leaderView) {
 		text = view.noWrites.Error()
 	}
 	switch {
-	case w.identity.joinedCluster() == "": // The cluster search logs why.
+	case w.membership.JoinedCluster() == "": // The cluster search logs why.
 		w.failing = time.Now() // The wait for the first leader begins when there is a cluster.
 	case text == "" && w.logged != "":
 		w.logged = ""
-		w.log.Info("requests reach the leader again", "leader", w.directory.nameOf(view.leader))
+		w.log.Info("requests reach the leader again", "leader", w.peers.NameOf(view.leader))
 	case text == "" || text == w.logged || time.Since(w.loggedAt) < routeWarningInterval:
 	case time.Since(w.failing) < routeWarningDelay: // probably an election
 	case view.noWrites != nil:
@@ -167,18 +153,18 @@ func (w *routeWatcher) logView(view leaderView) {
 // describeFault returns what is wrong between this node and the leader, or "". The parameter follows is the leader that this
 // node follows, if any.
 func (w *routeWatcher) describeFault(follows string, r route) string {
-	leader := w.directory.labelOf(r.leader)
+	leader := w.peers.LabelOf(r.leader)
 	switch {
 	case r.via == "" && follows == "":
 		return fmt.Sprintf("this node reaches the leader %s, but gets no new writes from it: check that the leader can connect to %s",
-			leader, w.directory.self.PeerAddr)
+			leader, w.peers.Self().PeerAddr)
 	case r.via == "":
 		return ""
 	case follows == "":
 		return fmt.Sprintf("this node can't reach the leader %s and gets no new writes; it sends requests to the leader through %s: "+
-			"check the network between this node and the leader", leader, w.directory.nameOf(r.via))
+			"check the network between this node and the leader", leader, w.peers.NameOf(r.via))
 	default:
 		return fmt.Sprintf("this node can't reach the leader %s, although the leader reaches this node; it sends requests to the "+
-			"leader through %s: check the firewall", leader, w.directory.nameOf(r.via))
+			"leader through %s: check the firewall", leader, w.peers.NameOf(r.via))
 	}
 }

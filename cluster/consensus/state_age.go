@@ -17,9 +17,9 @@ type freshness struct {
 
 // Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied. It
 // returns false if the node has not caught up since its start.
-func (r *reader) Age() (age time.Duration, ok bool) {
-	asked := r.freshness.asked.Load()
-	if asked == nil || r.removalWatcher.Removed() != nil {
+func (n *Node) Age() (age time.Duration, ok bool) {
+	asked := n.reads.asked.Load()
+	if asked == nil || n.membership.Removed() != nil {
 		return 0, false
 	}
 	return time.Since(*asked), true
@@ -27,19 +27,19 @@ func (r *reader) Age() (age time.Duration, ok bool) {
 
 // TargetIndex returns the index that this node must apply to have caught up since its start. It is 0 if the node has caught up
 // or does not know the index yet.
-func (r *reader) TargetIndex() uint64 {
-	if _, caughtUp := r.Age(); caughtUp {
+func (n *Node) TargetIndex() uint64 {
+	if _, caughtUp := n.Age(); caughtUp {
 		return 0
 	}
-	return r.freshness.target.Load()
+	return n.reads.target.Load()
 }
 
 // keepFresh requests read indexes until ctx ends: often until the node has caught up, then at intervals.
-func (r *reader) keepFresh(ctx context.Context) {
-	for r.removalWatcher.Removed() == nil {
-		r.refresh(ctx)
-		interval := r.interval
-		if _, caughtUp := r.Age(); !caughtUp {
+func (n *Node) keepFresh(ctx context.Context) {
+	for n.membership.Removed() == nil {
+		n.refresh(ctx)
+		interval := n.config.ReadIndexInterval
+		if _, caughtUp := n.Age(); !caughtUp {
 			interval = leaderRetryInterval
 		}
 		if !concurrent.Sleep(ctx, interval) {
@@ -49,14 +49,14 @@ func (r *reader) keepFresh(ctx context.Context) {
 }
 
 // refresh requests a read index and waits until it is applied.
-func (r *reader) refresh(ctx context.Context) {
+func (n *Node) refresh(ctx context.Context) {
 	asked := time.Now()
-	c, err := r.rounds.ask(ctx)
+	c, err := n.reads.rounds.ask(ctx)
 	if err != nil {
 		return
 	}
-	r.freshness.target.Store(c.command)
-	if r.machine.WaitForIndex(ctx, c.command) == nil {
-		r.freshness.asked.Store(&asked)
+	n.reads.target.Store(c.Command)
+	if n.config.Machine.WaitForIndex(ctx, c.Command) == nil {
+		n.reads.asked.Store(&asked)
 	}
 }

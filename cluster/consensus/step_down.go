@@ -4,23 +4,17 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
 
 const (
-	// callCanLead asks a voter whether it is healthy enough to lead. If not, the voter returns an error.
-	callCanLead = "fit"
-
 	// canLeadInterval is how often a leader checks whether it can lead.
 	canLeadInterval = 100 * time.Millisecond
 
-	// canLeadTimeout limits how long another voter may take to respond to [callCanLead].
+	// canLeadTimeout limits how long another voter may take to report whether it can lead.
 	canLeadTimeout = 500 * time.Millisecond
 
 	// A node that is re-elected soon after stepping down backs off exponentially before it steps down again. Otherwise the voters would
@@ -33,11 +27,9 @@ var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
 
 // stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
 type stepDownCluster interface {
-	RaftID() string
 	IsLeader() bool
 	Leader() (raftID string, changed <-chan struct{})
-	Voters() []string
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+	eligibleVoters(ctx context.Context) []string
 	transferToVoter(ctx context.Context, raftID, reason string) error
 }
 
@@ -95,7 +87,7 @@ func (m *stepDownMonitor) check(ctx context.Context) {
 
 func (m *stepDownMonitor) stepDown(ctx context.Context, reason error) error {
 	err := errNoEligibleVoter
-	for _, id := range m.eligibleVoters(ctx) {
+	for _, id := range m.cluster.eligibleVoters(ctx) {
 		m.log.Info("this node can't lead and transfers leadership", "reason", reason)
 		if err = m.cluster.transferToVoter(ctx, id, reason.Error()); err == nil {
 			return nil
@@ -104,17 +96,14 @@ func (m *stepDownMonitor) stepDown(ctx context.Context, reason error) error {
 	return err
 }
 
-// eligibleVoters returns the other voters that confirm that they can lead.
-func (m *stepDownMonitor) eligibleVoters(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, canLeadTimeout)
-	defer cancel()
-	voters := slices.DeleteFunc(m.cluster.Voters(), func(id string) bool { return id == m.cluster.RaftID() })
-	eligible := concurrent.AskAll(voters, func(id string) ([]byte, error) { return m.cluster.Call(ctx, id, callCanLead, nil) })
-	return slices.Sorted(maps.Keys(eligible))
-}
-
-func (m *stepDownMonitor) handleCanLead(context.Context, []byte) ([]byte, error) {
-	return nil, m.checkCanLead()
+// eligibleVoters returns the other voters that confirm now that they can lead.
+func (n *Node) eligibleVoters(ctx context.Context) (ids []string) {
+	for _, e := range n.transferCandidates(n.peers.Refresh(ctx, canLeadTimeout)) {
+		if e.Responds() && e.Status.CanLead {
+			ids = append(ids, e.RaftID)
+		}
+	}
+	return ids
 }
 
 // refusal returns the error for writes that reach this leader while it can't lead. While a transfer is still possible, the error is

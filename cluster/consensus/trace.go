@@ -24,15 +24,15 @@ func (c EncodedCommand) traced(ctx context.Context) EncodedCommand {
 }
 
 // startSpan starts the leader's span for a command of another node. It returns nil unless both nodes trace the command.
-func (r *forwardReceiver) startSpan(ctx context.Context, traceparent string) trace.Span {
-	if r.tracer == nil || traceparent == "" {
+func (n *Node) startSpan(ctx context.Context, traceparent string) trace.Span {
+	if n.config.Tracer == nil || traceparent == "" {
 		return nil
 	}
 	ctx, ok := span.WithParent(ctx, traceparent)
 	if !ok {
 		return nil
 	}
-	_, s := r.tracer.Start(ctx, "propose", trace.WithSpanKind(trace.SpanKindServer))
+	_, s := n.config.Tracer.Start(ctx, "propose", trace.WithSpanKind(trace.SpanKindServer))
 	return s
 }
 

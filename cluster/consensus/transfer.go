@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -15,130 +14,121 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
-// callTransfer asks the leader to transfer its leadership to the voter with a Raft id. If the request is empty, the leader
-// chooses the voter and returns its name.
-const callTransfer = "transfer-leadership"
+const callTransfer rpc.Method[string, string] = "transfer-leadership" // see [Node.RequestTransfer]
 
-// transferrer transfers the leadership of this node to another voter.
-type transferrer struct {
-	raft           *raftNode
-	gossip         *gossip
-	leadership     *leadership
-	directory      *directory
-	contactTracker *contactTracker
-	transferLock   *transferLock
-	log            *slog.Logger
-
-	transferring   *semaphore.Weighted            // held during a transfer
-	transferNotice atomic.Pointer[transferNotice] // the last transfer to this node
+// transfers is the state of the transfers of this node's leadership.
+type transfers struct {
+	running *semaphore.Weighted // held during a transfer
+	lock    *transferLock
+	last    atomic.Pointer[peer.Transfer] // see [peer.RaftStatus]
 }
 
-// TransferLeadership makes another voter the leader and returns its name. The parameter to is the name that [Member.Nodes]
-// shows, or the Raft id of the voter; "" chooses one. It can be called on any node.
-//
-// The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if several nodes have the name or the node can't become the
-// leader.
-func (m *Member) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
-	var chosen api.Node
-	if to != "" {
-		if chosen, err = m.findNode(ctx, to); err != nil {
-			return "", err
-		}
-	}
-	response, err := m.CallLeaderIdempotent(ctx, callTransfer, []byte(chosen.RaftID))
-	return cmp.Or(chosen.ID, string(response)), err
+func (n *Node) initTransfers() {
+	n.transfers.running, n.transfers.lock = semaphore.NewWeighted(1), newTransferLock()
+	callTransfer.Handle(n.peers, n.handleTransfer)
 }
 
-func (t *transferrer) handleTransfer(ctx context.Context, to []byte) ([]byte, error) {
-	if !t.raft.isLeader() {
-		return nil, fault.ErrNotLeader
-	}
+// RequestTransfer makes the voter with a Raft id the leader, or any other voter for "", and returns its name. It can be called on any
+// node. The error is [fault.ErrNodeNotFound], [fault.ErrConflict] if the node can't become the leader, or one of [Node.CallLeader].
+func (n *Node) RequestTransfer(ctx context.Context, to string) (leader string, err error) {
+	return callTransfer.Send(ctx, n.CallLeaderIdempotent, to)
+}
+
+func (n *Node) handleTransfer(ctx context.Context, to string) (leader string, err error) {
 	const reason = "an operator has requested it"
-	if len(to) == 0 {
-		leader, err := t.transferLeadership(ctx, t.transferCandidates(), reason)
-		return []byte(leader), err
+	if to == "" {
+		return n.TransferToAny(ctx, reason)
 	}
-	return nil, t.transferToVoter(ctx, string(to), reason)
+	return n.peers.NameOf(to), n.transferToVoter(ctx, to, reason)
 }
 
-// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Member.Close], so that the
+// TransferToAny transfers the leadership of this node to another voter, and returns its name. The reason is for the events. The error
+// is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
+func (n *Node) TransferToAny(ctx context.Context, reason string) (leader string, err error) {
+	return n.transferLeadership(ctx, n.transferCandidates(n.peers.View()), reason)
+}
+
+// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that the
 // cluster needs no election timeout.
-func (t *transferrer) StepDown(ctx context.Context) {
-	candidates := t.transferCandidates()
-	if !t.raft.isLeader() || len(candidates) == 0 {
+func (n *Node) StepDown(ctx context.Context) {
+	candidates := n.transferCandidates(n.peers.View())
+	if !n.IsLeader() || len(candidates) == 0 {
 		return
 	}
-	if _, err := t.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
-		t.log.Warn("the leadership could not be transferred", "error", err)
+	if _, err := n.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
+		n.log.Warn("the leadership could not be transferred", "error", err)
 	}
 }
 
-func (t *transferrer) transferToVoter(ctx context.Context, raftID, reason string) error {
-	s, ok := serverIn(t.raft.servers(), raft.ServerID(raftID))
+func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error {
+	m, err := n.peers.Member(raftID)
 	switch {
-	case !t.raft.isLeader():
+	case !n.IsLeader():
 		return fault.ErrNotLeader
-	case !ok:
-		return unknownNodeError(raftID)
-	case raftID == t.raft.id:
-		return nil
-	case s.Suffrage != raft.Voter:
-		return fmt.Errorf("%w: node %q is not a voter and can't be the leader", fault.ErrConflict, t.directory.nameOf(raftID))
+	case err != nil || raftID == n.id:
+		return err
+	case !m.Voter:
+		return fmt.Errorf("%w: node %q is not a voter and can't be the leader", fault.ErrConflict, n.peers.NameOf(raftID))
 	}
-	_, err := t.transferLeadership(ctx, []raft.Server{s}, reason)
+	_, err = n.transferLeadership(ctx, peer.View{{Member: m}}, reason)
 	return err
 }
 
-// transferCandidates returns the other live voters. Those with the longest logs come first, because they can take over
-// soonest.
-func (t *transferrer) transferCandidates() []raft.Server {
-	others := slices.DeleteFunc(t.raft.voters(), func(s raft.Server) bool {
-		return string(s.ID) == t.raft.id || !t.gossip.isAlive(string(s.ID))
-	})
-	slices.SortStableFunc(others, func(a, b raft.Server) int {
-		first, _ := t.contactTracker.lastStatus(a.ID)
-		second, _ := t.contactTracker.lastStatus(b.ID)
-		return cmp.Compare(second.LastIndex, first.LastIndex)
-	})
-	return others
+// transferCandidates returns the other voters that run. The healthy ones come first, and among them those with the longest logs,
+// because they can take over soonest.
+func (n *Node) transferCandidates(members peer.View) peer.View {
+	others := members.Filter(func(e peer.Entry) bool { return e.Voter && e.RaftID != n.id && !e.Unreachable() && !e.Status.Stopping })
+	slices.SortStableFunc(others, func(a, b peer.Entry) int { return cmp.Compare(b.Status.LastIndex, a.Status.LastIndex) })
+	health := members.Health()
+	isHealthy := func(e peer.Entry) bool { return health[e.RaftID].State == api.NodeHealthy }
+	healthy := others.Filter(isHealthy)
+	return append(healthy, slices.DeleteFunc(others, isHealthy)...)
 }
 
 // drainTimeout is how long a transfer waits for entries that are being replicated.
 const drainTimeout = time.Second
 
-// transferLeadership tries the candidates until one of them is the leader, and returns its name. The reason is for the events
-// of the cluster.
-func (t *transferrer) transferLeadership(
-	ctx context.Context, candidates []raft.Server, reason string,
-) (leader string, err error) {
-	if t.transferring.Acquire(ctx, 1) != nil {
+// transferLeadership tries the candidates until one of them is the leader, and returns its name.
+func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, reason string) (leader string, err error) {
+	if n.transfers.running.Acquire(ctx, 1) != nil {
 		return "", fmt.Errorf("%w during another transfer of the leadership", fault.ErrTimeout)
 	}
-	defer t.transferring.Release(1)
+	defer n.transfers.running.Release(1)
+	if !n.IsLeader() {
+		return "", fault.ErrNotLeader
+	}
+	n.transfers.last.Store(&peer.Transfer{Term: n.Term(), Reason: reason})
+	defer func() {
+		if err != nil {
+			n.transfers.last.Store(nil)
+		}
+	}()
+	n.peers.Announce(ctx)
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	t.transferLock.lock(drain)
-	defer t.transferLock.unlock()
+	n.transfers.lock.lock(drain)
+	defer n.transfers.lock.unlock()
 	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
-	for _, s := range candidates {
-		if !t.raft.isLeader() {
+	for _, e := range candidates {
+		if !n.IsLeader() {
 			return "", fault.ErrNotLeader
 		}
-		name := t.directory.nameOf(string(s.ID))
-		t.announceTransfer(ctx, s.ID, reason)
-		if err = t.raft.transport.TransferLeadership(ctx, t.directory.rpcHeader(), s); err == nil {
-			err = t.awaitLeader(ctx, s.ID)
+		name, s := n.peers.NameOf(e.RaftID), raft.Server{ID: raft.ServerID(e.RaftID), Address: e.RaftAddress()}
+		if err = n.transport.TransferLeadership(ctx, n.rpcHeader(), s); err == nil {
+			err = n.awaitLeader(ctx, e.RaftID)
 		}
 		if errors.Is(err, raft.ErrNotLeader) {
 			return "", fault.ErrNotLeader
 		}
 		if err == nil {
-			t.log.Info("the leadership was transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
+			n.log.Info("the leadership was transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
 			return name, nil
 		}
 		if ctx.Err() != nil {
@@ -150,16 +140,16 @@ func (t *transferrer) transferLeadership(
 }
 
 // awaitLeader waits until this node knows that its successor was elected.
-func (t *transferrer) awaitLeader(ctx context.Context, id raft.ServerID) error {
-	timeout := time.After(t.raft.scaled(2 * workaround.ElectionTimeout))
+func (n *Node) awaitLeader(ctx context.Context, id string) error {
+	timeout := time.After(n.Scaled(2 * workaround.ElectionTimeout))
 	for {
-		leader, changed := t.leadership.Leader()
+		leader, changed := n.Leader()
 		switch leader {
-		case string(id):
+		case id:
 			return nil
-		case "", t.raft.id:
+		case "", n.id:
 		default:
-			return fmt.Errorf("node %q was elected instead", t.directory.nameOf(leader))
+			return fmt.Errorf("node %q was elected instead", n.peers.NameOf(leader))
 		}
 		select {
 		case <-changed:
@@ -206,38 +196,3 @@ func (l *transferLock) lock(ctx context.Context) {
 }
 
 func (l *transferLock) unlock() { l.locked.Store(false) }
-
-// callAnnounceTransfer tells a voter that the leader is about to transfer the leadership to it. The request is a [transferNotice].
-const callAnnounceTransfer = "handover"
-
-const (
-	// transferNoticeTimeout limits how long the announcement may delay the transfer.
-	transferNoticeTimeout = 100 * time.Millisecond
-
-	// transferNoticeValidity is how long an announcement counts. The transfer may fail, and the leader may be lost later.
-	transferNoticeValidity = 10 * time.Second
-)
-
-// transferNotice is an announced transfer of the leadership.
-type transferNotice struct {
-	Term   uint64 `json:"term"` // of the previous leader
-	Reason string `json:"reason,omitempty"`
-
-	at time.Time // when it was announced
-}
-
-// announceTransfer tells a voter why it becomes the leader, so that it can record the reason. Without a response, the transfer goes on.
-func (t *transferrer) announceTransfer(ctx context.Context, to raft.ServerID, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, transferNoticeTimeout)
-	defer cancel()
-	notice := transferNotice{Term: t.raft.CurrentTerm(), Reason: reason}
-	if err := t.directory.callJSON(ctx, string(to), callAnnounceTransfer, notice, nil); err != nil {
-		t.log.Debug("the next leader does not know the reason of the transfer", "error", err)
-	}
-}
-
-func (t *transferrer) handleTransferNotice(_ context.Context, notice transferNotice) ([]byte, error) {
-	notice.at = time.Now()
-	t.transferNotice.Store(&notice)
-	return nil, nil
-}

@@ -3,7 +3,6 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"time"
@@ -11,45 +10,52 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// resolveInterval is how often the name in [Config.AdvertiseGossip] is resolved, and how long that may take.
+// resolveInterval is how often the name in [Config.Advertise] is resolved, and how long that may take.
 const resolveInterval = 2 * time.Second
 
-// advertiser runs gossip with the current IP address of [Config.AdvertiseGossip]. Memberlist takes no name, and can't change its
+// advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no name, and can't change its
 // address while it runs. The name of a new container is often unknown at first, or still has the address of the last one.
 // It is used by one goroutine at a time.
 type advertiser struct {
-	gossip *gossip
-	config Config
-	fail   func(error)
-	log    *slog.Logger
+	*Gossip
 
 	address netip.AddrPort // with which gossip runs; the zero value before
 	warned  bool
 }
 
-// start starts gossip, unless its name can't be resolved yet.
-func (a *advertiser) start(ctx context.Context) error {
-	if a.config.AdvertiseGossip == "" {
-		return a.gossip.start(a.config, netip.AddrPort{})
+// Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved yet. Errors after Start has
+// returned go to fail. Call it once.
+func (g *Gossip) Start(ctx context.Context, membership Membership, fail func(error)) error {
+	g.membership = membership
+	if g.config.Advertise == "" {
+		return g.open(netip.AddrPort{})
 	}
-	return a.update(ctx)
+	a := &advertiser{Gossip: g}
+	if err := a.update(ctx); err != nil {
+		return err
+	}
+	g.stopAdvertiser = concurrent.Start(ctx, func(ctx context.Context) {
+		for concurrent.Sleep(ctx, resolveInterval) {
+			if err := a.update(ctx); err != nil {
+				fail(err)
+				return
+			}
+		}
+	})
+	return nil
 }
 
-// run follows the name until ctx ends.
-func (a *advertiser) run(ctx context.Context) {
-	for a.config.AdvertiseGossip != "" && concurrent.Sleep(ctx, resolveInterval) {
-		if err := a.update(ctx); err != nil {
-			a.fail(err)
-			return
-		}
-	}
+// Stop tells the other nodes that this one leaves, and closes the port. It can be called more than once, and without a start.
+func (g *Gossip) Stop() error {
+	g.stopAdvertiser() // It must not open the port again.
+	return g.leave()
 }
 
 // update resolves the name, and starts gossip again if its address has changed. A name that can't be resolved changes nothing.
 func (a *advertiser) update(ctx context.Context) error {
 	resolving, cancel := context.WithTimeout(ctx, resolveInterval)
 	defer cancel()
-	addresses, err := a.config.resolve(resolving, a.config.AdvertiseGossip)
+	addresses, err := a.config.Resolve(resolving, a.config.Advertise)
 	if err != nil && !a.address.IsValid() && !a.warned {
 		a.warned = true
 		a.log.Warn("the name in --advertise-gossip can't be resolved, and gossip waits for it: "+
@@ -61,11 +67,11 @@ func (a *advertiser) update(ctx context.Context) error {
 	isIPv4 := func(a netip.AddrPort) bool { return a.Addr().Is4() }
 	address := addresses[max(slices.IndexFunc(addresses, isIPv4), 0)]
 	if a.address.IsValid() || a.warned {
-		a.log.Info("the name in --advertise-gossip has a new address", "name", a.config.AdvertiseGossip, "address", address)
+		a.log.Info("the name in --advertise-gossip has a new address", "name", a.config.Advertise, "address", address)
 	}
 	a.address = address
-	if err := a.gossip.stop(); err != nil {
+	if err := a.leave(); err != nil {
 		return fmt.Errorf("close the gossip port: %w", err)
 	}
-	return a.gossip.start(a.config, address)
+	return a.open(address)
 }

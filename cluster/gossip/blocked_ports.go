@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"maps"
@@ -14,53 +13,19 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.
 const udpProbes = 4
 
-// peerProbeTimeout limits the request to the peer port. The probes of the gossip port can take equally long.
-const peerProbeTimeout = 2 * time.Second
-
-// ProbeLinks contacts the peer port and the gossip port of all other nodes. It takes about 2 s if one does not respond.
-func (d *directory) ProbeLinks(ctx context.Context) []api.Link {
-	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
-	defer cancel()
-	others := d.raft.others()
-	links := make([]api.Link, len(others))
-	var probes sync.WaitGroup
-	for i, s := range others {
-		link := &links[i]
-		link.RaftID, link.ID = string(s.ID), d.nameOf(string(s.ID))
-		probes.Go(func() {
-			_, err := d.fetchStatus(ctx, link.RaftID)
-			link.PeerError = errorText(err)
-		})
-		probes.Go(func() {
-			tcp, udp := d.gossip.probe(link.RaftID)
-			link.GossipTCPError, link.GossipUDPError = errorText(tcp), errorText(udp)
-		})
-	}
-	probes.Wait()
-	return links
-}
-
-func errorText(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
-// probe contacts the gossip port of a node over both protocols.
-func (g *gossip) probe(raftID string) (tcp, udp error) {
+// Probe contacts the gossip port of a node over both protocols. It takes about 2 s if there is no response.
+func (g *Gossip) Probe(n peer.Info) (tcp, udp error) {
 	list := g.list.Load()
 	if list == nil {
 		return errGossipStopped, errGossipStopped
 	}
-	n, ok := g.node(raftID)
-	if !ok {
+	if n.GossipAddr == "" {
 		err := errors.New("gossip has not found the node")
 		return err, err
 	}
@@ -71,10 +36,10 @@ func (g *gossip) probe(raftID string) (tcp, udp error) {
 	var connecting sync.WaitGroup
 	connecting.Go(func() {
 		// The other node ignores the message. It would log an error for a connection without one.
-		tcp = list.SendReliable(&memberlist.Node{Name: raftID, Addr: address.IP, Port: address.AddrPort().Port()}, []byte{0})
+		tcp = list.SendReliable(&memberlist.Node{Name: n.RaftID, Addr: address.IP, Port: address.AddrPort().Port()}, []byte{0})
 	})
 	for range udpProbes {
-		if _, udp = list.Ping(raftID, address); udp == nil {
+		if _, udp = list.Ping(n.RaftID, address); udp == nil {
 			break
 		}
 	}
@@ -134,15 +99,15 @@ func (u *udpMonitor) update(raftID, description string) {
 
 // blockedNode returns the node that can't be reached over UDP according to a message of memberlist. The reason may be a firewall on
 // the way, or one on this machine that rejects the packet immediately.
-func (g *gossip) blockedNode(message string) (gossipNode, bool) {
+func (g *Gossip) blockedNode(message string) (peer.Info, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, n := range g.known {
 		if strings.HasPrefix(message, "Was able to connect to "+id+" over TCP but UDP probes failed") ||
 			strings.HasPrefix(message, "Failed to send UDP ping") && strings.Contains(message, "->"+n.GossipAddr+": ") &&
 				strings.HasSuffix(message, syscall.EPERM.Error()) {
-			return n, true
+			return n.Info, true
 		}
 	}
-	return gossipNode{}, false
+	return peer.Info{}, false
 }

@@ -7,14 +7,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none. The transport is
-// nil except in simulations.
+// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none.
 //
 // The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer, which no
 // node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist without a port
 // makes this one exchange, and takes no nodes from it.
-func (g *gossip) clusterAt(transport memberlist.Transport, address string) (string, error) {
-	query := &clusterQuery{gossipDelegate: gossipDelegate{g}, transport: transport}
+func (g *Gossip) clusterAt(address string) (string, error) {
+	query := &clusterQuery{gossipDelegate: gossipDelegate{g}}
 	config := g.memberlistConfig()
 	config.Transport, config.Delegate, config.Alive = query, query, query
 	config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 0, 0, 0
@@ -27,18 +26,17 @@ func (g *gossip) clusterAt(transport memberlist.Transport, address string) (stri
 	return query.response, err
 }
 
-// clusterQuery is the transport and the delegates of the memberlist of [gossip.clusterAt]. It can only open TCP connections.
+// clusterQuery is the transport and the delegates of the memberlist of [Gossip.clusterAt]. It can only open TCP connections.
 type clusterQuery struct {
 	gossipDelegate
-	transport memberlist.Transport
-	response  string
+	response string
 }
 
 func (q *clusterQuery) MergeRemoteState(state []byte, _ bool) { q.response = string(state) }
 
 func (q *clusterQuery) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
-	if q.transport != nil {
-		return q.transport.DialTimeout(address, timeout)
+	if q.g.config.Transport != nil {
+		return q.g.config.Transport.DialTimeout(address, timeout)
 	}
 	return net.DialTimeout("tcp", address, timeout) //nolint:noctx // Memberlist has no context.
 }

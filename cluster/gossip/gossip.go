@@ -1,12 +1,16 @@
+// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it knows is only a hint, and no sign of
+// life: see [peer.Table] for that.
+//
+// This package is part of the Muster server. It is not a stable API.
 package gossip
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -23,105 +27,81 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
+// Config is the configuration of a [Gossip].
+type Config struct {
+	Listen    string   // host:port; port 0 takes a free port
+	Advertise string   // told to the other nodes; default: the address that the node listens on
+	Join      []string // gossip addresses of other nodes
+
+	Transport memberlist.Transport                                    // replaces UDP and TCP, in simulations
+	Resolve   func(context.Context, string) ([]netip.AddrPort, error) // replaces [Resolve] for Advertise, in tests
+}
+
+// Membership decides what gossip believes, because a packet does not prove its sender. Its methods are called concurrently, and must
+// not wait for other nodes.
+type Membership interface {
+	// AcceptsNode reports whether a message about another node may be accepted.
+	AcceptsNode(peer.Info) bool
+
+	// MemberIDs returns the Raft ids of the members, for which gossip keeps room.
+	MemberIDs() []string
+
+	// RecordCluster is called for each node that is a member of a cluster, with its address.
+	RecordCluster(clusterID, from string)
+}
+
 // maxMeta is the size of the metadata that memberlist carries for each node.
 const maxMeta = memberlist.MetaMaxSize
 
-// nodeMeta is what a node tells the others by gossip. The JSON keys are short because of maxMeta.
-type nodeMeta struct {
-	Name            string `json:"l"`
-	ClusterID       string `json:"c,omitempty"` // of which the node is a member
-	BootstrapExpect int    `json:"e,omitempty"`
-	NonVoter        bool   `json:"r,omitempty"`
-	HTTPAddr        string `json:"h"`
-	HTTPS           bool   `json:"s,omitempty"`
-	PeerAddr        string `json:"p"`
-	Zone            string `json:"z,omitempty"`
-	DC              string `json:"d,omitempty"`
-	Version         string `json:"v,omitempty"`
-	CommandVersion  int    `json:"k,omitempty"`
-
-	Extra map[string]string `json:"m,omitempty"`
+func encodeMeta(node peer.Info) []byte {
+	node.RaftID, node.GossipAddr = "", "" // Memberlist has fields for these.
+	b, _ := json.Marshal(node)            // Strings and numbers can't fail.
+	return b
 }
 
-func (m nodeMeta) encode() ([]byte, error) {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return nil, err
+// decodeNode returns how a node describes itself. The name is empty if the metadata can't be read.
+func decodeNode(node *memberlist.Node) (info peer.Info) {
+	if json.Unmarshal(node.Meta, &info) != nil {
+		info = peer.Info{}
 	}
-	if len(b) > maxMeta {
-		return nil, fmt.Errorf("the metadata of this node (name, addresses, zone and --node-meta) has %d bytes, "+
-			"and gossip carries %d: shorten --node-meta", len(b), maxMeta)
-	}
-	return b, nil
+	info.RaftID, info.GossipAddr = node.Name, node.Address()
+	return info
 }
 
-// decodeMeta returns the metadata of a node, or the zero value if it can't be read.
-func decodeMeta(node *memberlist.Node) (m nodeMeta) {
-	if json.Unmarshal(node.Meta, &m) != nil {
-		return nodeMeta{}
-	}
-	return m
+// knownNode is a node that gossip has found.
+type knownNode struct {
+	peer.Info
+	leftAt time.Time // zero while memberlist lists the node
+	hidden bool      // see [Gossip.forget]
 }
 
-// url returns the base URL of the node's API, or "" if it is unknown.
-func (m nodeMeta) url() string {
-	switch {
-	case m.HTTPAddr == "":
-		return ""
-	case m.HTTPS:
-		return "https://" + m.HTTPAddr
-	default:
-		return "http://" + m.HTTPAddr
-	}
-}
+// Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
+// may have the same name. Its methods can be called concurrently, unless they say otherwise.
+type Gossip struct {
+	Connections *peer.Limit   // accepted over TCP
+	Refusals    atomic.Uint64 // of messages about nodes that are no members
 
-// fits checks that the metadata is small enough, even after the node has joined a cluster.
-func (m nodeMeta) fits() error {
-	m.ClusterID = strings.Repeat("0", ulid.EncodedSize)
-	_, err := m.encode()
-	return err
-}
+	config     Config
+	raftID     string
+	membership Membership // set by Start
+	log        *slog.Logger
+	libraryLog *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
+	tls        *auth.NodeDir       // nil if the node is insecure
+	keyring    *memberlist.Keyring // empty unless gossip is encrypted
+	udp        udpMonitor
 
-// gossipNode is a node that gossip knows. Gossip finds nodes, but no decision may depend on it alone.
-type gossipNode struct {
-	nodeMeta
-	RaftID     string
-	GossipAddr string
-	leftAt     time.Time // zero while the node seems to be alive
-	hidden     bool      // see [gossip.forget]
-}
+	// list is nil while gossip does not run; see [advertiser]. A start and SetCluster hold starting, so that no update is lost.
+	list           atomic.Pointer[memberlist.Memberlist]
+	starting       sync.Mutex
+	startedAt      atomic.Pointer[time.Time] // nil before the first start
+	stopAdvertiser func()
 
-func (n gossipNode) server() Server {
-	return Server{RaftID: n.RaftID, Name: n.Name, PeerAddr: n.PeerAddr, CommandVersion: n.CommandVersion}
-}
+	joinFailures atomic.Pointer[[]joinFailure] // nil until all join addresses were contacted once
+	joinClusters sync.Map                      // the ids of the clusters that have last responded at a join address, as a []string
 
-// gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
-// may have the same name.
-type gossip struct {
-	raftID        string
-	log           *slog.Logger
-	libraryLog    *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
-	tls           *auth.NodeDir       // nil if the node is insecure
-	keyring       *memberlist.Keyring // empty unless gossip is encrypted
-	udp           udpMonitor
-	recordCluster func(clusterID, from string) // called for each member of a cluster
-	admission     *admission
-
-	connections *peer.Limit   // accepted over TCP
-	refusals    atomic.Uint64 // of messages about nodes that are no members
-	doubts      chan struct{} // has a value if doubted may not be empty
-
-	// list is nil while gossip does not run; see [advertiser]. A start and updateMeta hold starting, so that no update is lost.
-	list      atomic.Pointer[memberlist.Memberlist]
-	starting  sync.Mutex
-	startedAt atomic.Pointer[time.Time] // nil before the first start
-
-	mu        sync.Mutex
-	local     nodeMeta
-	known     map[string]gossipNode // by Raft id; includes this node and nodes that are gone
-	confirmed map[string]gossipNode // the responses of other members about themselves; see [gossip.recordResponse]
-	doubted   map[string]bool       // members about which a message has differed from their response
-	logged    map[string]bool       // other clusters that were logged
+	mu     sync.Mutex
+	known  map[string]knownNode // by Raft id; includes this node and nodes that are gone
+	logged map[string]bool      // other clusters that were logged
 }
 
 const (
@@ -138,21 +118,29 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-func newGossip(log *slog.Logger, tls *auth.NodeDir, raftID string, local nodeMeta, seen *seenClusters, admission *admission) *gossip {
-	return &gossip{
-		log: log, raftID: raftID, recordCluster: seen.recordCluster, admission: admission, local: local, logged: map[string]bool{},
-		known: map[string]gossipNode{raftID: {nodeMeta: local, RaftID: raftID}},
-		udp:   udpMonitor{log: log, blocked: map[string]string{}},
-
-		confirmed: map[string]gossipNode{}, doubted: map[string]bool{}, doubts: make(chan struct{}, 1),
-		connections: peer.NewLimit(maxGossipConnections),
-
-		libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
+// New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New fails if the description of the
+// node is too large.
+func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip, error) {
+	joined := self
+	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
+	if size := len(encodeMeta(joined)); size > maxMeta {
+		return nil, fmt.Errorf("the metadata of this node (name, addresses, zone and --node-meta) has %d bytes, "+
+			"and gossip carries %d: shorten --node-meta", size, maxMeta)
 	}
+	if c.Resolve == nil {
+		c.Resolve = Resolve
+	}
+	log = log.With("part", "gossip")
+	g := &Gossip{
+		config: c, raftID: self.RaftID, log: log, libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
+		Connections: peer.NewLimit(maxGossipConnections), udp: udpMonitor{log: log, blocked: map[string]string{}},
+		known: map[string]knownNode{self.RaftID: {Info: self}}, logged: map[string]bool{}, stopAdvertiser: func() {},
+	}
+	return g, g.UpdateKeys()
 }
 
 // memberlistConfig returns the settings that all nodes must have in common, and the logger.
-func (g *gossip) memberlistConfig() *memberlist.Config {
+func (g *Gossip) memberlistConfig() *memberlist.Config {
 	config := memberlist.DefaultLANConfig()
 	config.Name = g.raftID
 	config.Logger = gossipLogger(g)
@@ -162,10 +150,10 @@ func (g *gossip) memberlistConfig() *memberlist.Config {
 	return config
 }
 
-// start opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
-func (g *gossip) start(c Config, advertised netip.AddrPort) error {
+// open opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
+func (g *Gossip) open(advertised netip.AddrPort) error {
 	config := g.memberlistConfig()
-	config.Transport = c.GossipTransport
+	config.Transport = g.config.Transport
 	config.Delegate = gossipDelegate{g}
 	config.Events = gossipEvents{g}
 	config.Alive = memberFilter{g}
@@ -174,7 +162,7 @@ func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 	config.DeadNodeReclaimTime = time.Second // Memberlist takes a new address of a node only this long after it was declared dead.
 	config.PushPullInterval = pushPullInterval
 	var err error
-	if config.BindAddr, config.BindPort, err = resolveAddress(c.GossipAddr); err != nil {
+	if config.BindAddr, config.BindPort, err = resolveAddress(g.config.Listen); err != nil {
 		return fmt.Errorf("--gossip-addr: %w", err)
 	}
 	if advertised.IsValid() {
@@ -184,24 +172,20 @@ func (g *gossip) start(c Config, advertised netip.AddrPort) error {
 	defer g.starting.Unlock()
 	list, err := g.create(config)
 	if err != nil {
-		return fmt.Errorf("open the gossip port %s: %w", c.GossipAddr, err)
+		return fmt.Errorf("open the gossip port %s: %w", g.config.Listen, err)
 	}
 	g.list.Store(list)
 	g.startedAt.Store(new(time.Now()))
 	return nil
 }
 
-// GossipAddr returns the address at which gossip reaches this node, or "" until gossip has started.
-func (g *gossip) GossipAddr() string {
-	self, _ := g.node(g.raftID)
-	return self.GossipAddr
-}
-
-// updateMeta changes the metadata of this node.
-func (g *gossip) updateMeta(change func(*nodeMeta)) {
+// SetCluster tells the other nodes that this one is a member of a cluster. It takes up to 1 s.
+func (g *Gossip) SetCluster(clusterID string) {
 	g.starting.Lock()
 	g.mu.Lock()
-	change(&g.local)
+	self := g.known[g.raftID]
+	self.ClusterID = clusterID
+	g.known[g.raftID] = self
 	g.mu.Unlock()
 	g.starting.Unlock() // An earlier start has set the list by now, and a later one reads the new metadata.
 	if list := g.list.Load(); list != nil {
@@ -211,43 +195,54 @@ func (g *gossip) updateMeta(change func(*nodeMeta)) {
 	}
 }
 
-func (g *gossip) localMeta() nodeMeta {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.local
+// Self returns the description of this node.
+func (g *Gossip) Self() peer.Info {
+	self, _ := g.Node(g.raftID)
+	return self
 }
 
-// aliveNodes returns the nodes that seem to be alive, this one included, without members of other clusters. They are sorted by
+// RunningFor returns the time since the gossip port was last opened, and false if it never was.
+func (g *Gossip) RunningFor() (time.Duration, bool) {
+	if started := g.startedAt.Load(); started != nil {
+		return time.Since(*started), true
+	}
+	return 0, false
+}
+
+// Nodes returns the nodes that memberlist lists, this one included, without members of other clusters. They are sorted by
 // their Raft ids.
-func (g *gossip) aliveNodes() []gossipNode {
+func (g *Gossip) Nodes() []peer.Info {
 	members := []*memberlist.Node{{Name: g.raftID}}
 	if list := g.list.Load(); list != nil {
 		members = list.Members()
 	}
-	nodes := make([]gossipNode, 0, len(members))
+	nodes := make([]peer.Info, 0, len(members))
 	for _, m := range members {
-		if n, ok := g.node(m.Name); ok {
+		if n, ok := g.Node(m.Name); ok {
 			nodes = append(nodes, n)
 		}
 	}
-	slices.SortFunc(nodes, func(a, b gossipNode) int { return strings.Compare(a.RaftID, b.RaftID) })
+	slices.SortFunc(nodes, func(a, b peer.Info) int { return strings.Compare(a.RaftID, b.RaftID) })
 	return nodes
 }
 
-// node returns what is known of a node, which may be gone.
-func (g *gossip) node(raftID string) (gossipNode, bool) {
+// Node returns what is known of a node, which may be gone.
+func (g *Gossip) Node(raftID string) (peer.Info, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n, ok := g.known[raftID]
-	return n, ok && !n.hidden
+	if n, ok := g.known[raftID]; ok && !n.hidden {
+		return n.Info, true
+	}
+	return peer.Info{}, false
 }
 
-func (g *gossip) isAlive(raftID string) bool {
-	return slices.ContainsFunc(g.aliveNodes(), func(n gossipNode) bool { return n.RaftID == raftID })
+// Lists reports whether [Gossip.Nodes] has a node.
+func (g *Gossip) Lists(raftID string) bool {
+	return slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.RaftID == raftID })
 }
 
-// join contacts the node at a gossip address.
-func (g *gossip) join(address string) error {
+// Join contacts the node at a gossip address.
+func (g *Gossip) Join(address string) error {
 	list := g.list.Load()
 	if list == nil {
 		return errGossipStopped
@@ -276,8 +271,8 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 	return err
 }
 
-// stop tells the other nodes that this one leaves, and closes the port.
-func (g *gossip) stop() error {
+// leave tells the other nodes that this one leaves, and closes the port.
+func (g *Gossip) leave() error {
 	list := g.list.Swap(nil)
 	if list == nil {
 		return nil
@@ -289,28 +284,21 @@ func (g *gossip) stop() error {
 }
 
 // gossipDelegate gives memberlist the metadata of this node.
-type gossipDelegate struct{ g *gossip }
+type gossipDelegate struct{ g *Gossip }
 
-func (d gossipDelegate) NodeMeta(int) []byte {
-	b, err := d.g.localMeta().encode()
-	if err != nil {
-		d.g.log.Warn("gossip can't carry the metadata of this node", "error", err)
-		return nil
-	}
-	return b
-}
+func (d gossipDelegate) NodeMeta(int) []byte { return encodeMeta(d.g.Self()) }
 
 func (gossipDelegate) NotifyMsg([]byte) {}
 
 func (gossipDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState responds to [gossip.clusterAt].
-func (d gossipDelegate) LocalState(bool) []byte { return []byte(d.g.localMeta().ClusterID) }
+// LocalState responds to [Gossip.clusterAt].
+func (d gossipDelegate) LocalState(bool) []byte { return []byte(d.g.Self().ClusterID) }
 
 func (gossipDelegate) MergeRemoteState([]byte, bool) {}
 
 // gossipEvents updates gossip.known.
-type gossipEvents struct{ g *gossip }
+type gossipEvents struct{ g *Gossip }
 
 func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
 
@@ -327,55 +315,27 @@ func (e gossipEvents) NotifyLeave(m *memberlist.Node) {
 }
 
 func (e gossipEvents) update(m *memberlist.Node) {
-	n := gossipNode{nodeMeta: decodeMeta(m), RaftID: m.Name, GossipAddr: m.Address()}
-	if n.Name == "" {
-		e.g.log.Debug("the metadata of a node can't be read", "node", m.Name, "address", m.Address())
-		return
-	}
-	if n.ClusterID != "" {
-		e.g.recordCluster(n.ClusterID, n.GossipAddr)
+	n := decodeNode(m) // The filter has refused nodes whose metadata can't be read.
+	if n.RaftID != e.g.raftID {
+		e.g.membership.RecordCluster(n.ClusterID, n.GossipAddr)
 	}
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
-	e.g.known[m.Name] = n
+	if n.RaftID == e.g.raftID { // Only its address comes from memberlist.
+		n = e.g.known[n.RaftID].Info
+		n.GossipAddr = m.Address()
+	}
+	e.g.known[n.RaftID] = knownNode{Info: n}
 }
 
 // withNames replaces the Raft ids in a string with the names of the nodes.
-func (g *gossip) withNames(text string) string {
+func (g *Gossip) withNames(text string) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, n := range g.known {
 		text = strings.ReplaceAll(text, id, n.Name)
 	}
 	return text
-}
-
-// isNewCluster reports whether another cluster is to be logged for the first time.
-func (g *gossip) isNewCluster(id string) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	first := !g.logged[id] && len(g.logged) < maxMembers
-	if first {
-		g.logged[id] = true
-	}
-	return first
-}
-
-// MemberAddresses has the addresses that a node of this cluster reports for itself.
-type MemberAddresses struct {
-	RaftID                         string
-	HTTPAddr, PeerAddr, GossipAddr string // host:port
-}
-
-// Peers returns the nodes of this cluster that have responded since the start, this one and dead ones included.
-func (g *gossip) Peers() []MemberAddresses {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	var peers []MemberAddresses
-	for _, n := range append(slices.Collect(maps.Values(g.confirmed)), g.known[g.raftID]) {
-		peers = append(peers, MemberAddresses{RaftID: n.RaftID, HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr})
-	}
-	return peers
 }
 
 // resolveAddress returns the IP address that memberlist needs.

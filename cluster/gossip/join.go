@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
@@ -13,11 +12,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -27,52 +24,41 @@ const (
 	shortJoinPause = 250 * time.Millisecond
 	longJoinPause  = 10 * time.Second
 
-	// joinWarningDelay is how long a node may be alone or without a cluster before it logs a warning.
+	// joinWarningDelay is how long a node may be alone before it logs a warning.
 	joinWarningDelay = 5 * time.Second
 
 	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which cluster to join.
 	firstJoinWait = time.Second
 )
 
-// gossipJoiner introduces this node to the gossip of the nodes at the addresses in [Config.Join].
-type gossipJoiner struct {
-	gossip    *gossip
-	join      []string
-	transport memberlist.Transport // see [Config.GossipTransport]
-	log       *slog.Logger
-
-	failures atomic.Pointer[[]joinFailure] // nil until all addresses were contacted once
-	clusters sync.Map                      // the ids of the clusters that have last responded at an address, as a []string
-}
-
-// isConfigured reports whether a member of a cluster responds at one of the addresses. It is only updated while this node has no cluster.
-func (j *gossipJoiner) isConfigured(clusterID string) bool {
-	return slices.ContainsFunc(j.join, func(address string) bool {
-		clusters, ok := j.clusters.Load(address)
+// JoinNames reports whether a member of a cluster responds at a join address. It is only updated while this node has no cluster.
+func (g *Gossip) JoinNames(clusterID string) bool {
+	return slices.ContainsFunc(g.config.Join, func(address string) bool {
+		clusters, ok := g.joinClusters.Load(address)
 		return ok && slices.Contains(clusters.([]string), clusterID)
 	})
 }
 
-// run contacts the join addresses repeatedly, until ctx ends.
-func (j *gossipJoiner) run(ctx context.Context) {
+// Run contacts the join addresses repeatedly, until ctx ends.
+func (g *Gossip) Run(ctx context.Context) {
 	nextWarning := time.Now().Add(joinWarningDelay)
 	unresolved := map[string]bool{}
 	for {
-		failures := j.joinGossip(ctx)
+		failures := g.joinGossip(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		j.failures.Store(&failures)
-		j.warnUnresolved(failures, unresolved)
+		g.joinFailures.Store(&failures)
+		g.warnUnresolved(failures, unresolved)
 		interval := longJoinPause
-		alone := len(j.gossip.aliveNodes()) < 2
-		if len(j.join) > 0 && (alone || j.gossip.localMeta().ClusterID == "") {
+		alone := len(g.Nodes()) < 2
+		if len(g.config.Join) > 0 && (alone || g.Self().ClusterID == "") {
 			interval = shortJoinPause
 		}
-		if len(j.join) > 0 && alone && time.Now().After(nextWarning) {
-			j.log.Warn("no node responds at the addresses to join: check that they are the gossip addresses of other nodes, "+
+		if len(g.config.Join) > 0 && alone && time.Now().After(nextWarning) {
+			g.log.Warn("no node responds at the addresses to join: check that they are the gossip addresses of other nodes, "+
 				"that those nodes run, and that TCP and UDP are not blocked; still trying",
-				"join", j.join, "errors", describeFailures(failures))
+				"join", g.config.Join, "errors", describeFailures(failures))
 			nextWarning = time.Now().Add(6 * joinWarningDelay)
 		}
 		if !concurrent.Sleep(ctx, interval) {
@@ -96,7 +82,7 @@ func describeFailures(failures []joinFailure) string {
 }
 
 // warnUnresolved logs names that can't be resolved, once until they can be resolved. Names that were logged are in the map.
-func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]bool) {
+func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) {
 	unresolved := map[string]bool{}
 	for _, f := range failures {
 		if _, ok := errors.AsType[*net.DNSError](f.err); !ok {
@@ -104,7 +90,7 @@ func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]
 		}
 		unresolved[f.address] = true
 		if !logged[f.address] {
-			j.log.Warn("a name in --join can't be resolved: correct it, or the name service of this machine; still trying",
+			g.log.Warn("a name in --join can't be resolved: correct it, or the name service of this machine; still trying",
 				"address", f.address, "error", f.err)
 		}
 	}
@@ -113,10 +99,10 @@ func (j *gossipJoiner) warnUnresolved(failures []joinFailure, logged map[string]
 }
 
 // joinGossip contacts all join addresses at the same time. It returns the failures in the order of the addresses.
-func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
-	failures := make([][]joinFailure, len(j.join))
+func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
+	failures := make([][]joinFailure, len(g.config.Join))
 	var calls sync.WaitGroup
-	for i, address := range j.join {
+	for i, address := range g.config.Join {
 		calls.Go(func() {
 			endpoints, err := Resolve(ctx, address)
 			if err != nil {
@@ -127,14 +113,14 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 				if ctx.Err() != nil {
 					return
 				}
-				clusterID, err := j.contact(endpoint.String())
+				clusterID, err := g.contact(endpoint.String())
 				if err != nil {
-					j.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
+					g.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
 					failures[i] = append(failures[i], joinFailure{address, err})
 				}
 				clusters = append(clusters, clusterID)
 			}
-			j.clusters.Store(address, clusters)
+			g.joinClusters.Store(address, clusters)
 		})
 	}
 	calls.Wait()
@@ -143,15 +129,15 @@ func (j *gossipJoiner) joinGossip(ctx context.Context) []joinFailure {
 
 // contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it also
 // returns the cluster of that node.
-func (j *gossipJoiner) contact(endpoint string) (clusterID string, err error) {
-	if !slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.GossipAddr == endpoint }) {
-		err = j.gossip.join(endpoint)
+func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
+	if !slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.GossipAddr == endpoint }) {
+		err = g.Join(endpoint)
 	}
-	foundMembers := slices.ContainsFunc(j.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" })
-	if err != nil || !foundMembers || j.gossip.localMeta().ClusterID != "" {
+	foundMembers := slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.ClusterID != "" })
+	if err != nil || !foundMembers || g.Self().ClusterID != "" {
 		return "", err
 	}
-	return j.gossip.clusterAt(j.transport, endpoint)
+	return g.clusterAt(endpoint)
 }
 
 // Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces. The error names the address.
@@ -175,12 +161,26 @@ func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 	return endpoints, nil
 }
 
-// awaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
+// AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
 // cluster that it finds for the only one.
-func (j *gossipJoiner) awaitFirstJoin(ctx context.Context) {
-	for start := time.Now(); len(j.join) > 0 && j.failures.Load() == nil && time.Since(start) < firstJoinWait; {
+func (g *Gossip) AwaitFirstJoin(ctx context.Context) {
+	for start := time.Now(); len(g.config.Join) > 0 && g.joinFailures.Load() == nil && time.Since(start) < firstJoinWait; {
 		if !concurrent.Sleep(ctx, firstJoinWait/100) {
 			return
 		}
 	}
+}
+
+// JoinProblem returns why gossip may not find the other nodes, or "".
+func (g *Gossip) JoinProblem() string {
+	switch failures := g.joinFailures.Load(); {
+	case g.Self().GossipAddr == "":
+		return "the name in --advertise-gossip can't be resolved"
+	case failures == nil || len(g.config.Join) == 0:
+	case len(*failures) > 0:
+		return "--join: " + describeFailures(*failures)
+	case len(g.Nodes()) < 2:
+		return "--join names only this node"
+	}
+	return ""
 }

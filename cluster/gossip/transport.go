@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -35,7 +36,7 @@ const (
 )
 
 // create starts a memberlist with a [guardedTransport]. It opens the port unless the configuration has a transport.
-func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
+func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
 	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
 	for try := 1; config.Transport == nil; try++ {
 		plain, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
@@ -50,7 +51,7 @@ func (g *gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 			return nil, err
 		}
 	}
-	config.Transport = newGuardedTransport(config.Transport, g.tls, g.connections)
+	config.Transport = newGuardedTransport(config.Transport, g.tls, g.Connections)
 	return memberlist.Create(config)
 }
 
@@ -206,4 +207,25 @@ func isPlainStream(r io.Reader) bool {
 		}
 	}
 	return true
+}
+
+// UpdateKeys makes gossip use the current keys in the TLS directory, of which the first encrypts. The keyring is never empty in
+// between. It must not be called concurrently.
+func (g *Gossip) UpdateKeys() error {
+	if g.tls == nil {
+		return nil
+	}
+	keyring, keys := g.keyring, g.tls.GossipKeys()
+	var errs []error
+	for _, key := range keys {
+		errs = append(errs, keyring.AddKey(key))
+	}
+	errs = append(errs, keyring.UseKey(keys[0]))
+	// RemoveKey moves the later keys in a list that gossip may be reading. So remove the last one first.
+	for _, old := range slices.Backward(slices.Clone(keyring.GetKeys())) {
+		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
+			errs = append(errs, keyring.RemoveKey(old))
+		}
+	}
+	return errors.Join(errs...)
 }

@@ -2,56 +2,31 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/oklog/ulid/v2"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
 	bootstrapPrefix = "bootstrap/" // of calls whose sender may name a cluster that does not exist yet
 
-	callCanVote = bootstrapPrefix + "can-vote" // returns an error if the node can't vote for a [bootstrapVote]
-	callVote    = bootstrapPrefix + "vote"     // vote to form the cluster in the request, a [bootstrapVote]
-	callInit    = bootstrapPrefix + "init"     // form a cluster by request of an operator; see [Member.InitCluster]
+	callCanVote rpc.Method[bootstrapVote, rpc.None]       = bootstrapPrefix + "can-vote" // fails if the node can't vote
+	callVote    rpc.Method[bootstrapVote, rpc.None]       = bootstrapPrefix + "vote"
+	callInit    rpc.Method[bool, api.InitClusterResponse] = bootstrapPrefix + "init" // see [Manager.InitCluster]
 )
-
-// refusal is why nodes can't form a cluster. It is a [fault.ErrConflict] whose message can also be logged.
-type refusal struct{ error }
-
-func (refusal) Is(target error) bool { return target == fault.ErrConflict }
-
-func (r refusal) Unwrap() error { return r.error }
-
-func refusef(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
 
 // MaxInitialVoters is the largest number of voters that form a cluster.
 const MaxInitialVoters = 9
-
-// bootstrapper forms a new cluster with other nodes.
-type bootstrapper struct {
-	identity  *identity
-	raft      *raftNode
-	gossip    *gossip
-	directory *directory
-	delay     time.Duration // see [Config.BootstrapDelay]
-	expect    int
-	log       *slog.Logger
-
-	deciding *semaphore.Weighted // held while this node joins a cluster or forms one
-}
 
 // tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id forms
 // it; the others wait. The nodes must be sorted by their Raft ids.
@@ -62,35 +37,36 @@ type bootstrapper struct {
 //
 // The voters may also be nodes that have lost their disks, while others still have the data of their cluster. So each voter
 // first listens for a while, and refuses its vote after it has seen a cluster.
-func (b *bootstrapper) tryBootstrap(ctx context.Context, nodes []gossipNode) error {
-	voters := slices.DeleteFunc(slices.Clone(nodes), func(n gossipNode) bool {
-		return n.BootstrapExpect != b.expect || n.ClusterID != "" || n.NonVoter
+func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
+	expect := m.gossip.Self().BootstrapExpect
+	voters := slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool {
+		return n.BootstrapExpect != expect || n.ClusterID != "" || n.NonVoter
 	})
-	if len(voters) < b.expect {
-		return waitingError{missingVoters(b.expect, voters, nodes)}
+	if len(voters) < expect {
+		return waitingError{missingVoters(expect, voters, nodes)}
 	}
-	if b.listeningLeft() > 0 {
+	if m.listeningLeft() > 0 {
 		return waitingError{errors.New("this node first listens for members of an existing cluster")}
 	}
-	voters = voters[:b.expect]
-	if voters[0].RaftID != b.raft.id {
+	voters = voters[:expect]
+	if voters[0].RaftID != m.RaftID() {
 		return waitingError{fmt.Errorf("node %q at %s will form the cluster: if this persists, ask that node for the reason",
 			voters[0].Name, voters[0].PeerAddr)}
 	}
-	_, err := b.formCluster(ctx, voters, false)
+	_, err := m.formCluster(ctx, voters, false)
 	return err
 }
 
 // listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay]. Gossip must run for that.
-func (b *bootstrapper) listeningLeft() time.Duration {
-	if started := b.gossip.startedAt.Load(); started != nil {
-		return b.delay - time.Since(*started)
+func (m *Manager) listeningLeft() time.Duration {
+	if listened, ok := m.gossip.RunningFor(); ok {
+		return m.config.BootstrapDelay - listened
 	}
-	return b.delay + resolveInterval
+	return m.config.BootstrapDelay + time.Second
 }
 
 // missingVoters says which voters have met, and which nodes are no voters because of their settings.
-func missingVoters(expected int, voters, nodes []gossipNode) error {
+func missingVoters(expected int, voters, nodes []peer.Info) error {
 	names := make([]string, len(voters))
 	for i, v := range voters {
 		names[i] = v.Name
@@ -108,97 +84,90 @@ func missingVoters(expected int, voters, nodes []gossipNode) error {
 }
 
 // formCluster forms a new cluster of voters that gossip has found. This node must be the first of them.
-func (b *bootstrapper) formCluster(ctx context.Context, voters []gossipNode, forced bool) (vote bootstrapVote, err error) {
-	servers := make([]Server, len(voters))
+func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bool) (vote bootstrapVote, err error) {
+	members := make([]peer.Member, len(voters))
 	for i, v := range voters {
-		servers[i] = v.server()
-		same := slices.IndexFunc(servers[:i], func(s Server) bool { return s.Name == v.Name })
+		members[i] = v.Member()
+		same := slices.IndexFunc(members[:i], func(s peer.Member) bool { return s.Name == v.Name })
 		if same >= 0 {
-			return vote, refusef("two nodes have the name %q (at %s and %s): give each its own --node-id",
-				v.Name, servers[same].PeerAddr, v.PeerAddr)
+			return vote, fault.Conflictf("two nodes have the name %q (at %s and %s): give each its own --node-id",
+				v.Name, members[same].PeerAddr, v.PeerAddr)
 		}
 	}
-	vote = bootstrapVote{ClusterID: ulid.Make().String(), Servers: servers, Forced: forced}
+	vote = bootstrapVote{ClusterID: ulid.Make().String(), Voters: members, Forced: forced}
 	// A vote is final, so make sure first that all nodes can vote.
-	if err := b.checkVote(ctx, vote); err != nil {
+	if err := m.checkVote(ctx, vote); err != nil {
 		return vote, err
 	}
-	if err := b.callVoters(ctx, callCanVote, vote); err != nil {
+	if err := m.callVoters(ctx, callCanVote, vote); err != nil {
 		return vote, err
 	}
-	if err := b.bootstrap(ctx, vote); err != nil {
-		return vote, fault.Unknown(refusef("not all voters have voted, and this node keeps asking them: %w", err))
+	if err := m.bootstrap(ctx, vote); err != nil {
+		return vote, fault.Unknown(fault.Conflictf("not all voters have voted, and this node keeps asking them: %w", err))
 	}
 	return vote, nil
 }
 
 // bootstrap collects the votes and starts the cluster. It can be retried after an error.
-func (b *bootstrapper) bootstrap(ctx context.Context, vote bootstrapVote) error {
-	if err := b.identity.vote(vote); err != nil {
+func (m *Manager) bootstrap(ctx context.Context, vote bootstrapVote) error {
+	if err := m.storeVote(vote); err != nil {
 		return err
 	}
-	if err := b.callVoters(ctx, callVote, vote); err != nil {
+	if err := m.callVoters(ctx, callVote, vote); err != nil {
 		return err
 	}
-	var configuration raft.Configuration
-	for _, s := range vote.Servers {
-		configuration.Servers = append(configuration.Servers, raft.Server{ID: raft.ServerID(s.RaftID), Address: s.address()})
-	}
-	if err := b.raft.BootstrapCluster(configuration).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+	if err := m.raft.Bootstrap(vote.Voters); err != nil {
 		return err
 	}
-	b.log.Info("a new cluster has formed", "cluster", vote.ClusterID, "voters", len(vote.Servers))
-	if n := len(vote.Servers); n%2 == 0 {
-		b.log.Warn("an even number of voters survives no more failures than one voter less: add a node, or remove one",
+	m.log.Info("a new cluster has formed", "cluster", vote.ClusterID, "voters", len(vote.Voters))
+	if n := len(vote.Voters); n%2 == 0 {
+		m.log.Warn("an even number of voters survives no more failures than one voter less: add a node, or remove one",
 			"voters", n)
 	}
-	if err := b.raft.electOnlyVoter(); err != nil {
-		return err
-	}
-	return b.setCluster(vote.ClusterID)
+	return m.setCluster(vote.ClusterID)
 }
 
 // callVoters calls all voters except this node. It returns the first error.
-func (b *bootstrapper) callVoters(ctx context.Context, call string, vote bootstrapVote) error {
-	for _, s := range vote.Servers {
-		if s.RaftID == b.raft.id {
+func (m *Manager) callVoters(ctx context.Context, call rpc.Method[bootstrapVote, rpc.None], vote bootstrapVote) error {
+	for _, s := range vote.Voters {
+		if s.RaftID == m.RaftID() {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout+b.delay)
-		err := b.directory.callJSON(ctx, s.RaftID, call, vote, nil)
+		ctx, cancel := context.WithTimeout(ctx, joinTimeout+m.config.BootstrapDelay)
+		_, err := call.Call(ctx, m.peers, s.RaftID, vote)
 		cancel()
 		if errors.Is(err, fault.ErrNotLeader) { // the response to calls that are meant for another node
-			return refusef("node %q can't be part of a new cluster: it is stopping, or another node responds at its peer address %s; "+
+			return fault.Conflictf("node %q can't be part of a new cluster: it is stopping, or another node responds at its peer address %s; "+
 				"if this persists, correct --peer-addr or --advertise-peer of that node", s.Name, s.PeerAddr)
 		}
 		if errors.Is(err, peer.ErrUnreachable) {
-			return refusef("node %q can't be part of a new cluster: %w; if that node runs, check the firewall, and its --peer-addr "+
+			return fault.Conflictf("node %q can't be part of a new cluster: %w; if that node runs, check the firewall, and its --peer-addr "+
 				"or --advertise-peer", s.Name, err)
 		}
 		if err != nil {
-			return refusef("node %q can't be part of a new cluster: %w", s.Name, err)
+			return fault.Conflictf("node %q can't be part of a new cluster: %w", s.Name, err)
 		}
 	}
 	return nil
 }
 
-func (b *bootstrapper) handleCanVote(ctx context.Context, vote bootstrapVote) ([]byte, error) {
-	return nil, b.checkVote(ctx, vote)
+func (m *Manager) handleCanVote(ctx context.Context, vote bootstrapVote) (rpc.None, error) {
+	return rpc.None{}, m.checkVote(ctx, vote)
 }
 
 // checkVote returns an error if this node can't vote. It first waits until the node has listened for other clusters.
-func (b *bootstrapper) checkVote(ctx context.Context, vote bootstrapVote) error {
-	if !vote.Forced && !concurrent.Sleep(ctx, b.listeningLeft()) {
+func (m *Manager) checkVote(ctx context.Context, vote bootstrapVote) error {
+	if !vote.Forced && !concurrent.Sleep(ctx, m.listeningLeft()) {
 		return ctx.Err()
 	}
-	return b.identity.get().canVote(vote)
+	return m.record().canVote(vote)
 }
 
-func (b *bootstrapper) handleVote(_ context.Context, vote bootstrapVote) ([]byte, error) {
-	if !slices.ContainsFunc(vote.Servers, func(s Server) bool { return s.RaftID == b.raft.id }) {
-		return nil, errors.New("the node is not one of the voters of that cluster")
+func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, error) {
+	if !slices.ContainsFunc(vote.Voters, func(s peer.Member) bool { return s.RaftID == m.RaftID() }) {
+		return rpc.None{}, errors.New("the node is not one of the voters of that cluster")
 	}
-	return nil, b.identity.vote(vote)
+	return rpc.None{}, m.storeVote(vote)
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes that gossip
@@ -206,57 +175,57 @@ func (b *bootstrapper) handleVote(_ context.Context, vote bootstrapVote) ([]byte
 //
 // The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has seen one. The
 // parameter force forms a new cluster beside those that the nodes have seen.
-func (b *bootstrapper) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
-	if id := b.identity.joinedCluster(); id != "" {
-		return formed, refusef("this node is a member of cluster %s already", id)
+func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
+	if id := m.JoinedCluster(); id != "" {
+		return formed, fault.Conflictf("this node is a member of cluster %s already", id)
 	}
-	waiting := b.waitingVoters()
+	waiting := m.waitingVoters()
 	if len(waiting) == 0 {
-		return formed, refusef("only read replicas wait for a cluster, and they can't form one")
+		return formed, fault.Conflictf("only read replicas wait for a cluster, and they can't form one")
 	}
 	// One node forms the cluster, even if two operators ask different nodes.
 	first := waiting[0]
-	err = b.directory.callJSON(ctx, first.RaftID, callInit, force, &formed)
-	if err != nil && first.RaftID != b.raft.id {
-		err = refusef("node %q at %s must form the cluster: %w", first.Name, first.PeerAddr, err)
+	formed, err = callInit.Call(ctx, m.peers, first.RaftID, force)
+	if err != nil && first.RaftID != m.RaftID() {
+		err = fault.Conflictf("node %q at %s must form the cluster: %w", first.Name, first.PeerAddr, err)
 	}
 	return formed, err
 }
 
 // waitingVoters returns the nodes that can form a cluster, sorted by their Raft ids.
-func (b *bootstrapper) waitingVoters() []gossipNode {
-	nodes := slices.DeleteFunc(b.gossip.aliveNodes(), func(n gossipNode) bool { return n.ClusterID != "" || n.NonVoter })
+func (m *Manager) waitingVoters() []peer.Info {
+	nodes := slices.DeleteFunc(m.gossip.Nodes(), func(n peer.Info) bool { return n.ClusterID != "" || n.NonVoter })
 	return nodes[:min(len(nodes), MaxInitialVoters)]
 }
 
-func (b *bootstrapper) handleInit(ctx context.Context, force bool) ([]byte, error) {
-	if b.deciding.Acquire(ctx, 1) != nil {
-		return nil, ctx.Err()
+func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
+	if m.deciding.Acquire(ctx, 1) != nil {
+		return formed, ctx.Err()
 	}
-	defer b.deciding.Release(1)
-	waiting := b.waitingVoters()
-	self := slices.IndexFunc(waiting, func(n gossipNode) bool { return n.RaftID == b.raft.id })
+	defer m.deciding.Release(1)
+	waiting := m.waitingVoters()
+	self := slices.IndexFunc(waiting, func(n peer.Info) bool { return n.RaftID == m.RaftID() })
 	if self < 0 {
-		return nil, refusef("node %q does not wait for a cluster any more", b.directory.self.Name)
+		return formed, fault.Conflictf("node %q does not wait for a cluster any more", m.peers.Self().Name)
 	}
 	waiting[0], waiting[self] = waiting[self], waiting[0] // After a restart, the first voter continues.
-	vote, err := b.formCluster(ctx, waiting, force)
+	vote, err := m.formCluster(ctx, waiting, force)
 	if err != nil {
-		return nil, err
+		return formed, err
 	}
-	formed := api.InitClusterResponse{ID: vote.ClusterID}
-	for _, s := range vote.Servers {
+	formed.ID = vote.ClusterID
+	for _, s := range vote.Voters {
 		formed.Voters = append(formed.Voters, s.Name)
 	}
-	return json.Marshal(formed)
+	return formed, nil
 }
 
 // setCluster announces the membership by gossip and then stores it, so that the others know a joining node before it is ready.
-func (b *bootstrapper) setCluster(clusterID string) error {
-	b.gossip.updateMeta(func(local *nodeMeta) { local.ClusterID = clusterID })
-	if err := b.identity.join(clusterID); err != nil {
+func (m *Manager) setCluster(clusterID string) error {
+	m.gossip.SetCluster(clusterID)
+	if err := m.storeCluster(clusterID); err != nil {
 		return err
 	}
-	b.log.Info("this node is a member of the cluster", "cluster", clusterID)
+	m.log.Info("this node is a member of the cluster", "cluster", clusterID)
 	return nil
 }

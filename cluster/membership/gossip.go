@@ -2,51 +2,48 @@ package membership
 
 import (
 	"context"
-	"sync"
-	"time"
+	"reflect"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// gossipRepairer asks a member for its status if gossip lacks it or differs from its last response, and joins its gossip. So
-// gossip does not depend on [Config.Join], which may name only nodes that are gone.
-type gossipRepairer struct {
-	gossip     *gossip
-	leadership *leadership
-	directory  *directory
-}
-
-// minRepairInterval limits the calls that forged messages can cause.
-const minRepairInterval = 100 * time.Millisecond
-
-// run looks for all other members until ctx ends.
-func (r *gossipRepairer) run(ctx context.Context) {
-	for {
-		_, leaderChanged := r.leadership.route()
-		var repairs sync.WaitGroup
-		for _, id := range r.directory.OtherNodes() {
-			if r.gossip.takeDoubt(id) || !r.gossip.isAlive(id) {
-				repairs.Go(func() { r.repair(ctx, id) })
-			}
-		}
-		repairs.Wait()
-		if !concurrent.Sleep(ctx, minRepairInterval) {
-			return
-		}
-		select {
-		case <-r.gossip.doubts:
-		case <-leaderChanged:
-		case <-time.After(checkInterval - minRepairInterval):
-		case <-ctx.Done():
-		}
+// AcceptsNode implements [gossip.Membership]. The configuration of Raft says who is a member, the [peer.Directory] says where its
+// peer port is, and the member itself says the rest in its status. A message that says something else is refused. That does no harm
+// if it is true, because gossip repeats its messages.
+func (m *Manager) AcceptsNode(n peer.Info) bool {
+	if m.gossip.Self().ClusterID == "" {
+		return true
 	}
+	members := m.peers.Members()
+	if member, ok := peer.FindMember(members, n.RaftID); ok {
+		e := m.peers.Get(n.RaftID)
+		return m.peers.AcceptsAddress(member, n.PeerAddr) && (e.RespondedAt.IsZero() || reflect.DeepEqual(e.Status.Info, n))
+	}
+	// A node that has no leader, or has not received the configuration yet, may not know all members.
+	leader, _ := m.raft.Leader()
+	_, isListed := peer.FindMember(members, m.RaftID())
+	return m.peers.Started() && (leader == "" || !isListed)
 }
 
-func (r *gossipRepairer) repair(ctx context.Context, raftID string) {
-	// Only the member itself knows its gossip address, and it does not tell a copy of this node.
-	ctx, cancel := context.WithTimeout(ctx, checkInterval)
-	defer cancel()
-	if st, err := r.directory.fetchStatus(ctx, raftID); err == nil && st.GossipAddr != "" {
-		_ = r.gossip.join(st.GossipAddr) // A firewall may block it; see [directory.ProbeLinks].
+// MemberIDs implements [gossip.Membership].
+func (m *Manager) MemberIDs() (ids []string) {
+	for _, member := range m.peers.Members() {
+		ids = append(ids, member.RaftID)
+	}
+	return ids
+}
+
+// repairGossip joins the gossip of each member that responds, if gossip lacks it or differs from its status. So gossip does not depend
+// on --join, which may name only nodes that are gone.
+func (m *Manager) repairGossip(ctx context.Context) {
+	for m.awaitStatuses(ctx) {
+		concurrent.ForEach(m.peers.View().Filter(peer.Entry.Responds), func(e peer.Entry) {
+			known, _ := m.gossip.Node(e.RaftID)
+			agrees := m.gossip.Lists(e.RaftID) && reflect.DeepEqual(known, e.Status.Info)
+			if !agrees && e.RaftID != m.RaftID() && e.Status.GossipAddr != "" && !e.Status.Stopping {
+				_ = m.gossip.Join(e.Status.GossipAddr) // A firewall may block it.
+			}
+		})
 	}
 }

@@ -5,26 +5,33 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and the
-// votes do. The node's name may change.
-type identity struct {
+// Identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and the
+// votes do. The node's name may change. Its methods can be called concurrently.
+type Identity struct {
 	path   string
-	isNew  bool        // the file does not exist yet
-	failed func(error) // called when a write fails: the content of the file is unknown then
+	isNew  bool // the file does not exist yet
+	failed func(error)
 	stalls *diskstall.Monitor
+	log    *slog.Logger
+
+	lastSeen atomic.Pointer[clusterContact]
 
 	writing sync.Mutex // held during a change; readers do not wait for the disk
 
@@ -40,9 +47,7 @@ type identityRecord struct {
 
 	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another beside
 	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
-	SeenClusters []string `json:"heard,omitempty"`
-
-	RecoveredFrom string `json:"recovered_from,omitempty"` // the former cluster, if this node has formed its cluster by a [Recovery]
+	SeenClusters []string `json:"seen_clusters,omitempty"`
 }
 
 // maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters. One is enough.
@@ -54,20 +59,21 @@ func (r identityRecord) isNews(clusterID string) bool {
 		len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
 }
 
-// bootstrapVote is a node's vote to form a new cluster of these servers. A data directory votes once.
+// bootstrapVote is a node's vote to form a new cluster of these voters. A data directory votes once.
 type bootstrapVote struct {
-	ClusterID string   `json:"cluster_id"`
-	Servers   []Server `json:"servers"`
-	Forced    bool     `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have seen
+	ClusterID string        `json:"cluster_id"`
+	Voters    []peer.Member `json:"voters"`
+	Forced    bool          `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have seen
 }
 
 func (v bootstrapVote) equal(other bootstrapVote) bool {
-	return v.ClusterID == other.ClusterID && slices.Equal(v.Servers, other.Servers)
+	return v.ClusterID == other.ClusterID && slices.Equal(v.Voters, other.Voters)
 }
 
-// openIdentity reads the identity in a data directory. If there is none, it returns a new one, which [identity.save] writes.
-func openIdentity(dir string, failed func(error)) (*identity, error) {
-	id := &identity{path: filepath.Join(dir, "node.json"), failed: failed}
+// OpenIdentity reads the identity in a data directory. If there is none, it returns a new one, which [Identity.Save] writes.
+// The function failed is called when a write fails, because the content of the file is unknown then. The monitor may be nil.
+func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log *slog.Logger) (*Identity, error) {
+	id := &Identity{path: filepath.Join(dir, "node.json"), stalls: stalls, failed: failed, log: log}
 	// An interrupted write may have left a temporary file.
 	if err := os.Remove(id.path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -87,30 +93,33 @@ func openIdentity(dir string, failed func(error)) (*identity, error) {
 	return id, nil
 }
 
-// save writes a new identity. Call it after the log was created: an identity without a log means that the log was lost.
-func (id *identity) save() error {
+// IsNew reports whether the data directory had no identity when it was opened.
+func (id *Identity) IsNew() bool { return id.isNew }
+
+// Save writes a new identity. Call it after the log was created: an identity without a log means that the log was lost.
+func (id *Identity) Save() error {
 	if !id.isNew {
 		return nil
 	}
 	return id.change(func(*identityRecord) error { return nil })
 }
 
-func (id *identity) get() identityRecord {
+func (id *Identity) record() identityRecord {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.rec
 }
 
 // RaftID returns the id of this data directory in Raft.
-func (id *identity) RaftID() string { return id.get().RaftID }
+func (id *Identity) RaftID() string { return id.record().RaftID }
 
-// joinedCluster returns the id of the cluster, or "" if the node is no member yet.
-func (id *identity) joinedCluster() string { return id.get().ClusterID }
+// JoinedCluster returns the id of the cluster, or "" if the node is no member yet.
+func (id *Identity) JoinedCluster() string { return id.record().ClusterID }
 
 // ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither has
 // applied no entry, and the id is "".
-func (id *identity) ClusterID() string {
-	rec := id.get()
+func (id *Identity) ClusterID() string {
+	rec := id.record()
 	if rec.ClusterID == "" && rec.Vote != nil {
 		return rec.Vote.ClusterID
 	}
@@ -123,19 +132,19 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.ClusterID == v.ClusterID:
 		return nil
 	case r.ClusterID != "":
-		return refusef("the node is a member of cluster %s", r.ClusterID)
+		return fault.Conflictf("the node is a member of cluster %s", r.ClusterID)
 	case r.Vote != nil && !r.Vote.equal(v):
-		return refusef("the node has voted to form cluster %s", r.Vote.ClusterID)
+		return fault.Conflictf("the node has voted to form cluster %s", r.Vote.ClusterID)
 	case r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced:
-		return refusef("the node has seen cluster %s and forms no other beside it. %s",
+		return fault.Conflictf("the node has seen cluster %s and forms no other beside it. %s",
 			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
 	return nil
 }
 
-// recordCluster stores that a cluster exists, if the node is a member of none. It reports whether that was news.
-func (id *identity) recordCluster(clusterID string) bool {
-	if !id.get().isNews(clusterID) {
+// storeSeen stores that a cluster exists, if the node is a member of none. It reports whether that was news.
+func (id *Identity) storeSeen(clusterID string) bool {
+	if !id.record().isNews(clusterID) {
 		return false
 	}
 	return id.change(func(rec *identityRecord) error {
@@ -147,8 +156,8 @@ func (id *identity) recordCluster(clusterID string) bool {
 	}) == nil
 }
 
-// vote stores a vote to form a cluster, unless canVote returns an error.
-func (id *identity) vote(v bootstrapVote) error {
+// storeVote stores a vote to form a cluster, unless canVote returns an error.
+func (id *Identity) storeVote(v bootstrapVote) error {
 	return id.change(func(rec *identityRecord) error {
 		if err := rec.canVote(v); err != nil || rec.ClusterID != "" {
 			return err
@@ -159,14 +168,14 @@ func (id *identity) vote(v bootstrapVote) error {
 }
 
 // FormedCluster reports whether this process has voted to form its cluster. Then no earlier process of this node had clients.
-func (id *identity) FormedCluster() bool {
+func (id *Identity) FormedCluster() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.formed
 }
 
-// join stores that the node is a member of a cluster.
-func (id *identity) join(clusterID string) error {
+// storeCluster stores that the node is a member of a cluster.
+func (id *Identity) storeCluster(clusterID string) error {
 	return id.change(func(rec *identityRecord) error {
 		switch {
 		case clusterID == "":
@@ -181,10 +190,10 @@ func (id *identity) join(clusterID string) error {
 	})
 }
 
-func (id *identity) change(f func(*identityRecord) error) error {
+func (id *Identity) change(f func(*identityRecord) error) error {
 	id.writing.Lock()
 	defer id.writing.Unlock()
-	rec := id.get()
+	rec := id.record()
 	if err := f(&rec); err != nil {
 		return err
 	}

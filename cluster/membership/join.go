@@ -2,24 +2,23 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/registry"
 )
 
-// callJoin asks the leader to add this node to the cluster. The request is a [Server], and the response the id of the cluster.
-const callJoin = "join"
-
-// maxMembers limits the servers in the configuration of Raft, and the nodes in gossip.
-const maxMembers = 64
+// callJoin asks the leader to add this node to the cluster. The response is the id of the cluster.
+const callJoin rpc.Method[peer.Member, string] = "join"
 
 // joinVia asks the members of a cluster to add this node. Only the leader does.
-func (cs *clusterSearch) joinVia(ctx context.Context, members []gossipNode) error {
+func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
 			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): it must name nodes of one cluster only; "+
@@ -29,12 +28,11 @@ func (cs *clusterSearch) joinVia(ctx context.Context, members []gossipNode) erro
 	}
 	var errs []error
 	for _, n := range members {
-		var clusterID string
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		err := cs.directory.callJSON(ctx, n.RaftID, callJoin, cs.directory.self, &clusterID)
+		clusterID, err := callJoin.Call(ctx, m.peers, n.RaftID, m.peers.Self())
 		cancel()
 		if err == nil {
-			return cs.bootstrapper.setCluster(clusterID)
+			return m.setCluster(clusterID)
 		}
 		if !errors.Is(err, fault.ErrNotLeader) && (len(errs) == 0 || errs[0].Error() != err.Error()) {
 			errs = append(errs, err)
@@ -47,47 +45,44 @@ func (cs *clusterSearch) joinVia(ctx context.Context, members []gossipNode) erro
 	return errors.Join(errs...)
 }
 
-// handleJoin adds a node to the cluster as a nonvoter. Autopilot promotes it when it has the log.
-func (m *membership) handleJoin(ctx context.Context, node Server) ([]byte, error) {
-	if err := m.lockServers(ctx); err != nil {
-		return nil, err
+// handleJoin adds a node to the cluster as a nonvoter. The [planner] promotes it when it is healthy.
+func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID string, err error) {
+	if err := m.lockMembers(ctx); err != nil {
+		return "", err
 	}
-	defer m.unlockServers()
+	defer m.unlockMembers()
 	// Followers handle this call too, because the gossip of the new node has no room for all members and may lack the leader.
-	if _, listed := serverIn(m.raft.servers(), raft.ServerID(node.RaftID)); !listed && len(m.raft.servers()) >= maxMembers {
-		m.refusals.Add(1)
-		return nil, refusef("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'", maxMembers)
+	if _, err := m.peers.Member(node.RaftID); err != nil && len(m.peers.Members()) >= peer.MaxMembers {
+		m.RefusedJoins.Add(1)
+		return "", fault.Conflictf("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'",
+			peer.MaxMembers)
 	}
-	if !m.raft.isLeader() || m.identity.joinedCluster() == "" {
-		return nil, fault.ErrNotLeader
+	if !m.raft.IsLeader() || m.JoinedCluster() == "" {
+		return "", fault.ErrNotLeader
 	}
 	if err := m.checkJoin(node); err != nil {
-		return nil, fmt.Errorf("the cluster refuses this node: %w", err)
+		return "", fmt.Errorf("the cluster refuses this node: %w", err)
 	}
-	m.contactTracker.seen(raft.ServerID(node.RaftID))
-	err := m.raft.await(ctx, m.raft.AddNonvoter(raft.ServerID(node.RaftID), node.address(), 0, enqueueTimeout))
-	if err != nil {
-		return nil, appendError(err)
+	if err := m.raft.ChangeMember(ctx, raft.AddNonvoter, node); err != nil {
+		return "", err
 	}
 	m.log.Info("a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr)
-	return json.Marshal(m.identity.joinedCluster())
+	return m.JoinedCluster(), nil
 }
 
 // checkJoin returns why a node can't join, or nil.
-func (m *membership) checkJoin(node Server) error {
-	if err := validateName(node.Name); err != nil {
-		return err
+func (m *Manager) checkJoin(node peer.Member) error {
+	tooLong := len(node.Name)+len(node.RaftID) > registry.MaxNameBytes || len(node.PeerAddr) > memberlist.MetaMaxSize
+	if node.Name == "" || tooLong || peer.ParseMember(node.RaftAddress()) != node {
+		return errors.New("its name, Raft id or address is missing, is too long, or contains / or @")
 	}
-	// The configuration and the events of the cluster store these strings.
-	if len(node.Name)+len(node.RaftID) > registry.MaxNameBytes || len(node.PeerAddr) > maxMeta || parseServer(node.String()) != node {
-		return errors.New("its name, Raft id or address is too long, or contains a separator")
+	for _, other := range m.leaderView() {
+		if other.RaftID != node.RaftID && (other.Name == node.Name || other.CurrentName() == node.Name) && other.FailingFor < replaceAfter {
+			return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+
+				"if it replaces that node, it can join when that node has been unreachable for %s", other.RaftID, node.Name, replaceAfter)
+		}
 	}
-	if other, taken := m.nameHolder(node.Name, node.RaftID); taken {
-		return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+
-			"if it replaces that node, it can join when that node has been unreachable for %s",
-			other.ID, node.Name, replaceAfter)
-	}
-	if used := m.contactTracker.supportedCommands(); node.CommandVersion < used {
+	if used := m.raft.SupportedCommands(); node.CommandVersion < used {
 		return fmt.Errorf("it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
 			node.CommandVersion, used)
 	}

@@ -1,81 +1,113 @@
+// Package membership decides who is a member of the cluster. It keeps the identity of this node, forms a cluster or joins one, and
+// recovers one that has lost its quorum. On the leader it adds, promotes, demotes, replaces and removes members.
+//
+// This package is part of the Muster server. It is not a stable API.
 package membership
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/gossip"
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// membership changes the configuration of Raft while this node is the leader, one change at a time.
-type membership struct {
-	identity        *identity
-	raft            *raftNode
-	gossip          *gossip
-	directory       *directory
-	contactTracker  *contactTracker
-	transferrer     *transferrer
-	confirmer       *confirmer
-	addressSettling time.Duration
-	log             *slog.Logger
+// Config is the configuration of a [Manager].
+type Config struct {
+	// BootstrapDelay is how long a node listens for members of an existing cluster after its start, before it takes part in
+	// forming a new one. It may be such a member that has lost its disk. The multiplier of Raft multiplies it. Zero is only for a
+	// process that knows all nodes.
+	BootstrapDelay time.Duration
 
-	changing *semaphore.Weighted // see lockServers
-	removals removals
-	refusals atomic.Uint64 // of nodes, because of maxMembers
+	// Rejoin is for a node that has lost its files. Until it is a member, it may join only this cluster and never forms one.
+	Rejoin Rejoin
+
+	// DeadAfter is how long a voter must not respond to the leader before it loses its vote, as long as three voters
+	// remain. It gets the vote back when it returns. Default: 1 hour.
+	DeadAfter time.Duration
+
+	// AddressSettling is how long a member must have a new address before it is written into the configuration. Default: 5 s.
+	AddressSettling time.Duration
 }
 
-// lockServers blocks other changes of the configuration until [membership.unlockServers]. Hold the lock from the decision
-// for a change until its commit. Otherwise a promotion could add a server again that was just removed.
+// Rejoin names the cluster that a node belonged to before it lost its files. The zero value names none.
+type Rejoin struct {
+	ClusterID string
+	Gossip    []string // addresses of its nodes
+}
+
+// Manager makes this node a member, and changes the members while this node is the leader. Its methods can be called concurrently.
+type Manager struct {
+	*Identity
+
+	RefusedJoins atomic.Uint64 // because of [peer.MaxMembers]
+
+	config Config
+	raft   *consensus.Node
+	gossip *gossip.Gossip
+	peers  *peer.Table
+
+	deciding   *semaphore.Weighted   // held while this node joins a cluster or forms one
+	waitedWith []peer.Info           // the nodes with which this one was about to form a cluster; protected by deciding
+	notFound   atomic.Pointer[error] // why this node has found no cluster; nil before the first try
+
+	changing      *semaphore.Weighted          // see lockMembers
+	voteConfirmed atomic.Bool                  // by the leader, since this node last lacked a vote
+	removed       atomic.Pointer[removedError] // nil while this node takes part
+}
+
+// New returns a manager, and sets the handlers for its calls.
+func New(c Config, identity *Identity, raft *consensus.Node, gossip *gossip.Gossip, peers *peer.Table) *Manager {
+	c.BootstrapDelay = raft.Scaled(c.BootstrapDelay)
+	c.DeadAfter, c.AddressSettling = cmp.Or(c.DeadAfter, time.Hour), cmp.Or(c.AddressSettling, 5*time.Second)
+	m := &Manager{
+		Identity: identity, config: c, raft: raft, gossip: gossip, peers: peers,
+		deciding: semaphore.NewWeighted(1), changing: semaphore.NewWeighted(1),
+	}
+	identity.storeSeen(c.Rejoin.ClusterID)
+	callCanVote.Handle(peers.ForeignCalls(), m.handleCanVote)
+	callVote.Handle(peers.ForeignCalls(), m.handleVote)
+	callInit.Handle(peers.ForeignCalls(), m.handleInit)
+	callJoin.Handle(peers.ForeignCalls(), m.handleJoin)
+	callRole.Handle(peers.ForeignCalls(), m.handleRole) // A removed node must be able to learn of its removal.
+	callRemove.Handle(peers, m.handleRemove)
+	return m
+}
+
+// Run does the background work until ctx ends. Raft must have started.
+func (m *Manager) Run(ctx context.Context) {
+	m.warnLoopback()
+	defer concurrent.Start(ctx, m.findCluster, m.watchVote, m.watchRemoval, m.repairGossip)()
+	m.manageMembers(ctx)
+}
+
+// lockMembers blocks other changes of the configuration until [Manager.unlockMembers]. Hold the lock from the decision
+// for a change until its commit. Otherwise a promotion could add a member again that was just removed.
 //
 // Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns the
 // index 0, which disables the condition.
-func (m *membership) lockServers(ctx context.Context) error {
+func (m *Manager) lockMembers(ctx context.Context) error {
 	if m.changing.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
 	}
 	return nil
 }
 
-func (m *membership) unlockServers() { m.changing.Release(1) }
+func (m *Manager) unlockMembers() { m.changing.Release(1) }
 
-// promote gives a nonvoter a vote. The decision may be two checks old, so it must not add a server that was removed since.
-func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
-	if err := m.lockServers(ctx); err != nil {
-		return err
+// awaitStatuses waits until the table has a new result, and a moment longer for the other members. It returns false if ctx ends.
+func (m *Manager) awaitStatuses(ctx context.Context) bool {
+	select {
+	case <-m.peers.Changed():
+	case <-ctx.Done():
 	}
-	defer m.unlockServers()
-	s, ok := serverIn(m.raft.servers(), id)
-	if !ok || s.Suffrage == raft.Voter {
-		return fmt.Errorf("server %s is no longer a nonvoter", id)
-	}
-	if err := m.raft.await(ctx, m.raft.AddVoter(id, s.Address, 0, enqueueTimeout)); err != nil {
-		return err
-	}
-	m.log.Info("a node became a voter", "node", m.directory.nameOf(string(id)), "raft_id", id)
-	return nil
-}
-
-// demote takes the vote of an unreachable voter away. Autopilot may call it twice for one decision.
-func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
-	if err := m.lockServers(ctx); err != nil {
-		return err
-	}
-	defer m.unlockServers()
-	if s, ok := serverIn(m.raft.servers(), id); !ok || s.Suffrage != raft.Voter || m.contactTracker.responds(id) {
-		return nil
-	}
-	elapsed, _ := m.contactTracker.sinceContact(id)
-	if err := m.raft.await(ctx, m.raft.DemoteVoter(id, 0, enqueueTimeout)); err != nil {
-		return err
-	}
-	m.log.Warn("an unreachable node has lost its vote, and gets it back when it returns; "+
-		"if it will not return, remove it with 'muster cluster remove'",
-		"node", m.directory.nameOf(string(id)), "raft_id", id, "unreachable_for", elapsed.Round(time.Second))
-	return nil
+	return concurrent.Sleep(ctx, peer.StatusInterval/10)
 }

@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster/consensus"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/store/raftlog"
 )
@@ -16,11 +19,11 @@ import (
 // safe for concurrent use.
 type Recovery struct {
 	dir      string
-	identity *identity
+	identity *Identity
 	rec      identityRecord
 	store    *raftlog.Store
 	log      *slog.Logger
-	servers  []raft.Server // of the latest configuration
+	members  []peer.Member // of the latest configuration
 	last     uint64        // index of the last log entry
 	lastTerm uint64
 }
@@ -28,18 +31,18 @@ type Recovery struct {
 // OpenRecovery opens the data directory of a stopped node. Like a start, it cleans up after a crash; otherwise it changes
 // nothing.
 func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
-	id, err := openIdentity(dir, func(error) {})
+	id, err := OpenIdentity(dir, nil, func(error) {}, log)
 	if err != nil {
 		return nil, err
 	}
-	rec := id.get()
+	rec := id.record()
 	rec.ClusterID = id.ClusterID() // A node that has only voted to form its cluster may have entries already.
 	if id.isNew || rec.ClusterID == "" {
 		return nil, fmt.Errorf("there is no node of a cluster in %s", dir)
 	}
 	r := &Recovery{dir: dir, identity: id, rec: rec, log: log}
 	r.store, err = raftlog.Open(raftlog.Config{
-		DataDir: dir, RaftID: r.rec.RaftID, OnFailure: func(error) {}, Logger: log, RaftLogger: raftLogger(log),
+		DataDir: dir, RaftID: r.rec.RaftID, OnFailure: func(error) {}, Logger: log, RaftLogger: consensus.RaftLogger(log),
 	})
 	if err != nil {
 		return nil, err
@@ -60,7 +63,7 @@ func (r *Recovery) read() error {
 		return err
 	}
 	if len(snapshots) > 0 {
-		r.servers, r.last, r.lastTerm = snapshots[0].Configuration.Servers, snapshots[0].Index, snapshots[0].Term
+		r.members, r.last, r.lastTerm = peer.MembersOf(snapshots[0].Configuration), snapshots[0].Index, snapshots[0].Term
 	}
 	log := r.store.Log()
 	first, err := log.FirstIndex()
@@ -77,7 +80,7 @@ func (r *Recovery) read() error {
 			return err
 		}
 		if entry.Type == raft.LogConfiguration {
-			r.servers = raft.DecodeConfiguration(entry.Data).Servers
+			r.members = peer.MembersOf(raft.DecodeConfiguration(entry.Data))
 		}
 		r.last, r.lastTerm = entry.Index, entry.Term
 	}
@@ -88,22 +91,15 @@ func (r *Recovery) read() error {
 }
 
 // Node returns the node itself. Its name and address are empty if it was removed from the cluster.
-func (r *Recovery) Node() Server {
-	s, _ := serverIn(r.servers, raft.ServerID(r.rec.RaftID))
-	node := serverOf(s)
+func (r *Recovery) Node() peer.Member {
+	node, _ := peer.FindMember(r.members, r.rec.RaftID)
 	node.RaftID = r.rec.RaftID
 	return node
 }
 
 // Others returns the other nodes of the cluster.
-func (r *Recovery) Others() []Server {
-	var others []Server
-	for _, s := range r.servers {
-		if string(s.ID) != r.rec.RaftID {
-			others = append(others, serverOf(s))
-		}
-	}
-	return others
+func (r *Recovery) Others() []peer.Member {
+	return slices.DeleteFunc(slices.Clone(r.members), func(m peer.Member) bool { return m.RaftID == r.rec.RaftID })
 }
 
 // ClusterID returns the id of the cluster that has lost its quorum.
@@ -124,7 +120,7 @@ func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.F
 	}
 	clusterID = api.RecoveredClusterID(r.rec.ClusterID)
 	err = r.identity.change(func(rec *identityRecord) error {
-		*rec = identityRecord{RaftID: r.rec.RaftID, ClusterID: clusterID, RecoveredFrom: r.rec.ClusterID}
+		*rec = identityRecord{RaftID: r.rec.RaftID, ClusterID: clusterID}
 		return nil
 	})
 	if err != nil {
@@ -136,9 +132,9 @@ func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.F
 	}
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(node.RaftID)
-	config.Logger = raftLogger(r.log)
+	config.Logger = consensus.RaftLogger(r.log)
 	_, transport := raft.NewInmemTransport("") // only encodes addresses
-	configuration := raft.Configuration{Servers: []raft.Server{{ID: config.LocalID, Address: node.address()}}}
+	configuration := raft.Configuration{Servers: []raft.Server{{ID: config.LocalID, Address: node.RaftAddress()}}}
 	err = raft.RecoverCluster(
 		config, machine(clusterID), r.store.Log(), r.store.Stable(), r.store.Snapshots(), transport, configuration,
 	)

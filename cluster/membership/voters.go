@@ -1,248 +1,161 @@
 package membership
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"log/slog"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-	autopilot "github.com/hashicorp/raft-autopilot"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/api"
 )
 
 const (
-	// stabilization is how long a new node must keep up before it becomes a voter, before the multiplier.
+	// stabilization is how long a new node must be healthy before it becomes a voter, before the multiplier.
 	stabilization = 2 * time.Second
 
-	defaultDeadAfter = time.Hour // see [Config.DeadAfter]
-
-	// maxTrailing is how many log entries a new node may lack and still be promoted: about what a busy cluster writes between
-	// two checks.
-	maxTrailing = 1000
+	// replaceAfter is how long a node must be unreachable before another node can take its name or its vote.
+	replaceAfter = 10 * time.Second
 
 	// minVoters is the number of voters below which dead voters keep their votes. If one of three voters is dead, the cluster
 	// needs both others. With two voters it would need them as well, so taking the vote away would gain nothing.
 	minVoters = 3
-
-	// nodeReplica is the type of nonvoters for autopilot.
-	nodeReplica autopilot.NodeType = "replica"
 )
 
-// voterManager decides which servers have a vote. A server without a vote stays in the configuration. So a node that returns with
+// change is a change of the configuration that the leader makes by itself.
+type change struct {
+	command raft.ConfigurationChangeCommand
+	member  peer.Member
+}
+
+// manageMembers changes the configuration according to the table while this node is the leader, until ctx ends.
+func (m *Manager) manageMembers(ctx context.Context) {
+	p := planner{deadAfter: m.config.DeadAfter, stabilization: m.raft.Scaled(stabilization), addressSettling: m.config.AddressSettling}
+	for m.awaitStatuses(ctx) && m.lockMembers(ctx) == nil {
+		if m.raft.ReadyTerm() == 0 {
+			p.wanted = nil
+		} else if c, ok := p.next(m.leaderView()); ok {
+			m.logChange(c, m.raft.ChangeMember(ctx, c.command, c.member))
+		}
+		m.unlockMembers()
+	}
+}
+
+// leaderView returns the table, in which failures count only since the election. Before it, this node may have been cut off itself.
+func (m *Manager) leaderView() peer.View {
+	view := m.peers.View()
+	for i := range view {
+		view[i].FailingFor = min(view[i].FailingFor, time.Since(m.raft.LeaderSince()))
+	}
+	return view
+}
+
+func (m *Manager) logChange(c change, err error) {
+	log := m.log.With("node", c.member.Name, "raft_id", c.member.RaftID)
+	switch {
+	case err != nil:
+		log.Debug("the members could not be changed yet", "change", c.command, "error", err)
+	case c.command == raft.AddVoter:
+		log.Info("a node became a voter")
+	case c.command == raft.DemoteVoter:
+		log.Warn("an unreachable node has lost its vote, and gets it back when it returns; " +
+			"if it will not return, remove it with 'muster cluster remove'")
+	case c.command == raft.RemoveServer:
+		log.Info("an unreachable node without a vote was removed, because another node has its name")
+	default:
+		log.Info("a node has a new address, name or command version", "is", c.member.RaftAddress())
+	}
+}
+
+// planner decides which members have a vote. A member without a vote stays in the configuration. So a node that returns with
 // its disk, after whatever time, gets its vote back. Only an operator or a replacement removes a node, and that is final.
-//
-// Package raft-autopilot decides when a server is healthy and stable. Its own promoter would promote read replicas as well,
-// and new nodes at the start of a leadership.
-type voterManager struct {
-	raft           *raftNode
-	contactTracker *contactTracker
-	membership     *membership
-	deadAfter      time.Duration
-	log            *slog.Logger
+type planner struct {
+	deadAfter, stabilization, addressSettling time.Duration
 
-	*autopilot.StablePromoter
-	health atomic.Pointer[autopilot.State] // nil unless this node is the leader
+	wanted map[change]time.Time // since when each call of next has found the reason for a change
 }
 
-// run runs autopilot until ctx ends.
-func (m *voterManager) run(ctx context.Context) {
-	d := &autopilotDelegate{voterManager: m, ctx: ctx}
-	running := autopilot.New(autopilotRaft{m.raft.Raft, ctx, m.membership}, d,
-		autopilot.WithUpdateInterval(checkInterval),
-		autopilot.WithReconcileInterval(checkInterval),
-		autopilot.WithPromoter(m),
-		autopilot.WithLogger(raftLogger(m.log.With("part", "autopilot"))),
-	)
-	running.Start(ctx)
-	<-ctx.Done()
-	<-running.Stop()
-	d.removals.Wait()
-}
-
-// CalculatePromotionsAndDemotions returns the promotions, or the next demotion.
+// next returns the next change, if one is due.
 //
 // A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead one
 // among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
 // more of the other voters than before.
-func (m *voterManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) (changes autopilot.RaftChanges) {
-	ready := m.readyServers(c, s)
-	voters := m.raft.voters()
-	for _, v := range voters {
-		elapsed, _ := m.contactTracker.sinceContact(v.ID)
-		dead := elapsed >= m.deadAfter && len(voters) > minVoters
-		replaceable := elapsed >= replaceAfter && len(ready) > 0
-		if (dead || replaceable) && string(v.ID) != m.raft.id {
-			changes.Demotions = []raft.ServerID{v.ID}
-			return changes
+func (p *planner) next(members peer.View) (change, bool) {
+	promotions, updates := p.settledChanges(members)
+	voters := members.Filter(func(e peer.Entry) bool { return e.Voter })
+	for _, e := range members {
+		dead := e.FailingFor >= p.deadAfter && len(voters) > minVoters
+		replaceable := e.FailingFor >= replaceAfter && len(promotions) > 0
+		if e.Voter && (dead || replaceable) {
+			return change{raft.DemoteVoter, e.Member}, true
+		}
+		if isReplaced(members, e) {
+			return change{raft.RemoveServer, e.Member}, true
 		}
 	}
-	if !slices.ContainsFunc(voters, func(v raft.Server) bool { return !m.contactTracker.responds(v.ID) }) {
-		changes.Promotions = ready
+	if len(promotions) > 0 && len(voters.Filter(peer.Entry.Responds)) == len(voters) {
+		return promotions[0], true
 	}
-	return changes
-}
-
-// readyServers returns the nonvoters that can become voters: they keep up with the log, are no read replicas, and their names
-// are not taken.
-func (m *voterManager) readyServers(c *autopilot.Config, s *autopilot.State) (ready []raft.ServerID) {
-	servers := m.raft.servers()
-	for id, server := range s.Servers {
-		if server.State != autopilot.RaftNonVoter || !server.Health.IsStable(time.Now(), c.ServerStabilizationTime) {
-			continue
-		}
-		if last, ok := m.contactTracker.lastStatus(id); ok && !last.Replica && !m.membership.nameTaken(servers, id) {
-			ready = append(ready, id)
-		}
+	if len(updates) > 0 {
+		return updates[0], true
 	}
-	slices.Sort(ready)
-	return ready
+	return change{}, false
 }
 
-// GetNodeTypes keeps the types that the delegate has set.
-func (*voterManager) GetNodeTypes(*autopilot.Config, *autopilot.State) map[raft.ServerID]autopilot.NodeType {
-	return nil
-}
-
-// autopilotRaft is Raft as autopilot sees it: it can only give and take votes.
-type autopilotRaft struct {
-	*raft.Raft
-	ctx        context.Context // of the leadership
-	membership *membership
-}
-
-func (r autopilotRaft) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	return result{r.membership.promote(r.ctx, id)}
-}
-
-func (r autopilotRaft) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	return result{r.membership.demote(r.ctx, id)}
-}
-
-// RemoveServer is called for servers that the delegate does not know. It knows all of them.
-func (autopilotRaft) RemoveServer(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	return result{errors.New("autopilot must not remove server " + string(id))}
-}
-
-// result is a [raft.IndexFuture] that is complete. Autopilot does not use the index.
-type result struct{ err error }
-
-func (r result) Error() error { return r.err }
-func (result) Index() uint64  { return 0 }
-
-// autopilotDelegate tells autopilot about the servers. Autopilot removes servers immediately that the delegate does not know
-// or calls failed. So the delegate knows all servers of the configuration, and only calls those failed that were replaced.
-type autopilotDelegate struct {
-	*voterManager
-	ctx      context.Context // of the leadership
-	removals sync.WaitGroup
-	removing sync.Mutex // one removal at a time
-}
-
-// AutopilotConfig returns the thresholds for promotions and removals.
-func (d *autopilotDelegate) AutopilotConfig() *autopilot.Config {
-	return &autopilot.Config{
-		CleanupDeadServers:      true,
-		LastContactThreshold:    2 * checkInterval,
-		MaxTrailingLogs:         maxTrailing,
-		ServerStabilizationTime: d.raft.scaled(stabilization),
+// settledChanges returns the promotions and the updates of addresses whose reasons have lasted long enough. Running nodes
+// reach a member at its new address without an update, but a node that starts has only the configuration.
+func (p *planner) settledChanges(members peer.View) (promotions, updates []change) {
+	before, health := p.wanted, members.Health()
+	p.wanted = map[change]time.Time{}
+	wantedFor := func(c change) time.Duration {
+		p.wanted[c] = cmp.Or(before[c], time.Now())
+		return time.Since(p.wanted[c])
 	}
-}
-
-// KnownServers returns all servers of the configuration.
-func (d *autopilotDelegate) KnownServers() map[raft.ServerID]*autopilot.Server {
-	known := map[raft.ServerID]*autopilot.Server{}
-	for _, s := range d.raft.servers() {
-		server := &autopilot.Server{
-			ID: s.ID, Name: serverOf(s).Name, Address: s.Address,
-			NodeStatus:  autopilot.NodeAlive,
-			RaftVersion: raft.ProtocolVersionMax,
-			IsLeader:    string(s.ID) == d.raft.id,
-			NodeType:    nodeReplica,
+	for i, e := range members {
+		canVote := health[e.RaftID].State == api.NodeHealthy && !e.Status.NonVoter && !nameTaken(members, i)
+		if c := (change{raft.AddVoter, e.Member}); !e.Voter && canVote && wantedFor(c) >= p.stabilization {
+			promotions = append(promotions, c)
 		}
-		if s.Suffrage == raft.Voter {
-			server.NodeType = autopilot.NodeVoter
-		}
-		if d.membership.isReplaced(s) {
-			server.NodeStatus = autopilot.NodeFailed
-		}
-		known[s.ID] = server
-	}
-	return known
-}
-
-// FetchServerStats checks all servers. A server that does not respond keeps its last status, with a last contact that is that much older.
-func (d *autopilotDelegate) FetchServerStats(
-	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
-) map[raft.ServerID]*autopilot.ServerStats {
-	d.contactTracker.checkServers(ctx)
-	stats := map[raft.ServerID]*autopilot.ServerStats{}
-	for id := range servers {
-		if last, ok := d.contactTracker.lastStatus(id); ok {
-			stats[id] = &autopilot.ServerStats{
-				LastContact: last.LastContact + last.age(), LastTerm: last.LastTerm, LastIndex: last.LastIndex,
-			}
+		if c := (change{raft.AddNonvoter, updated(members, e)}); e.Responds() && c.member != e.Member && wantedFor(c) >= p.addressSettling {
+			updates = append(updates, c)
 		}
 	}
-	return stats
+	return promotions, updates
 }
 
-// NotifyState keeps the state for [Member.Health].
-func (d *autopilotDelegate) NotifyState(s *autopilot.State) { d.health.Store(s) }
+// A node that lost its disk comes back with the same name and a new Raft id. It joins as a new member beside the old one. When
+// it has its vote, the old member is removed. Nothing must be stored for that, because the configuration has the names. There,
+// only a new member can have the name of another one that is gone; see [updated].
 
-// RemoveFailedServer starts the removal of a server. It must not block.
-func (d *autopilotDelegate) RemoveFailedServer(s *autopilot.Server) {
-	if !d.removing.TryLock() {
-		return // Autopilot calls again.
+// nameTaken reports whether another reachable member has the name of the nonvoter at a position. Two voters must not have the same
+// name. Of two nonvoters, the one that joined first can get a vote.
+func nameTaken(members peer.View, position int) bool {
+	for i, other := range members {
+		if other.Name == members[position].Name && time.Since(other.RespondedAt) < replaceAfter && (other.Voter || i < position) {
+			return true
+		}
 	}
-	d.removals.Go(func() {
-		defer d.removing.Unlock()
-		d.membership.removeReplaced(d.ctx, s.ID)
+	return false
+}
+
+// isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read replica with the same name responds.
+func isReplaced(members peer.View, e peer.Entry) bool {
+	return !e.Voter && e.FailingFor >= replaceAfter && slices.ContainsFunc(members, func(other peer.Entry) bool {
+		return other.Name == e.Name && other.Responds() && (other.Voter || other.Status.NonVoter)
 	})
 }
 
-// Health is what the leader knows about the health of the cluster.
-type Health struct {
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that respond to the leader
-	// and keep up with the log.
-	FailureTolerance int `json:"failure_tolerance"`
-
-	// Healthy has the Raft ids of the nodes that respond to the leader and keep up with the log.
-	Healthy []string `json:"healthy"`
-}
-
-// callHealth asks the leader for the [Health] of the cluster.
-const callHealth = "health"
-
-// Health returns what the leader knows about the health of the cluster. The error is [fault.ErrNoLeader] if there is no
-// leader.
-func (m *Member) Health(ctx context.Context) (h Health, err error) {
-	if m.LeaderName() == "" {
-		return h, fault.ErrNoLeader
+// updated returns a member with the address, name and command version of its status. It keeps the old name while the new
+// one belongs to another member, unless that member has a new name as well, for example because two nodes swap their names.
+func updated(members peer.View, e peer.Entry) peer.Member {
+	to := e.Member
+	to.PeerAddr, to.CommandVersion = e.Status.PeerAddr, e.Status.CommandVersion
+	if !slices.ContainsFunc(members, func(other peer.Entry) bool {
+		return other.Name == e.Status.Name && (!other.Responds() || other.Status.Name == other.Name)
+	}) {
+		to.Name = e.Status.Name
 	}
-	response, err := m.CallLeaderIdempotent(ctx, callHealth, nil)
-	if err == nil {
-		err = json.Unmarshal(response, &h)
-	}
-	return h, err
-}
-
-func (m *voterManager) handleHealth(context.Context, []byte) ([]byte, error) {
-	state := m.health.Load()
-	if !m.raft.isLeader() || state == nil {
-		return nil, fault.ErrNotLeader
-	}
-	h := Health{FailureTolerance: state.FailureTolerance, Healthy: []string{}}
-	for id, s := range state.Servers {
-		if s.Health.Healthy {
-			h.Healthy = append(h.Healthy, string(id))
-		}
-	}
-	slices.Sort(h.Healthy)
-	return json.Marshal(h)
+	return to
 }

@@ -59,7 +59,11 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 	r.Header.Set(headerCluster, p.config.ClusterID())
 	r.Header.Set(headerFrom, p.self.String())
 	r.Header.Set(headerTo, to.RaftID)
-	response, err := p.client.Do(r)
+	client := p.client
+	if to.NewConnection {
+		client = p.singleUse
+	}
+	response, err := client.Do(r)
 	switch {
 	case errors.Is(err, ErrUnreachable):
 		return nil, err
@@ -144,17 +148,6 @@ func (p *Port) Handle(name string, h Handler) { p.handlers[name] = h }
 
 // HandleStream is like [Port.Handle], for the calls of [Port.Stream].
 func (p *Port) HandleStream(name string, h StreamHandler) { p.streams[name] = h }
-
-// JSONHandler returns a handler that decodes the request from JSON and passes it to h.
-func JSONHandler[T any](h func(context.Context, T) ([]byte, error)) Handler {
-	return func(ctx context.Context, b []byte) ([]byte, error) {
-		var request T
-		if err := json.Unmarshal(b, &request); err != nil {
-			return nil, err
-		}
-		return h(ctx, request)
-	}
-}
 
 // Serve handles calls until [Port.StopServing], and returns nil then.
 func (p *Port) Serve() error {

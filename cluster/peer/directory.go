@@ -1,166 +1,171 @@
 package peer
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sync/singleflight"
 
-	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
-// directory finds the names and addresses of nodes by their Raft ids, and calls them.
-type directory struct {
-	raft      *raftNode
-	gossip    *gossip
-	admission *admission
-	port      *peer.Port
-
-	self          Server
-	refusedAsCopy atomic.Pointer[error] // the response with which a node has refused this process; see [admission]
+// Raft is the part of [raft.Raft] that knows the members and the leader.
+type Raft interface {
+	GetConfiguration() raft.ConfigurationFuture
+	LeaderWithID() (raft.ServerAddress, raft.ServerID)
 }
 
-// lookup returns the current name and address of a node. The error is a [peer.ErrUnreachable].
-//
-// Gossip only has the address of a node that is not in the configuration. It does not decide the address of a member; see
-// [admission].
-func (d *directory) lookup(raftID string) (Server, error) {
-	s, _, err := d.find(raftID)
-	return s, err
+// Directory knows the members of the cluster, and calls them by their Raft ids. Its methods can be called concurrently, unless they
+// say otherwise.
+type Directory struct {
+	Port *Port
+
+	self    Member
+	hint    func(raftID string) (Info, bool)
+	log     *slog.Logger
+	raft    Raft          // set by Start
+	started chan struct{} // closed by Start
+	wake    chan struct{} // see [Table.Wake]
+
+	// For admission.go.
+	foreignCalls  []string
+	checks        singleflight.Group // by process
+	refusedAsCopy atomic.Pointer[error]
+
+	mu        sync.Mutex
+	processes map[string]Process     // of the members, by Raft id
+	copies    map[string]refusedCopy // the last one of each Raft id
+	claims    map[string]string      // addresses that gossip has named for members, and that have not been checked yet
 }
 
-// find is like lookup, and also reports whether only gossip has named the address.
-func (d *directory) find(raftID string) (s Server, isHint bool, err error) {
-	if listed, ok := serverIn(d.raft.servers(), raft.ServerID(raftID)); ok && raftID != d.raft.id {
-		n, _ := d.gossip.confirmedNode(raftID)
-		s = d.admission.locate(serverOf(listed))
-		s.Name = cmp.Or(n.Name, s.Name)
-		return s, false, nil
+// OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the configuration. The parameter self has the
+// name and the command version of this node. The function hint returns what gossip knows of a node.
+func OpenDirectory(ctx context.Context, c Config, self Member, hint func(raftID string) (Info, bool)) (d *Directory, err error) {
+	d = &Directory{
+		self: self, hint: hint, log: c.Log, started: make(chan struct{}), wake: make(chan struct{}, 1),
+		processes: map[string]Process{}, copies: map[string]refusedCopy{}, claims: map[string]string{},
 	}
-	if n, ok := d.gossip.node(raftID); ok {
-		return n.server(), raftID != d.raft.id, nil
+	c.Admit, c.IsMember = d.admit, d.isMember
+	if d.Port, err = Open(ctx, c); err != nil {
+		return nil, err
 	}
-	return s, false, fmt.Errorf("%w: node %s is unknown", peer.ErrUnreachable, raftID)
+	d.self.RaftID, d.self.PeerAddr = c.RaftID, d.Port.self.Addr
+	callProcess.Handle(d.ForeignCalls(), func(context.Context, rpc.None) (Process, error) { return d.Port.self, nil })
+	return d, nil
 }
 
-// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first confirm its
-// id. A node without a cluster does not ask, because its requests only describe nodes.
-func (d *directory) receiver(ctx context.Context, raftID string) (peer.Address, error) {
-	s, isHint, err := d.find(raftID)
-	if isHint && d.gossip.localMeta().ClusterID != "" {
-		if _, err := d.admission.processAt(ctx, s.receiver()); err != nil {
-			return peer.Address{}, fmt.Errorf("node %s %w: %s", s.PeerAddr, peer.ErrUnreachable, err.Error())
-		}
-	}
-	return s.receiver(), err
+// Start sets the source of the members. Until then there are none, and other nodes wait. Call it once.
+func (d *Directory) Start(r Raft) {
+	d.raft = r
+	close(d.started)
 }
 
-// nameOf returns the name of a node, or its Raft id if the name is unknown.
-func (d *directory) nameOf(raftID string) string {
-	if raftID == d.raft.id {
-		return d.self.Name
+// Self returns this node as a member without a vote.
+func (d *Directory) Self() Member { return d.self }
+
+// Started reports whether [Directory.Start] was called.
+func (d *Directory) Started() bool {
+	select {
+	case <-d.started:
+		return true
+	default:
+		return false
 	}
-	s, _ := d.lookup(raftID)
-	return cmp.Or(s.Name, raftID)
 }
 
-// labelOf returns the name and the address of a node.
-func (d *directory) labelOf(raftID string) string {
-	s, _ := d.lookup(raftID)
-	return fmt.Sprintf("%s (%s)", d.nameOf(raftID), cmp.Or(s.PeerAddr, "address unknown"))
+// Members returns the members in the latest configuration, committed or not, in the order in which they have joined.
+func (d *Directory) Members() []Member {
+	if !d.Started() {
+		return nil
+	}
+	return MembersOf(d.raft.GetConfiguration().Configuration()) // neither blocks nor fails
 }
 
-// NodeNames returns the current names of all nodes by Raft id, read replicas included. Nodes with the same name have their
-// Raft ids instead.
-func (d *directory) NodeNames() map[string]string {
-	names, count := map[string]string{d.raft.id: d.self.Name}, map[string]int{}
-	for _, s := range d.raft.servers() {
-		names[string(s.ID)] = d.nameOf(string(s.ID))
+// Member returns the member with a Raft id. The error is a [fault.ErrNodeNotFound].
+func (d *Directory) Member(raftID string) (Member, error) {
+	m, ok := FindMember(d.Members(), raftID)
+	if !ok {
+		return m, fmt.Errorf("%w: the cluster has no node %q", fault.ErrNodeNotFound, raftID)
 	}
-	for _, name := range names {
-		count[name]++
-	}
-	for id, name := range names {
-		if count[name] > 1 {
-			names[id] = id
-		}
-	}
-	return names
-}
-
-// NodeURLs returns the base URLs of the API of all nodes, read replicas included. A URL is "" until its node has told it.
-func (d *directory) NodeURLs() (urls []string) {
-	for _, s := range d.raft.servers() {
-		n, _ := d.gossip.confirmedNode(string(s.ID))
-		urls = append(urls, n.url())
-	}
-	return urls
+	return m, nil
 }
 
 // Voters returns the Raft ids of all voters.
-func (d *directory) Voters() []string { return idsOf(d.raft.voters()) }
-
-// OtherNodes returns the Raft ids of all other nodes, read replicas included.
-func (d *directory) OtherNodes() []string { return idsOf(d.raft.others()) }
-
-func idsOf(servers []raft.Server) []string {
-	ids := make([]string, len(servers))
-	for i, s := range servers {
-		ids[i] = string(s.ID)
+func (d *Directory) Voters() (ids []string) {
+	for _, m := range d.Members() {
+		if m.Voter {
+			ids = append(ids, m.RaftID)
+		}
 	}
 	return ids
 }
 
-// Call sends a request to the node with a Raft id, and returns the response of its handler. See [peer.Port.Call] for the errors.
-// A call to this node needs no connection.
-func (d *directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
-	if raftID == d.raft.id {
-		return d.port.CallLocal(ctx, name, request)
+// find returns a node with its current address, and whether it is a member. For other nodes, it returns what gossip knows, if anything.
+func (d *Directory) find(raftID string) (m Member, isMember bool) {
+	if m, ok := FindMember(d.Members(), raftID); ok {
+		return d.Locate(m), true
+	}
+	hint, _ := d.hint(raftID)
+	return hint.Member(), false
+}
+
+// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first confirm its
+// id. A node without a cluster does not ask, because its requests only describe nodes.
+func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error) {
+	m, isMember := d.find(raftID)
+	if m.RaftID == "" {
+		return Address{}, fmt.Errorf("%w: node %s is unknown", ErrUnreachable, raftID)
+	}
+	if isMember {
+		return m.address(), nil
+	}
+	if own, _ := d.hint(d.self.RaftID); own.ClusterID != "" {
+		if _, err := d.processAt(ctx, m.address()); err != nil {
+			return Address{}, fmt.Errorf("node %s %w: %s", m.PeerAddr, ErrUnreachable, err.Error())
+		}
+	}
+	return m.address(), nil
+}
+
+// Handle implements [rpc.Server]; see [Port.Handle].
+func (d *Directory) Handle(name string, h Handler) { d.Port.Handle(name, h) }
+
+// HandleStream is like Handle, for the calls of [Directory.Stream].
+func (d *Directory) HandleStream(name string, h StreamHandler) { d.Port.HandleStream(name, h) }
+
+// Call implements [rpc.Caller]. See [Port.Call] for the errors. A call to this node needs no connection.
+func (d *Directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
+	if raftID == d.self.RaftID {
+		return d.Port.CallLocal(ctx, name, request)
 	}
 	to, err := d.receiver(ctx, raftID)
 	if err != nil {
 		return nil, err
 	}
-	response, err := d.port.Call(ctx, to, name, request)
-	if errors.Is(err, peer.ErrRefused) && errors.Is(err, fault.ErrConflict) {
-		d.refusedAsCopy.CompareAndSwap(nil, &err)
+	response, err := d.Port.Call(ctx, to, name, request)
+	if errors.Is(err, ErrRefused) && errors.Is(err, fault.ErrConflict) {
+		d.refusedAsCopy.CompareAndSwap(nil, new(err))
 	}
 	return response, err
 }
 
-// Stream is like [Member.Call], for a response of any length. The caller must close it.
-func (d *directory) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
+// Stream is like Call, for a response of any length. The caller must close it.
+func (d *Directory) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
 	to, err := d.receiver(ctx, raftID)
 	if err != nil {
 		return nil, err
 	}
-	return d.port.Stream(ctx, to, name, request)
+	return d.Port.Stream(ctx, to, name, request)
 }
 
-// callJSON is like [Member.Call], for a request and a response in JSON. It ignores the response if that parameter is nil.
-func (d *directory) callJSON(ctx context.Context, raftID, name string, request, response any) error {
-	b, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	b, err = d.Call(ctx, raftID, name, b)
-	if err != nil || response == nil {
-		return err
-	}
-	return json.Unmarshal(b, response)
-}
-
-// rpcHeader returns the header of a Raft message from this node.
-func (d *directory) rpcHeader() raft.RPCHeader {
-	return raft.RPCHeader{
-		ProtocolVersion: raft.ProtocolVersionMax,
-		ID:              []byte(d.raft.id),
-		Addr:            d.raft.transport.EncodePeer(raft.ServerID(d.raft.id), raft.ServerAddress(d.self.PeerAddr)),
-	}
+// RaftLayer returns the part of the port that Raft uses. It connects to the current address of each member.
+func (d *Directory) RaftLayer() raft.StreamLayer {
+	return d.Port.RaftLayer(func(a raft.ServerAddress) Address { return d.Locate(ParseMember(a)).address() })
 }

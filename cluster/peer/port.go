@@ -64,6 +64,8 @@ func parseProcess(text string) (p Process) {
 type Address struct {
 	RaftID   string // no other node accepts it; every node accepts a call without one
 	HostPort string
+
+	NewConnection bool // the call gets a connection of its own
 }
 
 // Port is the peer port of a node. Its methods can be called concurrently, unless they say otherwise.
@@ -81,10 +83,11 @@ type Port struct {
 	senders     raftSenders
 	refusals    *slog.Logger
 
-	client   *http.Client // has one connection to each node
-	server   *http.Server
-	handlers map[string]Handler
-	streams  map[string]StreamHandler
+	client    *http.Client // has one connection to each node
+	singleUse *http.Client // see [Address.NewConnection]
+	server    *http.Server
+	handlers  map[string]Handler
+	streams   map[string]StreamHandler
 
 	mu      sync.Mutex
 	closed  bool
@@ -123,7 +126,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 			return context.WithValue(ctx, connKey{}, conn)
 		},
 	}
-	p.client = &http.Client{Transport: &http.Transport{
+	transport := &http.Transport{
 		Protocols:       protocols,
 		IdleConnTimeout: time.Minute, // Gossip may have named the address only once.
 		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
@@ -131,7 +134,10 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return p.connections.dial(ctx, address)
 		},
-	}}
+	}
+	singleUse := transport.Clone()
+	singleUse.DisableKeepAlives = true
+	p.client, p.singleUse = &http.Client{Transport: transport}, &http.Client{Transport: singleUse}
 	p.accepting.Go(p.accept)
 	return p, nil
 }

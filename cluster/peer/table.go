@@ -1,121 +1,293 @@
 package peer
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
-// checkInterval is the time between two checks of all servers.
-const checkInterval = time.Second
+const (
+	callStatus rpc.Method[rpc.None, Status] = "status"
 
-// contactTracker records this leader's last contact with each server, by a response to a call or by gossip. A new leader starts
-// with no contacts, so an election gives an unreachable node more time.
-type contactTracker struct {
-	raft      *raftNode
-	gossip    *gossip
-	directory *directory
+	// callAnnounce makes a node ask the member with a Raft id for its status.
+	callAnnounce rpc.Method[string, rpc.None] = "announce"
+)
 
-	mu       sync.Mutex
-	term     uint64
-	since    time.Time // when the leadership began
-	seenAt   map[raft.ServerID]time.Time
-	statuses map[raft.ServerID]statusReport
+const (
+	// StatusInterval is how often a node asks each member for its status.
+	StatusInterval = time.Second
+
+	// unreachableAfter is how long requests must keep failing until a member is unreachable. That takes three regular requests.
+	unreachableAfter = 3 * StatusInterval / 2
+
+	// connectInterval is how often a node tries to open a new connection to each member. An open connection can outlast a change of
+	// a firewall or of a name, but the next leader needs new ones.
+	connectInterval = 30 * time.Second
+
+	// announceTimeout limits how long [Table.Announce] delays a stop or a transfer of the leadership.
+	announceTimeout = 100 * time.Millisecond
+)
+
+// Table has the last status of each member, this node included. Its methods can be called concurrently.
+type Table struct {
+	*Directory
+
+	timeout time.Duration
+
+	mu      sync.Mutex
+	entries map[string]Entry // by Raft id
+	events  eventLog
+	changed chan struct{}
 }
 
-// statusReport is the last status of a server.
-type statusReport struct {
-	status
-	at time.Time
+// Entry is what a [Table] knows of a member.
+type Entry struct {
+	Member // as in the configuration; Status may have a newer name and address
+
+	Status      Status    // the last one; it must not be changed
+	RespondedAt time.Time // when it was requested; zero if the member has never responded
+
+	AskedAt    time.Time     // when the last request with a result was sent
+	Err        error         // of the last request
+	FailingFor time.Duration // from the first to the last of the requests that have failed in a row
+	ConnectErr error         // of the last try to open a new connection
+
+	failedAt   time.Time // of the first failure in a row
+	connectDue time.Time // when to try a new connection again
 }
 
-func (r statusReport) age() time.Duration { return time.Since(r.at) }
+// Responds reports whether the member has responded to the last request.
+func (e Entry) Responds() bool { return e.Err == nil && !e.RespondedAt.IsZero() }
 
-// begin resets the tracker for a term.
-func (c *contactTracker) begin(term uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.term, c.since = term, time.Now()
-	c.seenAt = map[raft.ServerID]time.Time{}
-	c.statuses = map[raft.ServerID]statusReport{}
+// Leads reports whether the member has responded to the last request as the leader.
+func (e Entry) Leads() bool { return e.Responds() && e.Status.State == api.StateLeader }
+
+// Unreachable reports whether several requests in a row have failed. Unlike [Entry.Responds], it ignores one late response.
+func (e Entry) Unreachable() bool { return e.FailingFor >= unreachableAfter }
+
+// CurrentName returns the name that the member has last reported, or else that in the configuration.
+func (e Entry) CurrentName() string { return cmp.Or(e.Status.Name, e.Name) }
+
+// NewTable returns an empty table. A member has the timeout to respond. The function status returns the status of this node, to
+// which the table adds the links. It is called concurrently, and must not wait for the disk or for other nodes.
+func NewTable(d *Directory, timeout time.Duration, status func() Status) *Table {
+	t := &Table{Directory: d, timeout: timeout, entries: map[string]Entry{}, changed: make(chan struct{})}
+	t.events = eventLog{self: d.self.RaftID, log: d.log}
+	callStatus.Handle(d, func(context.Context, rpc.None) (Status, error) {
+		own := status()
+		own.Links = t.View().links()
+		return own, nil
+	})
+	callAnnounce.Handle(d, func(ctx context.Context, raftID string) (rpc.None, error) {
+		return rpc.None{}, t.Ask(ctx, raftID).Err
+	})
+	return t
 }
 
-// seen records a sign of life. Without it, a new server would seem unreachable since the start of the leadership.
-func (c *contactTracker) seen(id raft.ServerID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.seenAt != nil {
-		c.seenAt[id] = time.Now()
-	}
-}
-
-// begun returns when the leadership began.
-func (c *contactTracker) begun() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.since
-}
-
-func (c *contactTracker) recordResponse(id raft.ServerID, st status) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := time.Now()
-	c.seenAt[id], c.statuses[id] = now, statusReport{st, now}
-}
-
-func (c *contactTracker) lastStatus(id raft.ServerID) (statusReport, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r, ok := c.statuses[id]
-	return r, ok
-}
-
-// sinceContactInTerm returns the time since the last contact with a server in a term, and whether there was one.
-func (c *contactTracker) sinceContactInTerm(id raft.ServerID, term uint64) (elapsed time.Duration, ever bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.term != term {
-		return 0, false // This leadership has not begun to count.
-	}
-	at, ever := c.seenAt[id]
-	if !ever {
-		at = c.since
-	}
-	return time.Since(at), ever
-}
-
-func (c *contactTracker) sinceContact(id raft.ServerID) (elapsed time.Duration, ever bool) {
-	return c.sinceContactInTerm(id, c.raft.CurrentTerm())
-}
-
-// responds reports whether a server has responded to one of the last two checks.
-func (c *contactTracker) responds(id raft.ServerID) bool {
-	last, ok := c.lastStatus(id)
-	return ok && last.age() < 2*checkInterval
-}
-
-// unreachable returns the servers that missed two checks, and since when.
-func (c *contactTracker) unreachable() map[raft.ServerID]time.Duration {
-	unreachable := map[raft.ServerID]time.Duration{}
-	for _, s := range c.raft.servers() {
-		if elapsed, _ := c.sinceContact(s.ID); elapsed > 2*checkInterval {
-			unreachable[s.ID] = elapsed
+// Run keeps the table and the addresses of the members up to date, until ctx ends.
+func (t *Table) Run(ctx context.Context) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	for ctx.Err() == nil {
+		for raftID, address := range t.takeClaims() {
+			requests.Go(func() { t.checkClaim(ctx, raftID, address) })
+		}
+		for _, m := range t.updateMembers() {
+			requests.Go(func() { // A member that does not respond must not delay the next requests to the others.
+				if e := t.Ask(ctx, m.RaftID); e.Responds() && !time.Now().Before(e.connectDue) {
+					_ = t.Connect(ctx, m) // The entry keeps the error.
+				}
+			})
+		}
+		select {
+		case <-t.wake:
+		case <-time.After(StatusInterval):
+		case <-ctx.Done():
 		}
 	}
-	return unreachable
 }
 
-// checkServers asks all servers for their status. Gossip counts as a contact with those that do not respond.
-func (c *contactTracker) checkServers(ctx context.Context) {
-	servers := c.raft.servers()
-	statuses := c.directory.fetchStatuses(ctx, servers)
-	for _, s := range servers {
-		if st, ok := statuses[s.ID]; ok {
-			c.recordResponse(s.ID, st)
-		} else if c.gossip.isAlive(string(s.ID)) {
-			c.seen(s.ID)
+// Wake makes [Table.Run] ask all members now, because the members or the leader have changed. It does not block.
+func (t *Table) Wake() { concurrent.Notify(t.wake) }
+
+// updateMembers returns the members, and forgets all other nodes.
+func (t *Table) updateMembers() []Member {
+	members := t.Members()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.events.compareMembers(members, t.entries[t.self.RaftID].Status.Current)
+	maps.DeleteFunc(t.entries, func(raftID string, _ Entry) bool {
+		_, isMember := FindMember(members, raftID)
+		return !isMember
+	})
+	return members
+}
+
+// Ask asks a node for its status now, and returns its entry. If ctx ends first, only the returned entry has that error: the timeout
+// of a caller says nothing about the node.
+func (t *Table) Ask(ctx context.Context, raftID string) Entry {
+	asked := time.Now()
+	request, cancel := context.WithTimeout(ctx, t.timeout)
+	defer cancel()
+	status, err := callStatus.Call(request, t, raftID, rpc.None{})
+	member, isMember := FindMember(t.Members(), raftID)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := t.entries[raftID]
+	before.Member = member
+	if asked.Before(before.AskedAt) {
+		return before // A later request has finished first.
+	}
+	after := before.withResult(asked, status, err)
+	if isMember && (err == nil || ctx.Err() == nil) {
+		t.entries[raftID] = after
+		t.events.compareEntries(before, after, t.entries)
+		t.connectAfterReload(before, after)
+		close(t.changed)
+		t.changed = make(chan struct{})
+	}
+	return after
+}
+
+// withResult returns the entry after a request for the status.
+func (e Entry) withResult(asked time.Time, status Status, err error) Entry {
+	switch {
+	case err == nil:
+		e.Status, e.RespondedAt, e.FailingFor = status, asked, 0
+	case e.Err == nil:
+		e.failedAt = time.Now()
+	default:
+		e.FailingFor = time.Since(e.failedAt)
+	}
+	e.AskedAt, e.Err = asked, err
+	return e
+}
+
+// connectAfterReload makes new connections due if a node has loaded other certificates. The caller must hold t.mu.
+func (t *Table) connectAfterReload(before, after Entry) {
+	if old, loaded := before.Status.TLS, after.Status.TLS; old == nil || loaded == nil || old.LoadedAt.Equal(loaded.LoadedAt) {
+		return
+	}
+	for raftID, e := range t.entries {
+		e.connectDue = time.Time{}
+		t.entries[raftID] = e
+	}
+}
+
+// Connect tries a call to a member on a new connection, and keeps the result in [Entry.ConnectErr].
+func (t *Table) Connect(ctx context.Context, m Member) error {
+	if m.RaftID == t.self.RaftID {
+		return nil
+	}
+	request, cancel := context.WithTimeout(ctx, dialTimeout+t.timeout)
+	defer cancel()
+	to := t.Locate(m).address()
+	to.NewConnection = true
+	_, err := t.askProcess(request, to)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e, ok := t.entries[m.RaftID]; ok && ctx.Err() == nil {
+		e.ConnectErr, e.connectDue = err, time.Time{}
+		if err == nil {
+			e.connectDue = time.Now().Add(connectInterval)
+		}
+		t.entries[m.RaftID] = e
+	}
+	return err
+}
+
+// Refresh asks all members now, and returns their entries. It waits up to a timeout; see [Table.Ask].
+func (t *Table) Refresh(ctx context.Context, timeout time.Duration) View {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	members := t.Members()
+	view := make(View, len(members))
+	var requests sync.WaitGroup
+	for i, m := range members {
+		requests.Go(func() {
+			view[i] = t.Ask(ctx, m.RaftID)
+			view[i].Member = m // It may have been removed since.
+		})
+	}
+	requests.Wait()
+	return view
+}
+
+// Announce makes the members ask this node for its status now, and waits a moment until they have.
+func (t *Table) Announce(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
+	concurrent.ForEach(t.View(), func(e Entry) {
+		if !e.Unreachable() {
+			_, _ = callAnnounce.Call(ctx, t, e.RaftID, t.self.RaftID) // Otherwise that member shows a less exact event.
+		}
+	})
+}
+
+// View returns the entries of all members. It asks no node.
+func (t *Table) View() View {
+	members := t.Members()
+	view := make(View, len(members))
+	for i, m := range members {
+		view[i] = t.Get(m.RaftID)
+		view[i].Member = m
+	}
+	return view
+}
+
+// Get returns the entry of a member as of the last request, or the zero value if there was none.
+func (t *Table) Get(raftID string) Entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.entries[raftID]
+}
+
+// Changed returns a channel that is closed when the next request for a status has a result.
+func (t *Table) Changed() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.changed
+}
+
+// NameOf returns the current name of a node, or its Raft id if the name is unknown.
+func (t *Table) NameOf(raftID string) string {
+	if raftID == t.self.RaftID {
+		return t.self.Name
+	}
+	m, _ := t.find(raftID)
+	return cmp.Or(t.Get(raftID).Status.Name, m.Name, raftID)
+}
+
+// LabelOf returns the name and the address of a node.
+func (t *Table) LabelOf(raftID string) string {
+	m, _ := t.find(raftID)
+	return fmt.Sprintf("%s (%s)", t.NameOf(raftID), cmp.Or(m.PeerAddr, "address unknown"))
+}
+
+// NodeNames returns the current names of all nodes by Raft id, read replicas included. Nodes with the same name have their
+// Raft ids instead.
+func (t *Table) NodeNames() map[string]string {
+	names, count := map[string]string{}, map[string]int{}
+	for _, e := range t.View() {
+		names[e.RaftID] = e.CurrentName()
+	}
+	names[t.self.RaftID] = t.self.Name
+	for _, name := range names {
+		count[name]++
+	}
+	for id, name := range names {
+		if count[name] > 1 {
+			names[id] = id
 		}
 	}
+	return names
 }

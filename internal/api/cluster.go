@@ -60,6 +60,8 @@ type Node struct {
 
 	Elections int `json:"elections"` // that the node has won, among the events that are kept
 
+	TLS *auth.Status `json:"tls,omitempty"`
+
 	// The hash of the node's state at an index. Both are missing if the node does not respond.
 	StateHash      string `json:"state_hash,omitempty"`
 	StateHashIndex uint64 `json:"state_hash_index,omitempty"`

@@ -56,3 +56,12 @@ type atIndex struct {
 }
 
 func (a *atIndex) Unwrap() error { return a.error }
+
+// Conflictf returns an [ErrConflict] with a message of its own. It takes the arguments of [fmt.Errorf].
+func Conflictf(format string, args ...any) error { return conflict{fmt.Errorf(format, args...)} }
+
+type conflict struct{ error }
+
+func (conflict) Is(target error) bool { return target == ErrConflict }
+
+func (c conflict) Unwrap() error { return c.error }

@@ -2,7 +2,6 @@ package workaround
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,20 +11,20 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// The calls between the nodes.
 const (
-	// CallSync asks a node to write to its disk. It responds when the write is synced.
-	CallSync = "sync"
+	// callSync asks a node to write to its disk. It responds when the write is synced.
+	callSync rpc.Method[rpc.None, rpc.None] = "sync"
 
-	// CallSyncMajority asks a node to send [CallSync] to the voters of a [SyncRequest]. It fails unless a majority responds.
-	CallSyncMajority = "sync-majority"
+	// callSyncMajority asks a node to send [callSync] to the voters of a [syncRequest]. It fails unless a majority responds.
+	callSyncMajority rpc.Method[syncRequest, rpc.None] = "sync-majority"
 )
 
-// SyncRequest is the request of [CallSyncMajority].
-type SyncRequest struct {
+// syncRequest is the request of [callSyncMajority].
+type syncRequest struct {
 	Voters   []string `json:"voters"`   // their IDs, without that of the sender
 	Majority int      `json:"majority"` // how many of them are needed
 }
@@ -40,12 +39,9 @@ const (
 
 // Voters is the cluster as a [StallGuard] sees it.
 type Voters interface {
-	// RaftID returns the ID of this node, and Voters those of all voters.
-	RaftID() string
-	Voters() []string
-
-	// Call sends a request to a node, which may be this one.
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+	rpc.Server
+	rpc.Caller
+	Voters() []string // returns their Raft IDs
 }
 
 // StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats while its main loop waits for the
@@ -53,23 +49,32 @@ type Voters interface {
 //
 // The node exits only if the others can form a majority without it. Otherwise nothing is gained, and it can still serve reads.
 type StallGuard struct {
-	Cluster Voters
-	Disk    *diskstall.Monitor
-	Sync    func() error // writes to the disk of Raft
+	self    string
+	cluster Voters
+	disk    *diskstall.Monitor
+	sync    func() error
 
 	syncs singleflight.Group // A sync can't be canceled. With this, a disk that hangs blocks only one goroutine.
+}
+
+// NewStallGuard returns the guard of the node with a Raft ID, and sets the handlers for its calls. The function sync writes to the disk.
+func NewStallGuard(self string, cluster Voters, disk *diskstall.Monitor, sync func() error) *StallGuard {
+	g := &StallGuard{self: self, cluster: cluster, disk: disk, sync: sync}
+	callSync.Handle(cluster, g.handleSync)
+	callSyncMajority.Handle(cluster, g.handleSyncMajority)
+	return g
 }
 
 // Run returns a [diskstall.ErrStalled] when the node must end, or nil when ctx ends.
 func (g *StallGuard) Run(ctx context.Context) error {
 	confirmations := 0
 	for concurrent.Sleep(ctx, stallCheckInterval) {
-		if g.Disk.Err() == nil || !g.othersCanContinue(ctx) {
+		if g.disk.Err() == nil || !g.othersCanContinue(ctx) {
 			confirmations = 0
 			continue
 		}
 		confirmations++
-		if err := g.Disk.Err(); err != nil && confirmations >= stallConfirmations {
+		if err := g.disk.Err(); err != nil && confirmations >= stallConfirmations {
 			return fmt.Errorf("%w; the other nodes can continue without this one, so it exits: "+
 				"check the disk, and start the node again", err)
 		}
@@ -83,33 +88,33 @@ func (g *StallGuard) Run(ctx context.Context) error {
 // Each of the others checks that for this node, which may not reach them all. If it is the leader, its heartbeats to one voter can
 // be enough to prevent an election.
 func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
-	voters := g.Cluster.Voters()
+	voters := g.cluster.Voters()
 	majority := len(voters)/2 + 1
-	others := slices.DeleteFunc(voters, func(id string) bool { return id == g.Cluster.RaftID() })
-	request, err := json.Marshal(SyncRequest{others, majority})
-	return err == nil && g.enoughSucceed(ctx, others, 1, func(ctx context.Context, id string) ([]byte, error) {
-		return g.Cluster.Call(ctx, id, CallSyncMajority, request)
+	others := slices.DeleteFunc(voters, func(id string) bool { return id == g.self })
+	return g.enoughSucceed(ctx, others, 1, func(ctx context.Context, id string) (rpc.None, error) {
+		return callSyncMajority.Call(ctx, g.cluster, id, syncRequest{others, majority})
 	})
 }
 
-// HandleSyncMajority is the handler of [CallSyncMajority]. It can be called concurrently.
-func (g *StallGuard) HandleSyncMajority(ctx context.Context, request SyncRequest) ([]byte, error) {
-	known := slices.DeleteFunc(g.Cluster.Voters(), func(id string) bool { return !slices.Contains(request.Voters, id) })
-	synced := g.enoughSucceed(ctx, known, request.Majority, func(ctx context.Context, id string) ([]byte, error) {
-		return g.Cluster.Call(ctx, id, CallSync, nil)
+func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest) (rpc.None, error) {
+	known := slices.DeleteFunc(g.cluster.Voters(), func(id string) bool { return !slices.Contains(request.Voters, id) })
+	synced := g.enoughSucceed(ctx, known, request.Majority, func(ctx context.Context, id string) (rpc.None, error) {
+		return callSync.Call(ctx, g.cluster, id, rpc.None{})
 	})
 	if !synced {
-		return nil, errors.New("no majority of the voters has confirmed a write to its disk")
+		return rpc.None{}, errors.New("no majority of the voters has confirmed a write to its disk")
 	}
-	return nil, nil
+	return rpc.None{}, nil
 }
 
 // enoughSucceed calls nodes in parallel, and reports whether the needed number of calls succeeds within the limit for a write.
-func (g *StallGuard) enoughSucceed(ctx context.Context, ids []string, needed int, call func(context.Context, string) ([]byte, error)) bool {
-	ctx, cancel := context.WithTimeout(ctx, g.Disk.Limit())
+func (g *StallGuard) enoughSucceed(
+	ctx context.Context, ids []string, needed int, call func(context.Context, string) (rpc.None, error),
+) bool {
+	ctx, cancel := context.WithTimeout(ctx, g.disk.Limit())
 	defer cancel()
 	var count atomic.Int64
-	responses := concurrent.AskAll(ids, func(id string) ([]byte, error) {
+	responses := concurrent.AskAll(ids, func(id string) (rpc.None, error) {
 		response, err := call(ctx, id)
 		if err == nil && count.Add(1) == int64(needed) {
 			cancel() // The rest is not needed.
@@ -119,15 +124,14 @@ func (g *StallGuard) enoughSucceed(ctx context.Context, ids []string, needed int
 	return len(responses) >= needed
 }
 
-// HandleSync is the handler of [CallSync]. It can be called concurrently.
-func (g *StallGuard) HandleSync(ctx context.Context, _ []byte) ([]byte, error) {
-	if err := g.Disk.Err(); err != nil {
-		return nil, err
+func (g *StallGuard) handleSync(ctx context.Context, _ rpc.None) (rpc.None, error) {
+	if err := g.disk.Err(); err != nil {
+		return rpc.None{}, err
 	}
 	select {
-	case result := <-g.syncs.DoChan("", func() (any, error) { return nil, g.Sync() }):
-		return nil, result.Err
+	case result := <-g.syncs.DoChan("", func() (any, error) { return nil, g.sync() }):
+		return rpc.None{}, result.Err
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return rpc.None{}, ctx.Err()
 	}
 }

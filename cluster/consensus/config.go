@@ -1,0 +1,128 @@
+package consensus
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/internal/memlimit"
+	"github.com/musterhq/muster/store/diskspace"
+	"github.com/musterhq/muster/store/diskstall"
+)
+
+// Config is the configuration of a [Node]. Machine, Multiplier and Stalls are required.
+type Config struct {
+	Machine StateMachine
+
+	// Multiplier is a factor for the timeouts of Raft, 1 to 20. A low value causes needless elections if disks or the
+	// network are slow. A high value delays the detection of a failed leader.
+	Multiplier int
+
+	// SnapshotThreshold is the number of log entries between two snapshots, and TrailingLogs the number of entries that are
+	// kept before a snapshot. A follower that is further behind gets a snapshot. Only tests need other values than the
+	// defaults.
+	SnapshotThreshold, TrailingLogs uint64
+
+	MemoryLimit memlimit.Node // of this node
+	Tracer      trace.Tracer  // nil means no spans
+
+	// Disk returns the space on the disk of the log. Nil means unknown.
+	Disk func() diskspace.Usage
+
+	// Stalls watches the writes of this node. While one hangs, the node is not ready. It fails if the other nodes can continue
+	// without it.
+	Stalls *diskstall.Monitor
+
+	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It returns nil
+	// if the node can lead. A leader that can't lead transfers leadership. Without the function, the node can always lead.
+	CheckCanLead func() error
+
+	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 200 ms.
+	ReadIndexInterval time.Duration
+
+	// TuneRaft changes the configuration of Raft, in tests.
+	TuneRaft func(*raft.Config)
+}
+
+func (c Config) withDefaults() Config {
+	c.ReadIndexInterval = cmp.Or(c.ReadIndexInterval, defaultReadIndexInterval)
+	if c.CheckCanLead == nil {
+		c.CheckCanLead = func() error { return nil }
+	}
+	if c.Disk == nil {
+		c.Disk = func() diskspace.Usage { return diskspace.Usage{} }
+	}
+	return c
+}
+
+// StateMachine applies the commands in the log. Raft calls the methods of [raft.BatchingFSM] on one goroutine. The other
+// methods are called concurrently.
+type StateMachine interface {
+	raft.BatchingFSM
+	CommandCodec
+
+	// Applied returns the index of the last entry that is visible to readers.
+	Applied() uint64
+
+	// WaitForIndex returns when Applied is at least index, or ctx ends.
+	WaitForIndex(ctx context.Context, index uint64) error
+}
+
+// Storage keeps the log, the term, the vote and the snapshots of Raft. Recover, StartRaft and Close are not called concurrently.
+// The log is limited in bytes if the storage is also a [sizedLog].
+type Storage interface {
+	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
+	// snapshot. See [raftlog.Store.Recover].
+	Recover(applied uint64) (fromCheckpoint bool, err error)
+
+	// StartRaft starts Raft with the stored state.
+	StartRaft(config *raft.Config, machine raft.BatchingFSM, transport raft.Transport) (*raft.Raft, error)
+
+	// Log and Snapshots return the stores that Raft uses.
+	Log() raft.LogStore
+	Snapshots() raft.SnapshotStore
+
+	// Spool keeps a snapshot while it arrives; see [workaround.Config].
+	Spool(snapshot io.Reader, size int64) (io.ReadCloser, error)
+
+	// Sync writes to the disk without changing anything, to show that the disk works.
+	Sync() error
+
+	// Close is called after Raft has stopped.
+	Close() error
+}
+
+// More entries are kept than lie between two snapshots, because a snapshot for a follower costs more than entries.
+const (
+	defaultSnapshotThreshold = 8192
+	defaultTrailingLogs      = 10240
+)
+
+func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- bool, log *slog.Logger) *raft.Config {
+	config := raft.DefaultConfig()
+	config.LocalID = raft.ServerID(raftID)
+	config.HeartbeatTimeout = workaround.HeartbeatTimeout * time.Duration(c.Multiplier)
+	config.ElectionTimeout = workaround.ElectionTimeout * time.Duration(c.Multiplier)
+	config.LeaderLeaseTimeout = workaround.LeaderLeaseTimeout * time.Duration(c.Multiplier)
+	config.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
+	config.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
+	if c.SnapshotThreshold > 0 {
+		config.SnapshotInterval = time.Second // how often Raft checks the threshold
+	}
+	config.NoSnapshotRestoreOnStart = skipSnapshot
+	config.NoLegacyTelemetry = true
+	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
+	config.MaxAppendEntries = min(max(c.MemoryLimit.LogBatch()>>20, 4), 16)
+	config.NotifyCh = leadership
+	config.Logger = RaftLogger(log)
+	if c.TuneRaft != nil {
+		c.TuneRaft(config)
+	}
+	return config
+}

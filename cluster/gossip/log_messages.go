@@ -1,0 +1,50 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"slices"
+	"strings"
+)
+
+// gossipLogger returns a logger for memberlist that writes to slog.
+func gossipLogger(g *Gossip) *log.Logger {
+	return log.New(gossipWriter{g}, "", 0)
+}
+
+// gossipWriter receives lines such as "[WARN] memberlist: was able to reach ...".
+type gossipWriter struct{ g *Gossip }
+
+// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved. This package
+// logs unreachable nodes, blocked packets and other clusters once.
+var repeatedGossipMessages = []string{
+	"Got ping for unexpected node",
+	"Failed fallback TCP ping",
+	"Push/Pull with",
+	"Failed to send",
+	"Refuting a",
+	"Was able to connect to",
+	"Conflicting address for",
+	errNotMember.Error(),
+}
+
+func (w gossipWriter) Write(line []byte) (int, error) {
+	level, message, found := strings.Cut(strings.TrimSpace(string(line)), " memberlist: ")
+	if !found {
+		level, message = "", level
+	}
+	if n, ok := w.g.blockedNode(message); ok {
+		w.g.udp.update(n.RaftID, fmt.Sprintf("%s (%s)", n.Name, n.GossipAddr))
+	}
+	isRepeated := slices.ContainsFunc(repeatedGossipMessages, func(text string) bool { return strings.Contains(message, text) })
+	to := slog.LevelDebug
+	if !isRepeated && (level == "[ERR]" || level == "[WARN]") {
+		to = slog.LevelWarn
+	}
+	if ctx := context.Background(); w.g.log.Enabled(ctx, to) {
+		w.g.libraryLog.Log(ctx, to, w.g.withNames(message))
+	}
+	return len(line), nil
+}

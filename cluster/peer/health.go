@@ -1,0 +1,158 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/fault"
+)
+
+// View has the entries of all members at one moment, in the order in which they have joined.
+type View []Entry
+
+// Filter returns the entries for which a function returns true.
+func (v View) Filter(keep func(Entry) bool) View {
+	return slices.DeleteFunc(slices.Clone(v), func(e Entry) bool { return !keep(e) })
+}
+
+// Leader returns the leader with the highest term, or the zero value if none responds.
+func (v View) Leader() (leader Entry) {
+	for _, e := range v {
+		if e.Leads() && e.Status.Term > leader.Status.Term {
+			leader = e
+		}
+	}
+	return leader
+}
+
+// links returns the [Status.Links] of this node.
+func (v View) links() map[string]string {
+	links := map[string]string{}
+	for _, e := range v {
+		switch {
+		case e.Unreachable():
+			links[e.RaftID] = DescribeError(e.Err)
+		case e.Responds():
+			links[e.RaftID] = DescribeError(e.ConnectErr)
+		}
+	}
+	return links
+}
+
+// Health says whether a member could do its job now.
+type Health struct {
+	State   string // see [api.Node.Health]
+	Problem string // of an unhealthy member
+}
+
+// Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and applies the log.
+// It can also connect to all healthy voters, and they to it. So any majority of healthy voters can elect a leader and commit writes.
+func (v View) Health() map[string]Health {
+	health, leader := map[string]Health{}, v.Leader()
+	for _, e := range v {
+		health[e.RaftID] = e.ownHealth(leader)
+	}
+	running := v.Filter(func(e Entry) bool { return e.Responds() && !e.Status.Stopping && e.Status.Problem == "" })
+	for {
+		worst, faults := running.worstConnected(leader.RaftID)
+		if len(faults) == 0 {
+			return health
+		}
+		health[worst] = Health{State: api.NodeCatchingUp} // It has just started or joined, and not all links are known yet.
+		if problem := cmp.Or(faults...); problem != "" {
+			health[worst] = Health{api.NodeUnhealthy, problem}
+		}
+		running = running.Filter(func(e Entry) bool { return e.RaftID != worst })
+	}
+}
+
+// ownHealth returns the health of a member without regard to its links. No member can catch up while there is no leader.
+func (e Entry) ownHealth(leader Entry) Health {
+	s := e.Status
+	switch {
+	case auth.IsTLSError(e.Err): // So its process runs.
+		return Health{api.NodeUnhealthy, cmp.Or(s.Problem, DescribeError(e.Err)+"; check the certificates and ca.crt of the nodes")}
+	case s.Stopping:
+		return Health{State: api.NodeStopped}
+	case !e.Responds():
+		return Health{State: api.NodeUnreachable}
+	case s.Problem != "":
+		return Health{api.NodeUnhealthy, s.Problem}
+	case s.MissesWrites, leader.Leads() && (s.Leader != leader.RaftID || !s.Current || e.Voter && s.AwaitsVote):
+		return Health{State: api.NodeCatchingUp}
+	}
+	return Health{State: api.NodeHealthy}
+}
+
+// worstConnected returns the member that is to blame for missing links, with its [View.linkFaults]. That is the one with the most
+// faults, because a link has two ends. Voters come first, since their faults also affect the others. In a tie, the leader comes last.
+func (v View) worstConnected(leader string) (worst string, faults []string) {
+	for _, voters := range []bool{true, false} {
+		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
+			if own := v.linkFaults(e); len(own) > len(faults) || len(own) == len(faults) && e.RaftID != leader {
+				worst, faults = e.RaftID, own
+			}
+		}
+		if len(faults) > 0 {
+			break
+		}
+	}
+	return worst, faults
+}
+
+// linkFaults describes each link between a member and a voter that does not work. It has "" for each link that is unknown.
+func (v View) linkFaults(e Entry) (faults []string) {
+	check := func(from, to Entry) {
+		if err, known := from.Status.Links[to.RaftID]; !known {
+			faults = append(faults, "")
+		} else if err != "" {
+			faults = append(faults, fmt.Sprintf("%s can't connect to %s: %s", from.CurrentName(), to.CurrentName(), err))
+		}
+	}
+	for _, other := range v {
+		if other.Voter && other.RaftID != e.RaftID {
+			check(e, other)
+			check(other, e)
+		}
+	}
+	return faults
+}
+
+// FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0 unless the
+// leader is healthy and has the same voters as this node.
+func (v View) FailureTolerance() int {
+	leader, health := v.Leader(), v.Health()
+	voters := v.Filter(func(e Entry) bool { return e.Voter })
+	sameVoters := slices.EqualFunc(voters, leader.Status.Voters, func(e Entry, raftID string) bool { return e.RaftID == raftID })
+	if health[leader.RaftID].State != api.NodeHealthy || leader.Status.NoWrites != nil || !sameVoters {
+		return 0
+	}
+	healthy := voters.Filter(func(e Entry) bool {
+		return health[e.RaftID].State == api.NodeHealthy && slices.Equal(e.Status.Voters, leader.Status.Voters)
+	})
+	return max(len(healthy)-(len(voters)/2+1), 0)
+}
+
+// DescribeError returns the error of a call for an operator, or "" for nil. It starts with "TLS: " if the cause is a certificate.
+func DescribeError(err error) string {
+	if call, ok := errors.AsType[*url.Error](err); ok {
+		err = call.Err // The URL of the call is of no use.
+	}
+	switch {
+	case err == nil:
+		return ""
+	case auth.IsTLSError(err):
+		return "TLS: " + err.Error()
+	case errors.Is(err, context.DeadlineExceeded):
+		return "no response in time"
+	case errors.Is(err, fault.ErrNotLeader): // see [Port.serveCall]
+		return "it is stopping, or another node has its address"
+	}
+	return err.Error()
+}
