@@ -16,6 +16,7 @@
 //	installed_snapshot.go  697     uncommitted entries stay in the log below a snapshot, and are sent to others
 //	installed_snapshot.go  248     a node's own snapshot makes it forget a newer one from the leader
 //	votes.go               526     a voter with an old configuration refuses its vote to new voters
+//	slow_candidate.go              a candidate whose votes arrive late keeps the others from starting an election
 //	deadlines.go                   a large message never passes a slow link
 //	timeouts.go            634     a short pause of the leader causes an election
 //

@@ -29,6 +29,8 @@ type Transport struct {
 	raft    *raft.Raft    // set by Start
 	started chan struct{} // closed by Start
 
+	candidacy candidacy
+
 	heartbeats chan raft.RPC // The leader already has the response.
 	snapshots  chan raft.RPC // The content has arrived completely.
 	toRaft     chan raft.RPC

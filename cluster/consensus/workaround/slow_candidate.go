@@ -1,0 +1,65 @@
+package workaround
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// After lostElections elections in a row, a candidate pauses for pausedTimeouts election timeouts. A follower notices within
+	// three timeouts that it has no leader.
+	lostElections  = 3
+	pausedTimeouts = 4
+)
+
+var errCandidatePauses = errors.New("this node has lost several elections, and lets another one try")
+
+// candidacy counts the elections that this node has started in consecutive terms.
+type candidacy struct {
+	mu      sync.Mutex
+	term    uint64    // of the last one
+	started time.Time // of the last one
+	count   int
+}
+
+// RequestVote implements [raft.Transport].
+func (t *Transport) RequestVote(
+	id raft.ServerID, address raft.ServerAddress, request *raft.RequestVoteRequest, response *raft.RequestVoteResponse,
+) error {
+	<-t.started // RequestPreVote needs t.raft from now on.
+	t.candidacy.record(request.Term)
+	return t.NetworkTransport.RequestVote(id, address, request, response)
+}
+
+// RequestPreVote implements [raft.WithPreVote]. It fails while this node pauses.
+//
+// Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late would start one election after
+// the other, and no other node would become a candidate.
+func (t *Transport) RequestPreVote(
+	id raft.ServerID, address raft.ServerAddress, request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
+) error {
+	if started, due := t.candidacy.pauseDue(); due && time.Since(started) < pausedTimeouts*t.raft.ReloadableConfig().ElectionTimeout {
+		return errCandidatePauses
+	}
+	return t.NetworkTransport.RequestPreVote(id, address, request, response)
+}
+
+func (c *candidacy) record(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.term+1 {
+		c.count = 0
+	}
+	if term > c.term {
+		c.term, c.started, c.count = term, time.Now(), c.count%lostElections+1
+	}
+}
+
+func (c *candidacy) pauseDue() (since time.Time, due bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.started, c.count == lostElections
+}
