@@ -50,10 +50,10 @@ type Config struct {
 	NonVoter        bool     // join as a read replica
 
 	// BootstrapDelay is how long the node listens for members of an existing cluster before it takes part in forming a new one;
-	// see [cluster.Config].
+	// see [membership.Config].
 	BootstrapDelay time.Duration
 
-	// DeadAfter is how long the leader must be unable to reach a node, by Raft and by gossip, before the node loses its vote. It
+	// DeadAfter is how long the leader must be unable to reach a node before the node loses its vote. It
 	// gets the vote back when it returns. 0 means 1 hour.
 	DeadAfter time.Duration
 
@@ -75,7 +75,7 @@ type Config struct {
 	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a quota.
 	MemoryLimit memlimit.Node
 
-	// SnapshotThreshold and TrailingLogs are settings of Raft; see [cluster.Config]. 0 means the default.
+	// SnapshotThreshold and TrailingLogs are settings of Raft; see [consensus.Config]. 0 means the default.
 	SnapshotThreshold, TrailingLogs uint64
 
 	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of [probe.Guard].

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/membership"
 )
 
 // Validate returns an error if the configuration is invalid. The error names the flag of the command line.
@@ -58,8 +58,8 @@ func (c Config) Validate() error {
 			return err
 		}
 	}
-	if c.BootstrapExpect < 0 || c.BootstrapExpect > cluster.MaxInitialVoters {
-		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d", cluster.MaxInitialVoters, c.BootstrapExpect)
+	if c.BootstrapExpect < 0 || c.BootstrapExpect > membership.MaxInitialVoters {
+		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d", membership.MaxInitialVoters, c.BootstrapExpect)
 	}
 	if c.NonVoter && c.BootstrapExpect > 0 {
 		return errors.New("--nonvoter and --bootstrap-expect exclude each other: a read replica can't form a cluster")

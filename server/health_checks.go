@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/fault"
@@ -15,7 +16,7 @@ import (
 
 // createChecker creates the part that runs health checks.
 func (s *Server) createChecker() {
-	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.PeerAddr(), s.DNSAddr())
+	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.Self().PeerAddr, s.DNSAddr())
 	s.prober = probe.New(probe.Config{
 		Guard:     probe.Guard{Loopback: s.onlyLocal(), Own: own.get, Allow: s.config.CheckAllow, Deny: s.config.CheckDeny},
 		UserAgent: "muster/" + s.config.Version,
@@ -102,6 +103,6 @@ func (e *ownEndpoints) update(nodes []cluster.MemberAddresses) {
 func resolve(address string) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	endpoints, _ := cluster.Resolve(ctx, address)
+	endpoints, _ := gossip.Resolve(ctx, address)
 	return endpoints
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -26,13 +25,8 @@ func (s *Server) registerMetrics() error {
 			func() uint64 { return s.machine.ClusterEvents().Elections() }),
 		metric.Gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
 			func() float64 { return float64(len(s.member.Voters())) }),
-		metric.Gauge("muster_failure_tolerance", "Voters that may still fail until writes fail. The leader tells the other nodes.", nil,
-			func() float64 {
-				if health := s.health(context.Background()); health != nil {
-					return float64(health.FailureTolerance)
-				}
-				return 0
-			}),
+		metric.Gauge("muster_failure_tolerance", "Voters that may still fail until writes fail, as this node sees it.", nil,
+			func() float64 { return float64(s.member.View().FailureTolerance()) }),
 
 		metric.Gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/consensus"
 	"github.com/musterhq/muster/fsm"
 )
 
@@ -20,8 +21,8 @@ func (l RaftLog) ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.
 	return resultOf(l.Member.ProposeAsLeader(ctx, encodeCommand(command)))
 }
 
-func encodeCommand(c fsm.Command) cluster.EncodedCommand {
-	return cluster.EncodedCommand{Data: c.Encode(), Keys: c.Keys(), Version: c.MinVersion(), Idempotent: c.Idempotent()}
+func encodeCommand(c fsm.Command) consensus.EncodedCommand {
+	return consensus.EncodedCommand{Data: c.Encode(), Keys: c.Keys(), Version: c.MinVersion(), Idempotent: c.Idempotent()}
 }
 
 func resultOf(response any, err error) (fsm.Result, error) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/checkpoint"
@@ -18,7 +18,7 @@ import (
 // Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its majority. The data directory
 // is locked until [Recovery.Close]. It is not safe for concurrent use.
 type Recovery struct {
-	*cluster.Recovery
+	*membership.Recovery
 	dir  string
 	lock *datadir.Dir
 }
@@ -32,7 +32,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
-	recovery, err := cluster.OpenRecovery(dir, log)
+	recovery, err := membership.OpenRecovery(dir, log)
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}

@@ -17,6 +17,10 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/gossip"
+	"github.com/musterhq/muster/cluster/membership"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/dns"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
@@ -273,10 +277,10 @@ func (s *Server) DNSAddr() string {
 }
 
 // PeerAddr returns the address for calls from other nodes.
-func (s *Server) PeerAddr() string { return s.member.PeerAddr() }
+func (s *Server) PeerAddr() string { return s.member.Self().PeerAddr }
 
 // GossipAddr returns the address for gossip.
-func (s *Server) GossipAddr() string { return s.member.GossipAddr() }
+func (s *Server) GossipAddr() string { return s.member.Gossip.Self().GossipAddr }
 
 // Failed receives the error after which the node can't continue. Exit the process then, without calling [Server.Close]: the
 // node may have a wrong state.
@@ -316,19 +320,20 @@ func (s *Server) closeClientPorts() {
 	}
 }
 
-func (s *Server) clusterConfig(rejoin cluster.Rejoin, gossip memberlist.Transport) cluster.Config {
+func (s *Server) clusterConfig(rejoin membership.Rejoin, transport memberlist.Transport) cluster.Config {
 	c := s.config
 	return cluster.Config{
-		DataDir:  c.DataDir,
-		PeerAddr: c.PeerAddr, GossipAddr: c.GossipAddr, GossipTransport: gossip,
-		AdvertisePeer: c.AdvertisePeer, AdvertiseGossip: c.AdvertiseGossip, AdvertiseHTTP: s.HTTPAddr(),
-		Name: c.ID, Zone: c.Zone, Datacenter: c.Datacenter, Version: c.Version, Meta: c.Meta,
-		Join: c.Join, BootstrapExpect: c.BootstrapExpect, BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin,
-		NonVoter: c.NonVoter, DeadAfter: c.DeadAfter,
-		RaftMultiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
-		TLS: s.tls, Network: c.Network, Machine: s.machine, CommandVersion: fsm.CommandVersion, CheckCanLead: s.checkCanLead, Log: c.Logger,
-		Events: s.machine, Run: s.run, Disk: s.disk.Latest, Stalls: s.stalls, StateHash: s.stateHash, MemoryLimit: c.MemoryLimit,
-		Tracer: c.tracer(),
+		DataDir: c.DataDir, PeerAddr: c.PeerAddr, Network: c.Network, TLS: s.tls, Log: c.Logger, StateHash: s.stateHash,
+		Self: peer.Info{
+			Name: c.ID, HTTPAddr: s.HTTPAddr(), PeerAddr: c.AdvertisePeer, BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
+			Zone: c.Zone, Datacenter: c.Datacenter, Version: c.Version, Meta: c.Meta, CommandVersion: fsm.CommandVersion,
+		},
+		Gossip:     gossip.Config{Listen: c.GossipAddr, Advertise: c.AdvertiseGossip, Join: c.Join, Transport: transport},
+		Membership: membership.Config{BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin, DeadAfter: c.DeadAfter},
+		Raft: consensus.Config{
+			Machine: s.machine, Multiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
+			CheckCanLead: s.checkCanLead, Disk: s.disk.Latest, Stalls: s.stalls, MemoryLimit: c.MemoryLimit, Tracer: c.tracer(),
+		},
 	}
 }
 

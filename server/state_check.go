@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
@@ -190,7 +189,7 @@ func (s *Server) lastStateCheck() *api.StateCheck {
 	return result
 }
 
-func (s *Server) stateHash() cluster.StateHash {
+func (s *Server) stateHash() (hash string, index uint64) {
 	state := s.machine.State()
-	return cluster.StateHash{Index: state.Index, Hash: state.Hash().String()}
+	return state.Hash().String(), state.Index
 }

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/store/datadir"
@@ -79,9 +79,9 @@ func (s *Server) markCorrupted(check *stateCheck) error {
 		Time: time.Now().UTC(), Index: check.index, StateHash: check.own.String(), OtherHashes: check.others(),
 		ClusterID: s.member.ClusterID(),
 	}
-	for _, peer := range s.member.Peers() {
-		if peer.RaftID != s.member.RaftID() {
-			mark.Gossip = append(mark.Gossip, peer.GossipAddr)
+	for _, n := range s.member.Nodes() {
+		if n.RaftID != s.member.RaftID() && n.Gossip != "" {
+			mark.Gossip = append(mark.Gossip, n.Gossip)
 		}
 	}
 	b, err := json.MarshalIndent(mark, "", "  ")
@@ -97,7 +97,7 @@ func (s *Server) markCorrupted(check *stateCheck) error {
 
 // replaceCorrupted sets the files of a node aside if its state was corrupted. The node then joins its cluster again with a
 // new Raft ID, like a node that lost its disk. An interrupted replacement continues at the next start.
-func (s *Server) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
+func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 	dir := s.config.DataDir
 	last, err := readCorruption(dir, replacedName)
 	if err != nil {
@@ -124,7 +124,7 @@ func (s *Server) replaceCorrupted() (rejoin cluster.Rejoin, err error) {
 	}
 	if last != nil {
 		s.lastCorruption = last.Time
-		rejoin = cluster.Rejoin{ClusterID: last.ClusterID, Gossip: last.Gossip}
+		rejoin = membership.Rejoin{ClusterID: last.ClusterID, Gossip: last.Gossip}
 	}
 	return rejoin, nil
 }

@@ -87,7 +87,7 @@ func (s *Server) URL() string {
 func (s *Server) reloadTLS(ctx context.Context) {
 	for s.tls != nil && concurrent.Sleep(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {
-			s.fail("use the new gossip keys", s.member.UpdateGossipKeys())
+			s.fail("use the new gossip keys", s.member.Gossip.UpdateKeys())
 		}
 	}
 }

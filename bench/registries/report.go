@@ -190,7 +190,7 @@ func version(s *system) string {
 	}
 	text := info.Main.Version
 	for _, module := range info.Deps {
-		if strings.HasPrefix(module.Path, "github.com/hashicorp/raft") && !strings.HasSuffix(module.Path, "autopilot") {
+		if strings.HasPrefix(module.Path, "github.com/hashicorp/raft") {
 			text += ", " + strings.TrimPrefix(module.Path, "github.com/") + " " + module.Version
 		}
 	}

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/cmd/muster/demo"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
@@ -85,8 +85,8 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 }
 
 func (d *devCommand) validate() error {
-	if d.nodes < 1 || d.nodes > cluster.MaxInitialVoters {
-		return usagef("--nodes must be 1 to %d, not %d", cluster.MaxInitialVoters, d.nodes)
+	if d.nodes < 1 || d.nodes > membership.MaxInitialVoters {
+		return usagef("--nodes must be 1 to %d, not %d", membership.MaxInitialVoters, d.nodes)
 	}
 	if last := d.httpPort + (d.nodes-1)*portStep + 3; d.httpPort < 0 || last > 65535 {
 		return usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535", d.httpPort, last)

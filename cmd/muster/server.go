@@ -181,7 +181,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"form a new cluster when this many voters have found each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
-		"a node that Raft and gossip can't reach for this long loses its vote until it returns")
+		"a node that the leader can't reach for this long loses its vote until it returns")
 	flags.DurationVar(&c.MaintenanceRetention, "maintenance-retention", registry.DefaultMaintenanceRetention,
 		"the maintenance of a deregistered instance continues if it is registered again within this time")
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,

@@ -161,7 +161,7 @@ func (c *clients) readAll() {
 	for number, n := range c.members() {
 		for _, service := range c.services {
 			if err := c.readService(n.process(), 100+number, service); err != nil {
-				c.failf("read %s from %s after all faults have ended: %v", service, n.config.Name, err)
+				c.failf("read %s from %s after all faults have ended: %v", service, n.config.Self.Name, err)
 			}
 		}
 	}
@@ -181,7 +181,7 @@ func (n *node) write(timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	_, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{toOperation(consistency.Call{
-		Service: "probe", ID: n.config.Name, Kind: consistency.Register, Version: time.Now().String(),
+		Service: "probe", ID: n.config.Self.Name, Kind: consistency.Register, Version: time.Now().String(),
 	})}})
 	return err == nil
 }

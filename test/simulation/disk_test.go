@@ -44,7 +44,7 @@ func (c content) clone() content {
 	return c
 }
 
-// disk is a disk as one process sees it. It implements [cluster.Storage], [raft.LogStore], [raft.StableStore],
+// disk is a disk as one process sees it. It implements [consensus.Storage], [raft.LogStore], [raft.StableStore],
 // [raft.SnapshotStore] and [fsm.Checkpoint].
 //
 // A write takes effect when it is synced, which takes time. After the process was killed, the next one gets a disk with the
@@ -311,7 +311,7 @@ func (s *snapshotSink) Close() error {
 	return nil
 }
 
-// The methods of [cluster.Storage] follow. They do what package raftlog does with files.
+// The methods of [consensus.Storage] follow. They do what package raftlog does with files.
 
 func (d *disk) Log() raft.LogStore { return d }
 

@@ -70,7 +70,7 @@ var faults = []faultKind{
 
 // injectFault injects a fault.
 func (s *simulation) injectFault(f faultKind, victim *node) (end func()) {
-	s.log.Info("fault starts", "fault", f.name, "victim", victim.config.Name)
+	s.log.Info("fault starts", "fault", f.name, "victim", victim.config.Self.Name)
 	s.stats.addFault(f.name)
 	endFault := f.inject(s, victim)
 	return func() {
@@ -198,7 +198,7 @@ func (s *simulation) transferRepeatedly(favorite *node) (end func()) {
 	return s.repeat(func(ctx context.Context, random *rand.Rand) {
 		if p := s.randomProcess(random); p != nil {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-			_, _ = p.member.TransferLeadership(ctx, oneOf(random, "", favorite.config.Name))
+			_, _ = p.member.TransferLeadership(ctx, oneOf(random, "", favorite.config.Self.Name))
 			cancel()
 		}
 		concurrent.Sleep(ctx, randomDuration(random, 3*time.Second))

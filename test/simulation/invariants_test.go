@@ -34,7 +34,7 @@ func (v *invariants) checkLeader(n *node, term uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if other := v.leaders[term]; other != nil && other != n {
-		v.fail("two leaders in term %d: %s and %s", term, other.config.Name, n.config.Name)
+		v.fail("two leaders in term %d: %s and %s", term, other.config.Self.Name, n.config.Self.Name)
 	}
 	v.leaders[term] = n
 }
@@ -44,7 +44,7 @@ func (v *invariants) checkTerm(n *node, previous, term uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if term < previous {
-		v.fail("the term of %s falls from %d to %d", n.config.Name, previous, term)
+		v.fail("the term of %s falls from %d to %d", n.config.Self.Name, previous, term)
 	}
 	if changed := v.termChanges[n]; changed != nil && term != previous {
 		close(changed)
@@ -68,7 +68,7 @@ func (v *invariants) checkApplied(n *node, entry *raft.Log) {
 	defer v.mu.Unlock()
 	if other := v.applied[entry.Index]; other != nil && (other.Term != entry.Term || !bytes.Equal(other.Data, entry.Data)) {
 		v.fail("different entries at index %d: %s applies one of term %d, and another node has applied one of term %d",
-			entry.Index, n.config.Name, entry.Term, other.Term)
+			entry.Index, n.config.Self.Name, entry.Term, other.Term)
 	}
 	v.applied[entry.Index] = entry
 }
@@ -85,7 +85,7 @@ func (v *invariants) checkLog(n *node) {
 		var entry raft.Log
 		if committed := v.applied[index]; committed != nil && p.disk.GetLog(index, &entry) == nil && entry.Term != committed.Term {
 			v.fail("the log of %s has an entry that was never committed: term %d instead of %d at index %d",
-				n.config.Name, entry.Term, committed.Term, index)
+				n.config.Self.Name, entry.Term, committed.Term, index)
 		}
 	}
 }
@@ -117,11 +117,11 @@ func (m checkedMachine) ApplyBatch(entries []*raft.Log) []any {
 func (m checkedMachine) Restore(from io.ReadCloser) error {
 	n, before := m.process.on, m.process.machine.Applied()
 	if err := m.BatchingFSM.Restore(from); err != nil {
-		n.simulation.failf("%s can't restore a snapshot: %v", n.config.Name, err)
+		n.simulation.failf("%s can't restore a snapshot: %v", n.config.Self.Name, err)
 		return err
 	}
 	if after := m.process.machine.Applied(); after < before {
-		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Name, before, after)
+		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Self.Name, before, after)
 	}
 	n.simulation.invariants.checkHash(m.process.machine.State())
 	return nil

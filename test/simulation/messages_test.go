@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -158,6 +159,9 @@ type scheduledNetwork struct {
 }
 
 func (n scheduledNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	if _, blocked := n.node.firewall.Load(address); blocked {
+		return nil, syscall.EHOSTUNREACH
+	}
 	conn, err := n.Network.Dial(ctx, address)
 	if err != nil {
 		return nil, err

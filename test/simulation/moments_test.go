@@ -68,7 +68,7 @@ func (s *simulation) loseLeader() (end func()) {
 
 func (s *simulation) transferOnce() (end func()) {
 	leader := s.leader()
-	to := s.otherNode(leader).config.Name
+	to := s.otherNode(leader).config.Self.Name
 	return s.inBackground(leader, func(ctx context.Context, p *process) { _, _ = p.member.TransferLeadership(ctx, to) })
 }
 
@@ -112,7 +112,7 @@ func (s *simulation) changeMembers() (end func()) {
 	if members := s.members(); len(members) == len(s.nodes) || len(members) > 3 && s.random.IntN(2) == 0 {
 		leaving := s.anyNode()
 		wait := s.inBackground(s.otherNode(leaving), func(ctx context.Context, p *process) {
-			_, _ = p.member.RemoveNode(ctx, leaving.config.Name, false, "")
+			_, _ = p.member.RemoveNode(ctx, leaving.config.Self.Name, false, "")
 		})
 		return both(wait, func() { s.finishRemoval(leaving) })
 	}
@@ -141,7 +141,7 @@ func (s *simulation) finishRemoval(leaving *node) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		if _, err := p.member.RemoveNode(ctx, leaving.config.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
+		if _, err := p.member.RemoveNode(ctx, leaving.config.Self.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
 			return err
 		}
 		return nil

@@ -29,6 +29,7 @@ type node struct {
 	random     *rand.Rand
 
 	isMember atomic.Bool // It is a voter, or about to become one.
+	firewall sync.Map    // The keys are the addresses to which it can open no new connection.
 
 	starting chan struct{} // a mutex; synctest can't advance the clock while a goroutine waits for a [sync.Mutex]
 	last     *process      // has exited or runs
@@ -65,7 +66,7 @@ func (n *node) start() {
 	}
 	p, err := startProcess(n)
 	if err != nil {
-		n.simulation.failf("start %s: %v", n.config.Name, err)
+		n.simulation.failf("start %s: %v", n.config.Self.Name, err)
 		return
 	}
 	n.mu.Lock()
@@ -91,7 +92,7 @@ func (n *node) erase() {
 	n.kill(false)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.content, n.config.DataDir, n.config.BootstrapExpect = newContent(), n.simulation.t.TempDir(), 0
+	n.content, n.config.DataDir, n.config.Self.BootstrapExpect = newContent(), n.simulation.t.TempDir(), 0
 }
 
 // process is what package server starts, without HTTP and files.
@@ -111,11 +112,11 @@ type process struct {
 func startProcess(n *node) (*process, error) {
 	p := &process{on: n, transport: n.simulation.network.NewTransport(n.host), killed: make(chan struct{})}
 	config := n.config
-	config.Stalls = diskstall.NewMonitor(config.RaftMultiplier, config.Log)
-	p.disk = newDisk(p, n.content, config.Stalls, newRandom(n.random.Uint64()))
+	config.Raft.Stalls = diskstall.NewMonitor(config.Raft.Multiplier, config.Log)
+	p.disk = newDisk(p, n.content, config.Raft.Stalls, newRandom(n.random.Uint64()))
 	p.machine = fsm.NewMachine(n.content.checkpoint, func() string { return p.member.ClusterID() })
-	config.Network, config.GossipTransport = scheduledNetwork{p.transport, n}, p.transport
-	config.Storage, config.Machine = p.disk, p.machine
+	config.Network, config.Gossip.Transport = scheduledNetwork{p.transport, n}, p.transport
+	config.Storage, config.Raft.Machine = p.disk, p.machine
 	var ctx context.Context
 	var err error
 	ctx, p.cancel = context.WithCancel(context.Background())
@@ -124,7 +125,7 @@ func startProcess(n *node) (*process, error) {
 	}
 	log := server.RaftLog{Member: p.member}
 	p.node = musternode.New(musternode.Config{
-		Name: config.Name, Machine: p.machine, Log: log, Peers: log, Logger: config.Log,
+		Name: config.Self.Name, Machine: p.machine, Log: log, Peers: log, Logger: config.Log,
 		Observer: observer(func(changes iter.Seq[operation.Change]) { n.simulation.applied(p.machine, changes) }),
 	})
 	if err := p.member.Start(); err != nil {
@@ -161,7 +162,7 @@ func (p *process) fail(err error) {
 		}
 	}
 	if !errors.Is(err, diskstall.ErrStalled) || working <= voters/2 {
-		s.failf("%s exits, while the disks of %d other nodes work, with %d voters: %v", n.config.Name, working, voters, err)
+		s.failf("%s exits, while the disks of %d other nodes work, with %d voters: %v", n.config.Self.Name, working, voters, err)
 	}
 	n.killProcess(p, false)
 }

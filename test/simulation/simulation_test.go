@@ -23,6 +23,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/gossip"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 	"github.com/musterhq/muster/test/consistency"
@@ -36,7 +39,14 @@ import (
 //
 // MUSTER_SEED is the seed of the first cluster. Each further cluster adds one.
 func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
-	limit := time.Duration(testutil.EnvNumber(t, "MUSTER_SIMULATE_SECONDS", 20)) * time.Second
+	simulateClusters(t, timeLimit(t), (*simulation).run)
+}
+
+func timeLimit(t *testing.T) time.Duration {
+	return time.Duration(testutil.EnvNumber(t, "MUSTER_SIMULATE_SECONDS", 20)) * time.Second
+}
+
+func simulateClusters(t *testing.T, limit time.Duration, run func(*simulation)) {
 	first := testutil.EnvNumber(t, "MUSTER_SEED", uint64(time.Now().UnixNano()))
 	t.Logf("MUSTER_SEED=%d", first)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // The test produces much garbage and keeps little.
@@ -48,10 +58,10 @@ func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
 	for core := range runtime.GOMAXPROCS(0) {
 		cores.Go(func() {
 			if core == 0 { // even if the limit is 0
-				simulate(t, first, stats)
+				simulate(t, first, stats, run)
 			}
 			for !t.Failed() && time.Since(start) < limit {
-				simulate(t, first+clusters.Add(1)-1, stats)
+				simulate(t, first+clusters.Add(1)-1, stats, run)
 			}
 		})
 	}
@@ -61,11 +71,11 @@ func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
 		stats.simulated.Round(time.Minute), took.Round(time.Second), stats.simulated.Seconds()/took.Seconds(), stats)
 }
 
-func simulate(t *testing.T, seed uint64, stats *statistics) {
+func simulate(t *testing.T, seed uint64, stats *statistics, run func(*simulation)) {
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			newSimulation(t, seed, stats).run()
+			run(newSimulation(t, seed, stats))
 			stats.addSimulated(time.Since(start))
 			if t.Failed() {
 				t.Logf("to repeat this cluster: MUSTER_SEED=%d SIMULATE=0 scripts/long.sh simulate", seed)
@@ -160,27 +170,29 @@ func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
 	s.schedule = &schedule{random: newRandom(s.random.Uint64())}
 	s.invariants = newInvariants(s.failf)
 	s.leases = &leases{simulation: s, known: map[string]*leaseState{}}
-	var gossip []string
+	var join []string
 	for i := range maxNodes {
-		gossip = append(gossip, fmt.Sprint(host(i), ":", simnet.GossipPort))
+		join = append(join, fmt.Sprint(host(i), ":", simnet.GossipPort))
 	}
 	for i := range maxNodes {
 		name := fmt.Sprintf("n%d", i+1)
 		n := &node{
 			simulation: s, host: host(i), random: newRandom(s.random.Uint64()), content: newContent(), starting: make(chan struct{}, 1),
 			config: cluster.Config{
-				Name: name, DataDir: t.TempDir(), Log: s.log.With("node", name),
-				PeerAddr: fmt.Sprint(host(i), ":", simnet.PeerPort), GossipAddr: gossip[i], AdvertiseHTTP: host(i) + ":80",
-				Join: gossip, RaftMultiplier: s.mix.multiplier,
-				SnapshotThreshold: s.mix.snapshotThreshold, TrailingLogs: s.mix.trailingLogs,
-				ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) { // Idle nodes need less CPU time.
-					c.CommitTimeout = 500 * time.Millisecond
-					c.SnapshotInterval = snapshotInterval
+				DataDir: t.TempDir(), PeerAddr: fmt.Sprint(host(i), ":", simnet.PeerPort), Log: s.log.With("node", name),
+				Self:   peer.Info{Name: name, HTTPAddr: host(i) + ":80"},
+				Gossip: gossip.Config{Listen: join[i], Join: join},
+				Raft: consensus.Config{
+					Multiplier: s.mix.multiplier, SnapshotThreshold: s.mix.snapshotThreshold, TrailingLogs: s.mix.trailingLogs,
+					ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) { // Idle nodes need less CPU time.
+						c.CommitTimeout = 500 * time.Millisecond
+						c.SnapshotInterval = snapshotInterval
+					},
 				},
 			},
 		}
 		if i < s.mix.voters {
-			n.config.BootstrapExpect = s.mix.voters
+			n.config.Self.BootstrapExpect = s.mix.voters
 			n.isMember.Store(true)
 		}
 		s.nodes = append(s.nodes, n)
@@ -230,6 +242,11 @@ func (s *simulation) run() {
 
 	cancel()
 	s.running.Wait()
+	s.stop()
+}
+
+// stop kills all nodes, and prints the log after a failure.
+func (s *simulation) stop() {
 	for _, n := range s.nodes {
 		n.kill(false)
 	}
@@ -354,7 +371,7 @@ func (s *simulation) awaitHealthy() {
 	s.eventually(2*s.recoveryTime(), func() error {
 		for _, n := range s.members() {
 			if n.applied() < written {
-				return fmt.Errorf("%s has not caught up after the last fault: it has index %d of %d", n.config.Name, n.applied(), written)
+				return fmt.Errorf("%s has not caught up after the last fault: it has index %d of %d", n.config.Self.Name, n.applied(), written)
 			}
 		}
 		return nil
@@ -373,7 +390,7 @@ func (s *simulation) compareStates() error {
 	for _, n := range members[1:] {
 		if state := n.process().machine.State(); state.Index != first.Index || state.Hash() != first.Hash() {
 			return fmt.Errorf("%s has state %s at index %d, %s has %s at index %d",
-				n.config.Name, state.Hash(), state.Index, members[0].config.Name, first.Hash(), first.Index)
+				n.config.Self.Name, state.Hash(), state.Index, members[0].config.Self.Name, first.Hash(), first.Index)
 		}
 	}
 	for service := range first.Registry.Services() {
