@@ -21,8 +21,7 @@ import (
 // Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API.
 const CommandVersion = 2
 
-// Command is a change of the state that the log carries: a [Write], a step of a restore, events of the cluster, or a change of
-// the tokens.
+// Command is a change of the state that the log carries: a [Write], a step of a restore, or a change of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A command without
 	// keys needs an entry of its own.
@@ -55,11 +54,10 @@ type decoders map[byte]func(b []byte) (Command, error)
 // commandDecoders lists all kinds of commands. The kinds are stored in the log, so they must not change.
 func commandDecoders() decoders {
 	return decoders{
-		kindWrite:         decodeWrite,
-		kindRestoreStep:   decodeRestoreStep,
-		kindClusterEvents: decodeRecordEvents,
-		kindCreateToken:   decodeCreateToken,
-		kindRevokeToken:   decodeRevokeToken,
+		kindWrite:       decodeWrite,
+		kindRestoreStep: decodeRestoreStep,
+		kindCreateToken: decodeCreateToken,
+		kindRevokeToken: decodeRevokeToken,
 	}
 }
 

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -10,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"slices"
 	"time"
 
@@ -226,12 +224,7 @@ func (s restoreStep) Validate() error {
 	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
 		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
 	}
-	return cmp.Or(s.by.Validate(), s.event(math.MaxInt).Validate())
-}
-
-// event returns the event of the cluster for a commit.
-func (s restoreStep) event(instances int) store.ClusterEvent {
-	return store.ClusterEvent{Type: store.Restored, Reason: fmt.Sprintf("%d instances, requested by %s", instances, s.by)}
+	return s.by.Validate()
 }
 
 func (s restoreStep) Encode() []byte {
@@ -319,7 +312,6 @@ func (s restoreStep) commit(t *txn) error {
 	store.Set(&t.state, tokens)
 	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
-	t.addEvents(s.event(instances))
 	return nil
 }
 

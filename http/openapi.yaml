@@ -1756,9 +1756,8 @@ components:
         failure_tolerance:
           type: integer
           description: >-
-            How many more voters may fail before writes fail. A voter counts only if it responds to the leader and keeps up with the log. 0
-            without a leader.
-        elections: {type: integer, format: int64, description: The number of leaders since the cluster was formed.}
+            How many more voters may fail before writes fail. Only healthy voters count. 0 without a healthy leader.
+        elections: {type: integer, format: int64, description: The number of new leaders that this node has seen since its start.}
         state_check:
           type: object
           description: >-
@@ -1787,16 +1786,27 @@ components:
         version: {type: string}
         role: {type: string, enum: [voter, nonvoter]}
         state: {type: string, enum: [leader, follower, candidate, shutdown, unknown]}
-        gossip_state: {type: string, enum: [alive, dead]}
+        gossip_state: {type: string, enum: [alive, dead], description: Whether gossip lists it. This says nothing about its health.}
         health:
           type: string
-          enum: [healthy, catching_up, stopped, unreachable]
-          description: As the leader sees it. `stopped` means an orderly stop.
+          enum: [healthy, catching_up, unhealthy, stopped, unreachable]
+          description: '[As the responding node sees it](../guides/monitoring.md#when-a-node-is-healthy).'
+        problem: {type: string, description: 'Why the node is unhealthy, and what to do.'}
+        tls:
+          type: object
+          description: What a secure node has last reported about its TLS directory. Only operators get it.
+          required: [loaded_at, expires_at, ca_expires_at, gossip_keys]
+          properties:
+            loaded_at: {$ref: '#/components/schemas/Time', description: When it has loaded the certificates that it uses.}
+            expires_at: {$ref: '#/components/schemas/Time', description: Of its own certificate.}
+            ca_expires_at: {$ref: '#/components/schemas/Time', description: The first expiry among the CAs in its chain.}
+            reload_error: {type: string, description: Why a changed file can't be used. The next start would fail.}
+            gossip_keys: {type: array, items: {type: string}, description: Fingerprints of the keys. The first key encrypts.}
         health_since: {$ref: '#/components/schemas/Time', description: Since when the node is stopped or unreachable.}
         applied_index: {$ref: '#/components/schemas/Index', description: 0 if it is unknown.}
         last_contact:
           $ref: '#/components/schemas/Duration'
-          description: The time since the last contact between the leader and the node. Absent if it is unknown.
+          description: The time since it last had contact with the leader, or since its last response. Absent if it is unknown.
         elections: {type: integer, description: 'How many it has won, among the events that are kept.'}
         state_hash: {type: string, description: The hash of its state at `state_hash_index`.}
         state_hash_index: {$ref: '#/components/schemas/Index', description: Only hashes at the same index can be compared.}
@@ -1853,13 +1863,6 @@ components:
               peer_error: {type: string}
               gossip_tcp_error: {type: string}
               gossip_udp_error: {type: string}
-        certificates_expire:
-          type: object
-          description: Only for a secure node.
-          required: [node, authority]
-          properties:
-            node: {$ref: '#/components/schemas/Time'}
-            authority: {$ref: '#/components/schemas/Time'}
     ClusterEventList:
       type: object
       required: [events]
@@ -1868,42 +1871,37 @@ components:
     ClusterEvent:
       type: object
       description: |
-        An event has `node` and `raft_id` unless it is about the whole cluster. Its type decides the other optional fields:
+        Something that the responding node has seen since its start. The type decides the optional fields:
 
         | type | when | further fields |
         | --- | --- | --- |
-        | `leader_elected` | once for each leader | `previous_leader`, `cause`: `handed_over` with a `reason`, or `lost` |
-        | `node_started` | | `version`, `started_at`, `cause`: `first_start`, `after_stop` or `after_crash`; `previous_version`, `last_seen` |
-        | `node_stopped` | an orderly stop | `version`, `started_at` |
-        | `node_unreachable` | the node has not responded to the leader for 3 s, without an orderly stop | `last_seen`, if it has responded to this leader |
-        | `node_reachable` | the same process has responded again for 5 s | |
-        | `node_joined` | | `cause`: `formed` for the first nodes of the cluster |
+        | `leader_elected` | once for each leader | `term`, `previous_leader`, `cause`: `transferred` with a `reason`, or `lost` |
+        | `node_started` | a new process responds | `version`, `previous_version`, `last_seen`, `cause`: `after_stop`, or `after_crash` if no announcement of a stop has arrived |
+        | `node_stopped` | the node has announced its stop | `version` |
+        | `node_unreachable` | three requests in a row have failed, without an announced stop | `reason`, `last_seen` |
+        | `node_reachable` | the same process responds again | |
+        | `node_joined` | | |
         | `became_voter` | also after `lost_vote` | |
         | `lost_vote` | the node [stayed away](../guides/change-nodes.md#when-a-node-stays-away) | |
-        | `node_removed` | | `cause`: `operator` with the client in `reason`, or `automatic` with a `reason` |
-        | `restored` | a snapshot was restored | `reason` |
-        | `recovered` | `muster recover` has formed a new cluster from the data of this node | `previous_cluster`: the id before |
-      required: [type, index, time, term]
+        | `node_removed` | | |
+
+        The list begins with the starts of the nodes that were running, and with the election of their leader. These have no cause.
+      required: [type, time, node, raft_id]
       properties:
         type:
           type: string
           enum: [leader_elected, node_started, node_stopped, node_unreachable, node_reachable, node_joined, became_voter, lost_vote,
-            node_removed, restored, recovered]
-        index: {$ref: '#/components/schemas/Index'}
-        time: {$ref: '#/components/schemas/Time', description: By the clock of the leader.}
+            node_removed]
+        time: {$ref: '#/components/schemas/Time', description: 'For a start or an election, by the clock of that node.'}
         term: {type: integer, format: int64}
         node: {type: string}
         raft_id: {type: string}
-        cause: {type: string, enum: [handed_over, lost, first_start, after_stop, after_crash, formed, operator, automatic]}
+        cause: {type: string, enum: [transferred, lost, after_stop, after_crash]}
         reason: {type: string}
         version: {type: string}
-        started_at: {$ref: '#/components/schemas/Time'}
-        last_seen:
-          $ref: '#/components/schemas/Time'
-          description: When the node was last known to run. In `node_started`, when its previous run ended or was last known to run.
+        last_seen: {$ref: '#/components/schemas/Time', description: 'When the node, or its previous process, last responded.'}
         previous_leader: {type: string}
         previous_version: {type: string}
-        previous_cluster: {type: string}
     InitClusterRequest:
       type: object
       properties:

@@ -26,6 +26,9 @@ type Admin interface {
 	// Members returns the nodes, sorted by name, with what this node knows without asking. Only the leader has a known state.
 	Members() []api.Node
 
+	// Events returns the events that this node has seen, the oldest first.
+	Events() []api.ClusterEvent
+
 	// RaftState returns [api.Self.State], and TargetIndex returns [api.Self.TargetIndex].
 	RaftState() string
 	TargetIndex() uint64
@@ -58,14 +61,20 @@ func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self
 	return n.calls.self.on(ctx, n.raftIDOf(node), struct{}{})
 }
 
-// Cluster describes all nodes. It asks each for its status, and needs no leader.
+// Cluster describes all nodes. It asks each for its status, and needs no leader. Only operators get [api.Node.TLS].
 func (n *Node) Cluster(ctx context.Context, caller Caller) (api.Cluster, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return api.Cluster{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return n.config.Admin.Cluster(ctx), nil
+	cluster := n.config.Admin.Cluster(ctx)
+	if !n.allows(caller, auth.Operator, "") {
+		for i := range cluster.Nodes {
+			cluster.Nodes[i].TLS = nil
+		}
+	}
+	return cluster, nil
 }
 
 // Addresses returns the addresses of all nodes. Unlike [Node.Cluster] it asks no other node, so every client can call it regularly.
@@ -81,18 +90,18 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
-// open, and the limit 0 means all events. ClusterEvents reads the state of this node, even without a leader.
+// open, and the limit 0 means all events. They are those that this node has seen since its start.
 func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
 	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
 		return nil, err
 	}
 	events := []api.ClusterEvent{}
-	for _, event := range slices.Backward(n.machine.ClusterEvents().All()) {
+	for _, event := range slices.Backward(n.config.Admin.Events()) {
 		if event.Time.Before(since) || limit > 0 && len(events) == limit {
 			break
 		}
 		if until.IsZero() || !event.Time.After(until) {
-			events = append(events, api.ClusterEvent(event))
+			events = append(events, event)
 		}
 	}
 	return events, nil

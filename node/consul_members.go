@@ -11,7 +11,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/store"
 )
 
 // MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
@@ -21,7 +20,7 @@ const MembersService = "consul"
 type MemberHost struct {
 	api.Node
 	Address string // without a port
-	Alive   bool   // by the events of the cluster, so all nodes agree
+	Alive   bool   // it responds to this node
 
 	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their names.
 	HostKey string
@@ -34,26 +33,22 @@ type memberList struct {
 	all     []MemberHost // sorted by name
 	own     string       // the address of this node; "" if it is no member yet
 	version uint64       // a hash of all
-	index   uint64       // of the newest event of the cluster
+	index   uint64       // see [View.membersIndex]
 	readAt  time.Time
 }
 
 func (n *Node) members() *memberList {
 	list := n.memberCache.Load()
-	if list != nil && list.own != "" && list.index == lastIndex(n.machine.ClusterEvents()) && time.Since(list.readAt) < membersMaxAge {
+	if list != nil && list.own != "" && time.Since(list.readAt) < membersMaxAge {
 		return list
 	}
 	return n.readMembers()
 }
 
 func (n *Node) readMembers() *memberList {
-	events := n.machine.ClusterEvents()
-	list := &memberList{index: lastIndex(events), readAt: time.Now()}
+	list := &memberList{index: n.Applied(), readAt: time.Now()}
 	for _, described := range n.config.Admin.Members() {
-		m := MemberHost{Node: described, Alive: described.GossipState == "alive"}
-		if last, ok := events.Latest(m.RaftID, store.NodeStarted, store.NodeReachable, store.NodeStopped, store.NodeUnreachable); ok {
-			m.Alive = last.Type == store.NodeStarted || last.Type == store.NodeReachable
-		}
+		m := MemberHost{Node: described, Alive: described.Health == api.NodeHealthy}
 		m.Address, _, _ = net.SplitHostPort(cmp.Or(m.Gossip, m.Peer)) // Gossip always has an IP address.
 		m.HostKey = canonicalHost(m.Address)
 		if list.find(m.HostKey) != nil {
@@ -65,19 +60,17 @@ func (n *Node) readMembers() *memberList {
 	}
 	encoded, _ := json.Marshal(list.all) // Strings and numbers can't fail.
 	list.version = xxhash.Sum64(encoded)
+	if last := n.memberCache.Load(); last != nil && last.version == list.version {
+		list.index = last.index
+	} else if last != nil {
+		list.index++
+	}
 	n.memberCache.Store(list)
 	return list
 }
 
-func lastIndex(events store.ClusterEvents) uint64 {
-	if all := events.All(); len(all) > 0 {
-		return all[len(all)-1].Index
-	}
-	return 0
-}
-
-// membersIndex returns the index of the last event of the cluster, which may have changed the members.
-func (v View) membersIndex() uint64 { return min(lastIndex(v.node.machine.ClusterEvents()), v.Index()) }
+// membersIndex returns an index after which the members have not changed. No log entry marks such a change, so it counts for the next one.
+func (v View) membersIndex() uint64 { return min(v.node.members().index, v.Index()) }
 
 func (l *memberList) find(key string) *MemberHost {
 	if n := slices.IndexFunc(l.all, func(m MemberHost) bool { return m.HostKey == key }); n >= 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
@@ -87,7 +88,7 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 			return err != nil || index > p.After
 		}
 		if strings.EqualFold(p.InAnyCase, MembersService) {
-			return n.waitForEntries(ctx, changed)
+			return n.waitForMembers(ctx, changed)
 		}
 		return waitFor(ctx, n.machine.Catalog().Subscribe(p.InAnyCase), changed)
 	case p.AnyService:
@@ -123,11 +124,11 @@ func waitFor(ctx context.Context, changes *catalog.Subscription, condition func(
 	return nil
 }
 
-// waitForEntries is like [waitFor], but checks the condition after each entry of the log. Events of the cluster have no subscriptions.
-func (n *Node) waitForEntries(ctx context.Context, condition func() bool) error {
-	for applied := n.Applied(); !condition(); applied = n.Applied() {
-		if err := n.machine.WaitForIndex(ctx, applied+1); err != nil {
-			return err
+// waitForMembers waits until a condition holds or the members change. They have no subscriptions.
+func (n *Node) waitForMembers(ctx context.Context, condition func() bool) error {
+	for version := n.members().version; !condition() && n.members().version == version; {
+		if !concurrent.Sleep(ctx, membersMaxAge) {
+			return ctx.Err()
 		}
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/ratelog"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
@@ -98,18 +99,14 @@ func New(c Config) *Node {
 	lessor, cluster := lease.NewLessor(c.Name), leaseCluster{c.Log, c.Peers, n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
-	c.Peers.Handle(lease.CallRenew, n.leases.HandleRenew)
-	c.Peers.Handle(lease.CallPing, n.leases.HandlePing)
-	c.Peers.HandleStream(lease.CallTransfer, n.leases.HandleTransfer)
+	n.leases.HandleCalls(c.Peers)
 
 	n.watchers = drain.NewWatchers(time.Now())
 	n.drainer = drain.New(c.Peers, n.watchers, c.Machine.WaitForIndex)
-	c.Peers.Handle(drain.CallProgress, n.drainer.HandleProgress)
+	n.drainer.HandleCalls(c.Peers)
 
 	n.traffic = traffic.NewMonitor(c.Peers)
-	c.Peers.HandleStream(traffic.CallCalls, n.traffic.HandleCalls)
-	c.Peers.HandleStream(traffic.CallSeries, n.traffic.HandleSeries)
-	c.Peers.HandleStream(traffic.CallWatchers, n.traffic.HandleWatchers)
+	n.traffic.HandleCalls(c.Peers)
 
 	n.calls = newNodeCalls(n)
 	n.revocations = &revocations{machine: c.Machine, valid: map[string]tokenValidity{}}
@@ -216,13 +213,8 @@ type Peers interface {
 	// Removed returns an error if this node was removed from the cluster.
 	Removed() error
 
-	// Handle sets the handler of a call, and HandleStream that of a call with a long response.
-	Handle(name string, h func(ctx context.Context, request []byte) ([]byte, error))
-	HandleStream(name string, h func(ctx context.Context, request []byte, response io.Writer) error)
-
-	// Call and Stream call a handler of another node.
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
-	Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error)
+	rpc.Server
+	rpc.Caller
 
 	// CallLeaderIdempotent calls a handler of the leader. It tries again until the leader has responded, so the handler may run again.
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)

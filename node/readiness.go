@@ -19,7 +19,7 @@ func (n *Node) ReadyWithoutLeader() error {
 	if _, caughtUp := n.log.Age(); !caughtUp {
 		return n.Ready()
 	}
-	return n.ready(n.MissesWrites())
+	return n.ready(n.missesWrites())
 }
 
 func (n *Node) ready(followError error) error {
@@ -35,8 +35,8 @@ func (n *Node) ready(followError error) error {
 	return n.log.VoteError()
 }
 
-// MissesWrites returns an error if other nodes receive new writes, and this node does not.
-func (n *Node) MissesWrites() error {
+// missesWrites returns an error if other nodes receive new writes, and this node does not.
+func (n *Node) missesWrites() error {
 	if err := n.log.FollowError(); errors.Is(err, fault.ErrNotReady) {
 		return err
 	}

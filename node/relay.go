@@ -2,20 +2,20 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 // nodeCall is a call that only one node can handle, such as the acknowledgement of a watch. A load balancer may send it to any
 // node, so the call names its node, and the others relay it.
 type nodeCall[Request, Response any] struct {
 	peers   Peers
-	name    string
+	method  rpc.Method[Request, Response]
 	timeout time.Duration // shorter than that of clients, so that they learn which node is unresponsive
 	handler func(context.Context, Request) (Response, error)
 }
@@ -24,18 +24,9 @@ type nodeCall[Request, Response any] struct {
 func newNodeCall[Request, Response any](
 	peers Peers, name string, timeout time.Duration, handler func(context.Context, Request) (Response, error),
 ) nodeCall[Request, Response] {
-	peers.Handle(name, func(ctx context.Context, encoded []byte) ([]byte, error) {
-		var request Request
-		if err := json.Unmarshal(encoded, &request); err != nil {
-			return nil, err
-		}
-		result, err := handler(ctx, request)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(result)
-	})
-	return nodeCall[Request, Response]{peers, name, timeout, handler}
+	method := rpc.Method[Request, Response](name)
+	method.Handle(peers, handler)
+	return nodeCall[Request, Response]{peers, method, timeout, handler}
 }
 
 // on returns the response of the node with a Raft ID. The error is that of its handler, [fault.ErrNodeNotFound] if the node is not a
@@ -48,17 +39,11 @@ func (c nodeCall[Request, Response]) on(ctx context.Context, raftID string, requ
 	if !isMember {
 		return response, fmt.Errorf("%w: %q is not a member of the cluster of the node that responds", fault.ErrNodeNotFound, raftID)
 	}
-	encoded, err := json.Marshal(request)
-	if err != nil {
-		return response, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	encoded, err = c.peers.Call(ctx, raftID, c.name, encoded)
+	response, err = c.method.Call(ctx, c.peers, raftID, request)
 	switch {
-	case err == nil:
-		err = json.Unmarshal(encoded, &response)
-	case errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
+	case err == nil, errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
 		// These are the only errors that the handlers return.
 	default:
 		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
@@ -24,15 +23,11 @@ func (s *Server) createChecker() {
 	s.checker = check.NewChecker(check.Config{
 		Name: s.config.ID, Cluster: s.member, Prober: s.prober,
 		Peers: func() []string {
-			own.update(s.member.Peers())
-			return s.member.OtherNodes()
+			own.update(s.member.Addresses())
+			return s.member.ActiveNodes()
 		},
 	})
-	s.member.Handle(check.CallPing, func(context.Context, []byte) ([]byte, error) {
-		// This node does not know new instances if only other nodes receive new writes. Then the others must check them.
-		return nil, s.node.MissesWrites()
-	})
-	s.member.Handle(check.CallConfirm, s.checker.HandleConfirm)
+	check.CallConfirm.Handle(s.member, s.checker.HandleConfirm)
 }
 
 // createEvaluator creates the part that evaluates the results of health checks on the leader.
@@ -46,7 +41,7 @@ func (s *Server) createEvaluator() {
 		},
 		State: s.machine.Catalog().State, History: s.machine.History, Propose: s.node.Decide,
 	})
-	s.member.Handle(check.CallReport, s.evaluator.HandleReport)
+	check.CallReport.Handle(s.member, s.evaluator.HandleReport)
 }
 
 // onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
@@ -81,11 +76,8 @@ func newOwnEndpoints(local ...string) *ownEndpoints {
 func (e *ownEndpoints) get() []netip.AddrPort { return *e.resolved.Load() }
 
 // update adds the addresses of the other nodes. Only one goroutine may call it at a time.
-func (e *ownEndpoints) update(nodes []cluster.MemberAddresses) {
-	addresses := slices.Clone(e.local)
-	for _, n := range nodes {
-		addresses = append(addresses, n.HTTPAddr, n.PeerAddr, n.GossipAddr)
-	}
+func (e *ownEndpoints) update(members []string) {
+	addresses := slices.Concat(e.local, members)
 	slices.Sort(addresses)
 	addresses = slices.Compact(addresses)
 	if slices.Equal(addresses, e.addresses) && time.Since(e.resolvedAt) < resolveInterval {

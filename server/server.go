@@ -37,7 +37,6 @@ import (
 // Server is a running node with its files and ports. All methods are safe for concurrent use.
 type Server struct {
 	config Config
-	run    cluster.Run // this process
 
 	// The parts, in the order in which they start.
 	tls          *auth.NodeDir // nil if the node is insecure
@@ -100,7 +99,6 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 	s.stalls = diskstall.NewMonitor(s.config.RaftMultiplier, s.config.Logger)
-	s.run = newRun(s.config.DataDir, s.config.Version)
 	rejoin, err := s.replaceCorrupted()
 	if err != nil {
 		return err
@@ -134,7 +132,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 
 	// The parts that respond to other nodes and follow the state. They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
-	s.member.Handle(callStateHash, s.stateChecker.handleHashRequest)
+	callStateHash.Handle(s.member, s.stateChecker.handleHashRequest)
 	s.createChecker()
 	log := RaftLog{s.member}
 	s.node = node.New(node.Config{
@@ -160,7 +158,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 	background := context.Background()
-	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures, s.recordRun,
+	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures,
 		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
 	)
 	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.reloadTLS,
@@ -200,7 +198,7 @@ func maxConnections() int {
 // gives up with a [diskstall.ErrStalled], and the process must exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
-		s.member.RecordStop(ctx)
+		s.member.AnnounceStop(ctx)
 		s.member.StepDown(ctx)
 		s.closeErr = s.closeUnlessStalled(ctx)
 	})

@@ -1,10 +1,7 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -17,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
@@ -30,12 +28,9 @@ const (
 	stateHashWait    = time.Second     // for this node to apply the index that another node asks about
 )
 
-// callStateHash asks another node for the hash of its state at an index.
-const callStateHash = "state-hash"
-
-// stateHashVersion must change with the encoding of the state. Otherwise nodes of two versions would find each other's state
-// corrupted during a rolling upgrade.
-const stateHashVersion = 1
+// callStateHash asks another node for the hash of its state at an index. The name must change with the encoding of the state.
+// Otherwise nodes of two versions would find each other's state corrupted during a rolling upgrade.
+const callStateHash rpc.Method[uint64, codec.Hash] = "state-hash-1"
 
 // stateChecker compares the hash of this node's state with the hashes of the voters. All nodes apply the same log, so at the
 // same index they must have the same hash.
@@ -43,7 +38,7 @@ type stateChecker struct {
 	cluster interface {
 		RaftID() string
 		Voters() []string
-		Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+		rpc.Caller
 	}
 	machine *fsm.Machine
 	log     *slog.Logger
@@ -83,7 +78,7 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 		if id == c.cluster.RaftID() {
 			return own, nil
 		}
-		return c.ask(ctx, id, index)
+		return callStateHash.Call(ctx, c.cluster, id, index)
 	})
 	for id, hash := range hashes {
 		check.nodes[hash] = append(check.nodes[hash], id)
@@ -91,30 +86,16 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 	return check
 }
 
-// ask returns the hash of another node's state at an index. The node may not know it.
-func (c *stateChecker) ask(ctx context.Context, id string, index uint64) (hash codec.Hash, err error) {
-	response, err := c.cluster.Call(ctx, id, callStateHash, binary.BigEndian.AppendUint64(nil, index))
-	if err != nil || len(response) != 1+len(hash) || response[0] != stateHashVersion {
-		return hash, cmp.Or(err, errors.New("the node has no hash that can be compared"))
-	}
-	return codec.Hash(response[1:]), nil
-}
-
-// handleHashRequest handles the call [callStateHash]. The response is empty if this node does not know the hash.
-func (c *stateChecker) handleHashRequest(ctx context.Context, request []byte) ([]byte, error) {
-	if len(request) != 8 {
-		return nil, errors.New("a request for a state hash must contain an index")
-	}
-	index := binary.BigEndian.Uint64(request)
+func (c *stateChecker) handleHashRequest(ctx context.Context, index uint64) (codec.Hash, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateHashWait)
 	defer cancel()
 	if err := c.machine.WaitForIndex(ctx, index); err != nil {
-		return nil, err
+		return codec.Hash{}, err
 	}
 	if hash, ok := c.machine.HashAt(index); ok {
-		return append([]byte{stateHashVersion}, hash[:]...), nil
+		return hash, nil
 	}
-	return nil, nil
+	return codec.Hash{}, fmt.Errorf("this node does not know the hash of its state at index %d", index)
 }
 
 // report logs when voters begin and cease to disagree with this node.

@@ -15,7 +15,6 @@ func tables() []Table {
 		registryTable('M', "maintenances", catalog.MaintenanceTable, (*catalog.Loader).AddMaintenance),
 		NewTable[IdempotencyRecords](Schema{Kind: 'K', Name: "idempotency", OnRestore: Clear}), // A restore undoes the writes.
 		NewTable[history.History](Schema{Kind: 'X', Name: "history", OnRestore: Keep}),
-		NewTable[ClusterEvents](Schema{Kind: 'E', Name: "events", OnRestore: Keep}),
 		NewTable[RestoreStaging](Schema{Kind: 'C', Name: "restore", OnRestore: Clear}),
 		NewTable[Tokens](Schema{Kind: 'A', Name: "tokens", InBackup: true, OnRestore: Keep}), // An operator may choose otherwise.
 	}

@@ -31,23 +31,6 @@ var (
 // [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call. Any other
 // error is that of the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
-	body, err := p.Stream(ctx, to, name, request)
-	if err != nil {
-		return nil, err
-	}
-	return readResponse(body, to)
-}
-
-// CallLocal calls a handler of this node, without a connection.
-func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]byte, error) {
-	if handler := p.handlers[name]; handler != nil {
-		return handler(ctx, request)
-	}
-	return nil, fmt.Errorf("no such call between nodes: %s", name)
-}
-
-// Stream is like [Port.Call], for the response of a [StreamHandler], which has any length. The caller must close it.
-func (p *Port) Stream(ctx context.Context, to Address, name string, request []byte) (io.ReadCloser, error) {
 	if len(request) > maxRequest {
 		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
 			to.HostPort, len(request), maxRequest)
@@ -69,19 +52,27 @@ func (p *Port) Stream(ctx context.Context, to Address, name string, request []by
 		return nil, err
 	case err != nil:
 		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
-	case response.StatusCode == http.StatusOK:
-		return response.Body, nil
 	}
 	received, err := readResponse(response.Body, to)
 	switch {
 	case err != nil:
 		return nil, err
+	case response.StatusCode == http.StatusOK:
+		return received, nil
 	case response.StatusCode == http.StatusMisdirectedRequest:
 		return nil, fault.ErrNotLeader
 	case response.StatusCode == http.StatusForbidden:
 		return nil, fmt.Errorf("node %s %w: %w", to.HostPort, ErrRefused, decodeError(received))
 	}
 	return nil, decodeError(received)
+}
+
+// CallLocal calls a handler of this node, without a connection.
+func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]byte, error) {
+	if handler := p.handlers[name]; handler != nil {
+		return handler(ctx, request)
+	}
+	return nil, fmt.Errorf("no such call between nodes: %s", name)
 }
 
 // readResponse reads and closes the body of a response.
@@ -127,8 +118,8 @@ const (
 	// requestTimeout is how long a caller may take to send its request.
 	requestTimeout = 10 * time.Second
 
-	// streamStallTimeout is how long a caller may take to read a response, or the next part of a stream.
-	streamStallTimeout = 10 * time.Second
+	// responseTimeout is how long a caller may take to read a response.
+	responseTimeout = 10 * time.Second
 
 	// stopTimeout is how long running handlers may delay a stop.
 	stopTimeout = time.Second
@@ -139,15 +130,8 @@ const (
 // errors of packages fault and registry, and of [fault.IsUnknown].
 type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
-// A StreamHandler responds to the calls of other nodes with any number of bytes. It may run on many goroutines concurrently. The
-// context ends when the caller gives up. If the handler returns an error, the caller can't read the stream to its end.
-type StreamHandler = func(ctx context.Context, request []byte, to io.Writer) error
-
 // Handle sets the handler for the calls with a name. Set all handlers on one goroutine, before [Port.Serve].
 func (p *Port) Handle(name string, h Handler) { p.handlers[name] = h }
-
-// HandleStream is like [Port.Handle], for the calls of [Port.Stream].
-func (p *Port) HandleStream(name string, h StreamHandler) { p.streams[name] = h }
 
 // Serve handles calls until [Port.StopServing], and returns nil then.
 func (p *Port) Serve() error {
@@ -210,8 +194,8 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 		writeWrongNode(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
 		return
 	}
-	handler, stream := p.handlers[name], p.streams[name]
-	if handler == nil && stream == nil || r.Method != http.MethodPost {
+	handler := p.handlers[name]
+	if handler == nil || r.Method != http.MethodPost {
 		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
 		return
 	}
@@ -229,13 +213,9 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, err)
 		return
 	}
-	if stream != nil {
-		serveStream(w, r, stream, request)
-		return
-	}
 	received, err := handler(r.Context(), request)
 	if !isMember || len(received) > smallResponse {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(streamStallTimeout))
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 	}
 	switch {
 	case errors.Is(err, fault.ErrNotLeader):
@@ -289,33 +269,6 @@ func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) 
 			_ = control.Flush() // It blocks if the caller does not read, and must count until then.
 		}
 	}
-}
-
-func serveStream(w http.ResponseWriter, r *http.Request, h StreamHandler, request []byte) {
-	to := &streamWriter{to: w, control: http.NewResponseController(w)}
-	err := h(r.Context(), request, to)
-	switch {
-	case err == nil:
-	case to.started:
-		panic(http.ErrAbortHandler) // so that the caller does not take the stream for complete
-	default:
-		writeError(w, http.StatusInternalServerError, err)
-	}
-}
-
-// streamWriter fails if the receiver stops reading.
-type streamWriter struct {
-	to      io.Writer
-	control *http.ResponseController
-	started bool
-}
-
-func (w *streamWriter) Write(b []byte) (int, error) {
-	w.started = true
-	if err := w.control.SetWriteDeadline(time.Now().Add(streamStallTimeout)); err != nil {
-		return 0, err
-	}
-	return w.to.Write(b)
 }
 
 // EncodedError is an error in flight to another node, as JSON.

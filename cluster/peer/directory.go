@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -137,9 +136,6 @@ func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error
 // Handle implements [rpc.Server]; see [Port.Handle].
 func (d *Directory) Handle(name string, h Handler) { d.Port.Handle(name, h) }
 
-// HandleStream is like Handle, for the calls of [Directory.Stream].
-func (d *Directory) HandleStream(name string, h StreamHandler) { d.Port.HandleStream(name, h) }
-
 // Call implements [rpc.Caller]. See [Port.Call] for the errors. A call to this node needs no connection.
 func (d *Directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	if raftID == d.self.RaftID {
@@ -154,15 +150,6 @@ func (d *Directory) Call(ctx context.Context, raftID, name string, request []byt
 		d.refusedAsCopy.CompareAndSwap(nil, new(err))
 	}
 	return response, err
-}
-
-// Stream is like Call, for a response of any length. The caller must close it.
-func (d *Directory) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
-	to, err := d.receiver(ctx, raftID)
-	if err != nil {
-		return nil, err
-	}
-	return d.Port.Stream(ctx, to, name, request)
 }
 
 // RaftLayer returns the part of the port that Raft uses. It connects to the current address of each member.

@@ -87,7 +87,6 @@ type Port struct {
 	singleUse *http.Client // see [Address.NewConnection]
 	server    *http.Server
 	handlers  map[string]Handler
-	streams   map[string]StreamHandler
 
 	mu      sync.Mutex
 	closed  bool
@@ -109,8 +108,8 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		config: c, connections: newConnections(c.Network, c.TLS), listener: listener, refusals: ratelog.New(c.Log),
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
 		raft: concurrent.NewConnQueue(listener.Addr()), calls: concurrent.NewConnQueue(listener.Addr()),
-		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
-		handlers: map[string]Handler{}, streams: map[string]StreamHandler{},
+		senders:     raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
+		handlers:    map[string]Handler{},
 		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),
 	}
 	protocols := new(http.Protocols)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/store"
 )
 
 func (p *process) cluster() *cobra.Command {
@@ -41,12 +40,12 @@ func showCluster(response apiclient.Response[api.Cluster]) string {
 			lastContact = time.Duration(*n.LastContact).Round(time.Millisecond).String()
 		}
 		rows = append(rows, []string{
-			n.ID, n.State, n.Role, n.GossipState, strconv.FormatUint(n.AppliedIndex, 10), lastContact,
+			n.ID, n.State, n.Role, n.Health, strconv.FormatUint(n.AppliedIndex, 10), lastContact,
 			n.HTTP, n.Peer, n.Gossip, n.Zone, n.Version,
 		})
 	}
 	header := []string{
-		"NODE", "STATE", "ROLE", "GOSSIP", "APPLIED", "LAST CONTACT", "HTTP", "PEER", "GOSSIP ADDRESS", "ZONE", "VERSION",
+		"NODE", "STATE", "ROLE", "HEALTH", "APPLIED", "LAST CONTACT", "HTTP", "PEER", "GOSSIP", "ZONE", "VERSION",
 	}
 	if len(ambiguousNames(c.Nodes)) > 0 {
 		header = append(header, "RAFT ID")
@@ -187,13 +186,13 @@ func nodeProblem(n api.Node, writes bool) string {
 	case api.NodeStopped:
 		return condition + ". Start it again."
 	case api.NodeUnreachable:
-		if n.GossipState == "alive" {
-			return fmt.Sprintf("%s. If it runs, check the firewall and its peer address %s. Otherwise start it.", condition, n.Peer)
-		}
+		condition += ". Start it, or check the firewall and its peer address " + n.Peer + "."
 		if !writes {
-			return condition + ". Start it, or check its network."
+			return condition
 		}
-		return condition + ". Start it, or check its network. If it is lost, replace it with a new node."
+		return condition + " If it is lost, replace it with a new node."
+	case api.NodeUnhealthy:
+		return fmt.Sprintf("%s is unhealthy: %s.", n.ID, n.Problem)
 	case api.NodeCatchingUp:
 		return fmt.Sprintf("%s is catching up. Do not stop another node until it is done.", n.ID)
 	default:
@@ -208,8 +207,8 @@ func (p *process) clusterEvents() *cobra.Command {
 		Use:   "events",
 		Short: "Show elections, starts, stops and failures of nodes",
 		Long: `List what happened to the cluster, the latest first: elections, starts and stops of nodes with their versions, nodes that
-were unreachable, joined or were removed, and restored snapshots. Every node has the list, also of nodes that are gone.
-The times are local.`,
+were unreachable, joined or were removed. The node that responds lists what it has seen since its own start, so ask one that
+has kept running. The times are local.`,
 		Example: `  muster cluster events --since 12h
   muster cluster events --since 22:00 --until 06:00
   muster cluster events --since 2026-09-21T02:50:00Z`,
@@ -231,11 +230,11 @@ func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string
 	var rows [][]string
 	for _, e := range response.Body.Events {
 		switch e.Type {
-		case store.LeaderElected:
+		case api.EventElected:
 			elections++
-		case store.NodeStarted:
+		case api.EventStarted:
 			starts++
-			if e.Cause == store.CauseAfterCrash {
+			if e.Cause == api.CauseAfterCrash {
 				crashes++
 			}
 		}
@@ -246,68 +245,49 @@ func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string
 	return summary + table([]string{"TIME", "NODE", "EVENT"}, rows)
 }
 
-// lateStartEvent is the delay from which an event shows the time of the start. A start is recorded only when there is a leader.
-const lateStartEvent = 5 * time.Second
-
 // describeEvent describes an event without its time and node.
 func describeEvent(e api.ClusterEvent) string {
 	switch e.Type {
-	case store.LeaderElected:
+	case api.EventElected:
 		text := fmt.Sprintf("became the leader in term %d", e.Term)
 		switch {
-		case e.Cause == store.CauseTransferred:
+		case e.Cause == api.CauseTransferred:
 			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
 			return text + ", after it had lost the leadership"
-		case e.Cause == store.CauseLost:
+		case e.Cause == api.CauseLost:
 			return fmt.Sprintf("%s: the leader %s was lost", text, e.PreviousLeader)
 		}
 		return text
-	case store.NodeStarted:
+	case api.EventStarted:
 		text := "started with version " + e.Version
 		if e.PreviousVersion != "" && e.PreviousVersion != e.Version {
 			text += " instead of " + e.PreviousVersion
 		}
-		if !e.StartedAt.IsZero() && e.Time.Sub(e.StartedAt) > lateStartEvent {
-			text += " at " + localTime(e.StartedAt)
-		}
 		switch e.Cause {
-		case store.CauseAfterStop:
+		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, localTime(e.LastSeen))
-		case store.CauseAfterCrash:
-			return fmt.Sprintf("%s; it had crashed or was killed, and last ran at %s", text, localTime(e.LastSeen))
+		case api.CauseAfterCrash:
+			return fmt.Sprintf("%s; it had announced no stop, and last responded at %s", text, localTime(e.LastSeen))
 		}
-		return text + " for the first time"
-	case store.NodeStopped:
+		return text
+	case api.EventStopped:
 		return "stopped; version " + e.Version
-	case store.NodeUnreachable:
+	case api.EventUnreachable:
 		if e.LastSeen.IsZero() {
-			return "is unreachable; it has not responded to this leader"
+			return withReason("is unreachable", e.Reason)
 		}
-		return "is unreachable; it last responded at " + localTime(e.LastSeen)
-	case store.NodeReachable:
+		return withReason("is unreachable; it last responded at "+localTime(e.LastSeen), e.Reason)
+	case api.EventReachable:
 		return "is reachable again"
-	case store.NodeJoined:
-		if e.Cause == store.CauseFormed {
-			return "formed the cluster"
-		}
+	case api.EventJoined:
 		return "joined the cluster"
-	case store.BecameVoter:
+	case api.EventBecameVoter:
 		return "became a voter"
-	case store.LostVote:
+	case api.EventLostVote:
 		return "lost its vote, because it was unreachable"
-	case store.NodeRemoved:
-		switch e.Cause {
-		case store.CauseOperator:
-			return withReason("was removed by an operator", e.Reason)
-		case store.CauseAutomatic:
-			return withReason("was removed automatically", e.Reason)
-		}
+	case api.EventRemoved:
 		return "was removed"
-	case store.Restored:
-		return withReason("a snapshot was restored", e.Reason)
-	case store.Recovered:
-		return "recovered the cluster with 'muster recover'; its former id was " + e.PreviousCluster
 	default: // from a newer server
 		return withReason(e.Type, e.Reason)
 	}

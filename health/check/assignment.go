@@ -3,7 +3,6 @@ package check
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -12,12 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/rendezvous"
 )
 
-const (
-	// pingInterval and peerTimeout determine how soon the checks of a failed node move to others.
-	pingInterval = 500 * time.Millisecond
-	pingTimeout  = time.Second
-	peerTimeout  = 2 * time.Second
-)
+// peersInterval is how often a node reads [Config.Peers].
+const peersInterval = 500 * time.Millisecond
 
 // assignment assigns each instance to a node by rendezvous hashing. Nodes may see different peers for a short time. Then an
 // instance is checked twice, or its checks pause for a few seconds.
@@ -63,23 +58,11 @@ func (a *assignment) others(service, id string) []string {
 
 // watchPeers reassigns the instances when nodes start or stop responding, until ctx ends.
 func (c *Checker) watchPeers(ctx context.Context) {
-	lastResponses := map[string]time.Time{}
 	for {
-		peers := c.config.Peers()
-		maps.DeleteFunc(lastResponses, func(id string, _ time.Time) bool { return !slices.Contains(peers, id) })
-		for _, id := range peers {
-			if _, known := lastResponses[id]; !known {
-				lastResponses[id] = time.Now()
-			}
-		}
-		for id := range c.callAll(ctx, peers, CallPing, nil, pingTimeout) {
-			lastResponses[id] = time.Now()
-		}
-		alive := slices.DeleteFunc(peers, func(id string) bool { return time.Since(lastResponses[id]) > peerTimeout })
-		if c.assignment.setPeers(alive) {
+		if c.assignment.setPeers(c.config.Peers()) {
 			c.Reassign()
 		}
-		if !concurrent.Sleep(ctx, pingInterval) {
+		if !concurrent.Sleep(ctx, peersInterval) {
 			return
 		}
 	}

@@ -8,20 +8,20 @@ import (
 
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 // The calls between nodes, and the methods that handle them.
 const (
-	CallPing    = "check-ping"    // the server responds without an error if the node can run checks
-	CallConfirm = "check-confirm" // [Checker.HandleConfirm]
-	CallReport  = "check-report"  // [Evaluator.HandleReport]; for the leader
+	CallConfirm rpc.Method[probe.Target, Confirmation] = "check-confirm" // [Checker.HandleConfirm]
+	CallReport  rpc.Method[[]Result, rpc.None]         = "check-report"  // [Evaluator.HandleReport]; for the leader
 )
 
 // Cluster is what this package needs of [node.Peers], which describes the methods.
 type Cluster interface {
 	RaftID() string
 	Voters() []string
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+	rpc.Caller
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
 }
 
@@ -29,7 +29,7 @@ type Cluster interface {
 type Config struct {
 	Name    string // of this node, for users
 	Cluster Cluster
-	Peers   func() []string // returns the Raft IDs of the other nodes, also of those that are down
+	Peers   func() []string // returns the Raft IDs of the other nodes that can run checks now
 	Prober  Prober
 }
 
@@ -68,15 +68,6 @@ func (c *Checker) Run(ctx context.Context) {
 	stop := concurrent.Start(ctx, c.watchPeers, c.sendReports)
 	defer stop()
 	c.Scheduler.Run(ctx)
-}
-
-// callAll calls nodes at the same time. It returns the responses of those that succeed within the timeout, by Raft ID.
-func (c *Checker) callAll(
-	ctx context.Context, nodes []string, name string, request []byte, timeout time.Duration,
-) map[string][]byte {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return concurrent.AskAll(nodes, func(id string) ([]byte, error) { return c.config.Cluster.Call(ctx, id, name, request) })
 }
 
 // Outcomes returns how many runs had an outcome.

@@ -3,13 +3,14 @@ package check
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -24,8 +25,8 @@ const (
 	isolationThreshold = 3
 )
 
-// confirmation is the response to [CallConfirm].
-type confirmation struct {
+// Confirmation is the response to [CallConfirm].
+type Confirmation struct {
 	Node   string       `json:"node"`
 	Result probe.Result `json:"result"`
 }
@@ -63,39 +64,32 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	return true
 }
 
-func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) (results []confirmation) {
+func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confirmation {
 	target := probe.Target{Address: r.Instance.addressOf(&r.Check), Port: cmp.Or(r.Instance.Port, r.Check.Port), Check: r.Check}
 	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
-	request, err := json.Marshal(target)
-	if err != nil {
-		return nil
-	}
-	for _, response := range c.callAll(ctx, nodes, CallConfirm, request, time.Duration(r.Check.Timeout)+confirmDelay) {
-		var result confirmation
-		if json.Unmarshal(response, &result) == nil {
-			results = append(results, result)
-		}
-	}
-	slices.SortFunc(results, func(a, b confirmation) int { return strings.Compare(a.Node, b.Node) }) // for a stable output
-	return results
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.Check.Timeout)+confirmDelay)
+	defer cancel()
+	results := concurrent.AskAll(nodes, func(id string) (Confirmation, error) {
+		return CallConfirm.Call(ctx, c.config.Cluster, id, target)
+	})
+	byNode := func(a, b Confirmation) int { return strings.Compare(a.Node, b.Node) } // for a stable output
+	return slices.SortedFunc(maps.Values(results), byNode)
 }
 
 // HandleConfirm handles [CallConfirm].
-func (c *Checker) HandleConfirm(ctx context.Context, request []byte) ([]byte, error) {
-	var target probe.Target
-	err := json.Unmarshal(request, &target)
+func (c *Checker) HandleConfirm(ctx context.Context, target probe.Target) (Confirmation, error) {
 	// Another node must not make this one send a request that no client could register.
 	registered := registry.Instance{
 		Service: "s", ID: "i", Port: target.Port, Weight: 1, Checks: []registry.Check{target.Check},
 		Address: strings.ReplaceAll(target.Address, "_", "x"), // Consul's API allows underscores.
 	}
-	if err := cmp.Or(err, registered.Validate()); err != nil {
-		return nil, fmt.Errorf("invalid request to confirm a check: %w", err)
+	if err := registered.Validate(); err != nil {
+		return Confirmation{}, fmt.Errorf("invalid request to confirm a check: %w", err)
 	}
 	target.Close = true // The next confirmation must not use this connection: the instance may accept no new ones by then.
 	// A confirmation above the limit does not wait. The other node asks again after its next run.
 	result, _ := c.confirmLimit.probe(ctx, c.config.Prober, target, nil)
-	return json.Marshal(confirmation{Node: c.config.Name, Result: result})
+	return Confirmation{Node: c.config.Name, Result: result}, nil
 }
 
 // setUnreachable records for how long to believe that only other nodes can reach an address.

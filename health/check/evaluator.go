@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -48,21 +48,17 @@ func NewEvaluator(c EvaluatorConfig) *Evaluator {
 }
 
 // HandleReport handles [CallReport]. It returns after the changes were committed.
-func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, error) {
-	var results []Result
-	if err := json.Unmarshal(request, &results); err != nil {
-		return nil, fmt.Errorf("invalid report of check results: %w", err)
-	}
+func (e *Evaluator) HandleReport(ctx context.Context, results []Result) (none rpc.None, err error) {
 	if len(results) > maxBatch { // Each result can need a log entry of its own, and all other reports wait meanwhile.
-		return nil, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
+		return none, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
 	}
 	if err := e.evaluating.Acquire(ctx, 1); err != nil {
-		return nil, err
+		return none, err
 	}
 	defer e.evaluating.Release(1)
 	term, err := e.config.Term()
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	if term != e.term {
 		e.term, e.removals = term, newRemovals(e.config.History)
@@ -71,10 +67,10 @@ func (e *Evaluator) HandleReport(ctx context.Context, request []byte) ([]byte, e
 		var ops []operation.Operation
 		ops, results = e.evaluate(e.config.State(), time.Now(), results)
 		if err := e.propose(ctx, term, ops); err != nil {
-			return nil, err
+			return none, err
 		}
 	}
-	return nil, nil
+	return none, nil
 }
 
 func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Operation) error {

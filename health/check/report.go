@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
@@ -113,11 +112,9 @@ func (c *Checker) sendReports(ctx context.Context) {
 		}
 		concurrent.Sleep(ctx, batchDelay)
 		for batch := c.nextBatch(); len(batch) > 0; batch = c.nextBatch() {
-			if request, err := json.Marshal(batch); err == nil {
-				callCtx, cancel := context.WithTimeout(ctx, reportTimeout)
-				_, _ = c.config.Cluster.CallLeaderIdempotent(callCtx, CallReport, request)
-				cancel()
-			}
+			callCtx, cancel := context.WithTimeout(ctx, reportTimeout)
+			_, _ = CallReport.Send(callCtx, c.config.Cluster.CallLeaderIdempotent, batch)
+			cancel()
 		}
 	}
 }

@@ -2,10 +2,8 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
@@ -57,8 +56,7 @@ type Cluster interface {
 	Term() uint64
 	ReadIndex(ctx context.Context) (uint64, error) // A quorum must confirm the leader in a round that starts after the call.
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
-	Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error)
+	rpc.Caller
 }
 
 // Forwarder forwards the heartbeats of a node's clients to the leader, in batches. Its methods are safe for concurrent use.
@@ -216,23 +214,19 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 			r.Heartbeats = append(r.Heartbeats, *h)
 		}
 	}
-	request, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
 	callCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	results, err := f.cluster.CallLeaderIdempotent(callCtx, CallRenew, request)
+	results, err := callRenew.Send(callCtx, f.cluster.CallLeaderIdempotent, r)
 	switch {
 	case ctx.Err() != nil:
 		return errStopping
 	case err != nil:
 		return fmt.Errorf("%w has renewed the leases: %s", fault.ErrNoLeader, err.Error())
-	case len(results) != len(all) || slices.Max(results) > byte(conflict):
+	case len(results) != len(all) || slices.Max(results) > conflict:
 		return errors.New("the leader's response does not match the heartbeats")
 	}
 	for n, h := range all {
-		h.result = result(results[n])
+		h.result = results[n]
 	}
 	return nil
 }

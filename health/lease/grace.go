@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (
 	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for pingTimeout is
-	// unreachable. Together they are shorter than the shortest TTL. Raft takes 10 s to notice, and gossip can be wrong.
+	// unreachable. Together they are shorter than the shortest TTL. The table of peers takes too long to notice.
 	pingInterval = 250 * time.Millisecond
 	pingTimeout  = 500 * time.Millisecond
 
@@ -91,9 +92,9 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 	for {
 		start := time.Now()
 		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
-		_, err := m.cluster.Call(tryCtx, node, CallPing, nil)
+		_, err := callPing.Call(tryCtx, m.cluster, node, rpc.None{})
 		for err != nil && concurrent.Sleep(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
-			_, err = m.cluster.Call(tryCtx, node, CallPing, nil)
+			_, err = callPing.Call(tryCtx, m.cluster, node, rpc.None{})
 		}
 		cancel()
 		if err == nil {
@@ -105,6 +106,3 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 		// This process was paused, so the timeout does not count.
 	}
 }
-
-// HandlePing handles [CallPing].
-func (m *Manager) HandlePing(context.Context, []byte) ([]byte, error) { return nil, nil }

@@ -2,11 +2,7 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"io"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -17,8 +13,10 @@ const (
 	// transferTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
 	transferTimeout = 5 * time.Second
 
-	// agesPerLock is the number of ages that are sent and passed to the lessor in one batch. Heartbeats wait meanwhile.
+	// agesPerLock is the number of ages that are passed to the lessor in one batch. Heartbeats wait meanwhile.
 	agesPerLock = 1024
+
+	agesPerCall = 16 * agesPerLock
 )
 
 // Promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
@@ -142,17 +140,9 @@ func (m *Manager) takeOver(ctx context.Context, term uint64) {
 }
 
 func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (count int, err error) {
-	stream, err := m.cluster.Stream(ctx, voter, CallTransfer, strconv.AppendUint(nil, term, 10))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = stream.Close() }()
-	decoder := json.NewDecoder(stream)
 	for {
-		var ages []Age
-		if err := decoder.Decode(&ages); errors.Is(err, io.EOF) {
-			return count, nil
-		} else if err != nil {
+		ages, err := callTransfer.Call(ctx, m.cluster, voter, transferRequest{Term: term, Offset: uint(count)})
+		if err != nil {
 			return count, err
 		}
 		for _, age := range ages {
@@ -160,21 +150,38 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 				m.addForwarder(age.Via)
 			}
 		}
-		m.lessor.TakeOver(term, ages)
-		count += len(ages)
+		for some := range slices.Chunk(ages, agesPerLock) {
+			m.lessor.TakeOver(term, some)
+		}
+		if count += len(ages); len(ages) < agesPerCall {
+			return count, nil
+		}
 	}
 }
 
-// HandleTransfer responds to [CallTransfer] with the ages of this node's leases, if it led in the term before the requested one.
-func (m *Manager) HandleTransfer(_ context.Context, request []byte, response io.Writer) error {
-	term, err := strconv.ParseUint(string(request), 10, 64)
-	if err != nil {
-		return err
+// transferRequest asks for up to agesPerCall ages, for the leader of a term.
+type transferRequest struct {
+	Term   uint64 `json:"term"`
+	Offset uint   `json:"offset"`
+}
+
+type transferredAges struct {
+	term uint64
+	ages []Age
+}
+
+// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested one. It measures them at
+// the first request. An age that is too low only lets a lease run longer.
+func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]Age, error) {
+	if r.Offset == 0 {
+		measured := &transferredAges{r.Term, m.lessor.Transfer(r.Term)}
+		m.transfer.Store(measured)
+		time.AfterFunc(transferTimeout, func() { m.transfer.CompareAndSwap(measured, nil) })
 	}
-	for ages := range slices.Chunk(m.lessor.Transfer(term), agesPerLock) {
-		if err := json.NewEncoder(response).Encode(ages); err != nil {
-			return err
-		}
+	t := m.transfer.Load()
+	if t == nil || t.term != r.Term || r.Offset > uint(len(t.ages)) {
+		return nil, nil
 	}
-	return nil
+	rest := t.ages[r.Offset:]
+	return rest[:min(len(rest), agesPerCall)], nil
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// The calls between nodes, to be handled by the methods of [Manager].
 const (
-	CallRenew    = "lease-renew"     // [Manager.HandleRenew]
-	CallPing     = "lease-ping"      // [Manager.HandlePing]
-	CallTransfer = "lease-hand-over" // [Manager.HandleTransfer], a stream
+	callRenew    rpc.Method[renewRequest, []result] = "lease-renew"
+	callPing     rpc.Method[rpc.None, rpc.None]     = "lease-ping"
+	callTransfer rpc.Method[transferRequest, []Age] = "lease-transfer"
 )
 
 const (
@@ -56,6 +56,8 @@ type Manager struct {
 	mu         sync.Mutex
 	forwarders map[string]bool // nodes that have forwarded heartbeats, by Raft ID; true if they are pinged
 
+	transfer atomic.Pointer[transferredAges] // nil unless the next leader is reading them
+
 	expired, revived, deregistered atomic.Uint64
 }
 
@@ -72,6 +74,13 @@ func NewManager(
 		cluster: cluster, lessor: lessor, propose: propose, state: state, logger: logger,
 		proposals: make(chan struct{}, maxProposals), revivals: make(chan revivals, 64), forwarders: map[string]bool{},
 	}
+}
+
+// HandleCalls sets the handlers for the calls of other nodes.
+func (m *Manager) HandleCalls(s rpc.Server) {
+	callRenew.Handle(s, m.handleRenew)
+	callPing.Handle(s, func(context.Context, rpc.None) (rpc.None, error) { return rpc.None{}, nil })
+	callTransfer.Handle(s, m.handleTransfer)
 }
 
 // Stats counts what this node has done as the leader.

@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -86,7 +85,7 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 	return l.term
 }
 
-// renewRequest is the request of [CallRenew]. The response is one byte for each heartbeat, its [result].
+// renewRequest is the request of [callRenew]. The response has a [result] for each heartbeat.
 type renewRequest struct {
 	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
 	Node       string          `json:"node"` // its name
@@ -112,13 +111,9 @@ const (
 	conflict                // Another process has registered the instance.
 )
 
-// HandleRenew handles [CallRenew]: it renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
+// handleRenew renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
 // unless this node was the leader all the time.
-func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, error) {
-	var r renewRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
+func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, error) {
 	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes { // The leader keeps the ID for its term, and the history keeps the name.
 		return nil, fmt.Errorf("%w: the name or the Raft ID of the forwarding node is too long", registry.ErrInvalid)
 	}
@@ -137,9 +132,9 @@ func (m *Manager) HandleRenew(ctx context.Context, request []byte) ([]byte, erro
 	if _, err := m.cluster.ReadIndex(ctx); err != nil || m.cluster.Term() != term || m.cluster.ReadyTerm() != term {
 		return nil, fault.ErrNotLeader // Another leader may have expired the leases before they were renewed here.
 	}
-	results := make([]byte, len(heartbeats))
+	results := make([]result, len(heartbeats))
 	for n, h := range heartbeats {
-		results[n] = byte(resultOf(state, h))
+		results[n] = resultOf(state, h)
 	}
 	return results, nil
 }

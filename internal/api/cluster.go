@@ -18,11 +18,10 @@ type Cluster struct {
 	Writes      Writes `json:"writes"`
 	Nodes       []Node `json:"nodes"`
 
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only voters count that respond to the leader
-	// and keep up with the log.
+	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only healthy voters count.
 	FailureTolerance int `json:"failure_tolerance"`
 
-	Elections   uint64    `json:"elections"`             // number of leaders since the cluster was formed
+	Elections   uint64    `json:"elections"`             // new leaders since the start of the node
 	LeaderSince time.Time `json:"leader_since,omitzero"` // since when there is this leader, or none
 
 	StateCheck *StateCheck `json:"state_check,omitempty"` // nil until the first one
@@ -60,7 +59,7 @@ type Node struct {
 
 	Elections int `json:"elections"` // that the node has won, among the events that are kept
 
-	TLS *auth.Status `json:"tls,omitempty"`
+	TLS *auth.Status `json:"tls,omitempty"` // as the node has last reported it; only for operators
 
 	// The hash of the node's state at an index. Both are missing if the node does not respond.
 	StateHash      string `json:"state_hash,omitempty"`
@@ -98,24 +97,21 @@ type ClusterEventList struct {
 	Events []ClusterEvent `json:"events"` // newest first
 }
 
-// ClusterEvent is something that happened to the cluster or to one of its nodes. The type decides which fields are set.
+// ClusterEvent is something that the responding node has seen happen to a node. The type decides which fields are set.
 type ClusterEvent struct {
-	Type   string    `json:"type"`           // such as "leader_elected" or "node_started"
-	Index  uint64    `json:"index"`          // of the log entry
-	Time   time.Time `json:"time"`           // by the clock of the leader
-	Term   uint64    `json:"term"`           // of the leader that recorded it
-	Node   string    `json:"node,omitempty"` // name of the node
-	RaftID string    `json:"raft_id,omitempty"`
+	Type   string    `json:"type"`
+	Time   time.Time `json:"time"`
+	Node   string    `json:"node"` // name of the node
+	RaftID string    `json:"raft_id"`
 
-	Cause     string    `json:"cause,omitempty"`
-	Reason    string    `json:"reason,omitempty"` // for people
-	Version   string    `json:"version,omitempty"`
-	StartedAt time.Time `json:"started_at,omitzero"` // by the clock of the node
-	LastSeen  time.Time `json:"last_seen,omitzero"`  // when the node, or its previous run, was last known to run
+	Term     uint64    `json:"term,omitempty"`
+	Cause    string    `json:"cause,omitempty"`
+	Reason   string    `json:"reason,omitempty"` // for people
+	Version  string    `json:"version,omitempty"`
+	LastSeen time.Time `json:"last_seen,omitzero"` // when the node, or its previous process, last responded
 
 	PreviousLeader  string `json:"previous_leader,omitempty"` // name of the node
 	PreviousVersion string `json:"previous_version,omitempty"`
-	PreviousCluster string `json:"previous_cluster,omitempty"` // id
 }
 
 // The values of [ClusterEvent.Type], with the fields that they have in addition to Time, Node and RaftID.
@@ -161,8 +157,6 @@ type Diagnosis struct {
 	DiskSync    registry.Duration `json:"disk_sync"`            // median time to write and sync 4 KiB
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes
-
-	Certificates *auth.Expiry `json:"certificates_expire,omitempty"` // nil in an insecure cluster
 }
 
 // Link tells whether the responding node reaches the ports of another. The error of a port is empty if it does.

@@ -3,8 +3,6 @@ package traffic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -14,13 +12,14 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
-// The calls between nodes. The request is the name of a service, or several names for a series, and the response is JSON.
+// The request of each call is the name of a service, or several names for a series.
 const (
-	CallCalls    = "traffic-calls"    // see [Monitor.HandleCalls]
-	CallSeries   = "traffic-series"   // see [Monitor.HandleSeries]
-	CallWatchers = "traffic-watchers" // see [Monitor.HandleWatchers]
+	callCalls    rpc.Method[string, []*pairCalls]   = "traffic-calls"
+	callSeries   rpc.Method[string, []pairSeries]   = "traffic-series"
+	callWatchers rpc.Method[string, map[string]int] = "traffic-watchers"
 )
 
 // responseTimeout is how long a query waits for other nodes.
@@ -33,8 +32,7 @@ type Cluster interface {
 	// NodeNames returns different names for all nodes by Raft ID, this one included.
 	NodeNames() map[string]string
 
-	// Stream calls a handler of another node.
-	Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error)
+	rpc.Caller
 }
 
 // Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
@@ -81,14 +79,16 @@ func (m *Monitor) NextReport(instances int) time.Duration {
 
 // Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
 func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
-	responses, missing := askAll(ctx, m, CallCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
+	responses, missing := askAll(ctx, m, callCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
 	all := slices.Concat(slices.Collect(maps.Values(responses))...)
 	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
 }
 
-// HandleCalls handles [CallCalls].
-func (m *Monitor) HandleCalls(_ context.Context, service []byte, to io.Writer) error {
-	return json.NewEncoder(to).Encode(m.calls.of(string(service)))
+// HandleCalls sets the handlers for the calls of other nodes.
+func (m *Monitor) HandleCalls(s rpc.Server) {
+	callCalls.Handle(s, func(_ context.Context, service string) ([]*pairCalls, error) { return m.calls.of(service), nil })
+	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) { return m.calls.seriesOf(services) })
+	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) { return m.watchesOf(service), nil })
 }
 
 // AddWatch counts a watch of an application until remove is called. The services must be sorted. None means all.
@@ -119,7 +119,7 @@ func (m *Monitor) watchesOf(service string) map[string]int {
 
 // Watchers returns the open watches of a service on all nodes.
 func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
-	responses, missing := askAll(ctx, m, CallWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
+	responses, missing := askAll(ctx, m, callWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
 	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
 	for node, counts := range responses {
 		for name, count := range counts {
@@ -132,30 +132,18 @@ func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList 
 	return list
 }
 
-// HandleWatchers handles [CallWatchers].
-func (m *Monitor) HandleWatchers(_ context.Context, service []byte, to io.Writer) error {
-	return json.NewEncoder(to).Encode(m.watchesOf(string(service)))
-}
-
 // askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.
-func askAll[T any](ctx context.Context, m *Monitor, call, service string, local func() (T, error)) (map[string]T, []string) {
+func askAll[T any](
+	ctx context.Context, m *Monitor, call rpc.Method[string, T], service string, local func() (T, error),
+) (map[string]T, []string) {
 	missing := []string{}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	ask := func(raftID string) (response T, err error) {
+	ask := func(raftID string) (T, error) {
 		if raftID == m.cluster.RaftID() {
 			return local()
 		}
-		body, err := m.cluster.Stream(ctx, raftID, call, []byte(service))
-		if err != nil {
-			return response, err
-		}
-		defer func() { _ = body.Close() }()
-		data, err := io.ReadAll(body) // to the end, so that the connection is reused
-		if err == nil {
-			err = json.Unmarshal(data, &response)
-		}
-		return response, err
+		return call.Call(ctx, m.cluster, raftID, service)
 	}
 
 	names, responses := m.cluster.NodeNames(), map[string]T{}

@@ -2,9 +2,7 @@ package traffic
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -61,15 +59,6 @@ func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
 	return all, nil
 }
 
-// HandleSeries handles [CallSeries].
-func (m *Monitor) HandleSeries(_ context.Context, services []byte, to io.Writer) error {
-	response, err := m.calls.seriesOf(string(services))
-	if err != nil {
-		return err
-	}
-	return json.NewEncoder(to).Encode(response)
-}
-
 // Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
 // the calls between names for which include returns true.
 //
@@ -80,7 +69,7 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(na
 	}
 	defer m.seriesQueue.Release(1)
 	names := strings.Join(services, " ")
-	responses, missing := askAll(ctx, m, CallSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
+	responses, missing := askAll(ctx, m, callSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
 	byService := map[string][]pairSeries{}
 	for _, response := range responses {
 		for _, p := range response {

@@ -9,7 +9,6 @@ package drain
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,10 +19,10 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 )
 
-// CallProgress is the call that [Drainer.HandleProgress] handles.
-const CallProgress = "drain-progress"
+const callProgress rpc.Method[progressRequest, Progress] = "drain-progress"
 
 const (
 	// maxWait limits how long a node waits for its watches before it responds. So an unreachable node is noticed.
@@ -43,7 +42,7 @@ type Cluster interface {
 	RaftID() string
 	NodeNames() map[string]string
 	FormedCluster() bool
-	Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error)
+	rpc.Caller
 }
 
 // Drainer runs drains. All methods are safe for concurrent use.
@@ -59,7 +58,9 @@ func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Cont
 	return &Drainer{cluster: cluster, watchers: watchers, waitForIndex: waitForIndex}
 }
 
-// progressRequest is the request of [CallProgress]. The response is a [Progress].
+// HandleCalls sets the handler for the calls of other nodes.
+func (d *Drainer) HandleCalls(s rpc.Server) { callProgress.Handle(s, d.progress) }
+
 type progressRequest struct {
 	Service string        `json:"service"`
 	Index   uint64        `json:"index"`
@@ -129,34 +130,13 @@ func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r pr
 	calls.Wait()
 }
 
-func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (p Progress, err error) {
+func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (Progress, error) {
 	if id == d.cluster.RaftID() {
 		return d.progress(ctx, r)
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Wait+responseTimeout)
 	defer cancel()
-	request, err := json.Marshal(r)
-	if err != nil {
-		return p, err
-	}
-	response, err := d.cluster.Call(ctx, id, CallProgress, request)
-	if err != nil {
-		return p, err
-	}
-	return p, json.Unmarshal(response, &p)
-}
-
-// HandleProgress handles [CallProgress].
-func (d *Drainer) HandleProgress(ctx context.Context, request []byte) ([]byte, error) {
-	var r progressRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
-	p, err := d.progress(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(p)
+	return callProgress.Call(ctx, d.cluster, id, r)
 }
 
 func (d *Drainer) progress(ctx context.Context, r progressRequest) (Progress, error) {

@@ -266,15 +266,6 @@ type handler = func(ctx context.Context, request []byte) ([]byte, error)
 // Handle implements [node.Peers].
 func (m *Member) Handle(name string, h handler) { m.handlers.Store(name, h) }
 
-// HandleStream implements [node.Peers].
-func (m *Member) HandleStream(name string, h func(ctx context.Context, request []byte, response io.Writer) error) {
-	m.Handle(name, func(ctx context.Context, request []byte) ([]byte, error) {
-		var response bytes.Buffer
-		err := h(ctx, request, &response)
-		return response.Bytes(), err
-	})
-}
-
 // Call implements [node.Peers].
 func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	for _, to := range m.log.all() {
@@ -283,12 +274,6 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 		}
 	}
 	return nil, fmt.Errorf("%w: no node %q handles the call %q", fault.ErrNodeNotFound, raftID, name)
-}
-
-// Stream implements [node.Peers].
-func (m *Member) Stream(ctx context.Context, raftID, name string, request []byte) (io.ReadCloser, error) {
-	response, err := m.Call(ctx, raftID, name, request)
-	return io.NopCloser(bytes.NewReader(response)), err
 }
 
 // CallLeaderIdempotent implements [node.Peers]. It retries the call until a new leader has noticed its election.
@@ -334,6 +319,9 @@ func (m *Member) Members() []api.Node {
 	}
 	return nodes
 }
+
+// Events implements [node.Admin]. There are none.
+func (m *Member) Events() []api.ClusterEvent { return nil }
 
 // NodeURLs implements [node.Admin].
 func (m *Member) NodeURLs() (urls []string) {

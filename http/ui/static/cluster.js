@@ -18,8 +18,7 @@ const isHealthyVoter = node => node.role === 'voter' && node.health === 'healthy
 /** Returns the condition of a node for its mark. */
 export function nodeCondition(node) {
   if (nodeIsDown()) return node.id === nodeName() ? 'unhealthy' : 'unknown';
-  if (!responds(node)) return 'unhealthy';
-  return node.health === 'healthy' ? 'healthy' : 'warning';
+  return {healthy: 'healthy', catching_up: 'warning'}[node.health] ?? 'unhealthy';
 }
 
 export function cluster(view) {
@@ -77,11 +76,12 @@ const questionsWithLeader = (c, events) => [
   ['Same version everywhere?', versionAnswer(c.nodes.filter(node => node.version))],
 ];
 
-function nodeProblem({id, health, health_since: since}) {
+function nodeProblem({id, health, health_since: since, problem}) {
   const condition = `${id} is ${health}${since ? ' since ' + exactClock(since) : ''}.`;
   return {
     stopped: `${condition} Start it again.`,
     unreachable: `${condition} Start it, or check its network.`,
+    unhealthy: `${id} is unhealthy: ${problem}.`,
     catching_up: `${id} is catching up. Stop no other node until it is done.`,
   }[health];
 }
@@ -105,11 +105,13 @@ function stateAnswer(c) {
 
 function stabilityAnswer(c, events) {
   const elections = events.filter(event => event.type === 'leader_elected' && now() - Date.parse(event.time) < DAY);
+  const started = c.nodes.find(node => node.id === nodeName())?.started_at;
+  const period = now() - Date.parse(started) < DAY ? `known to ${nodeName()}` : 'in 24 hours'; // A restart forgets the events.
   const lost = elections.filter(event => event.cause === 'lost').length;
   return [
     lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
     `${c.leader} leads${c.leader_since ? ' since ' + clock(c.leader_since) : ''}, term ${c.term}. `,
-    `${count(elections.length, 'election')} in 24 hours`, lost > 0 && `, ${lost} after the loss of a leader`, '.',
+    `${count(elections.length, 'election')} ${period}`, lost > 0 && `, ${lost} after the loss of a leader`, '.',
   ];
 }
 
@@ -157,7 +159,8 @@ function role(view, c, node) {
     view.failure = await write('POST', 'cluster/leadership', {});
     if (view.failure) view.transferredTerm = null;
   }
-  if (nodeCondition(node) === 'unhealthy') return node.health === 'stopped' ? 'stopped' : 'does not respond';
+  if (node.health === 'stopped' || node.health === 'unhealthy') return node.health;
+  if (nodeCondition(node) === 'unhealthy') return 'does not respond';
   if (node.role !== 'voter') return 'follower without a vote';
   if (node.state !== 'leader') return node.state;
   const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.rights.operator;
@@ -167,6 +170,7 @@ function role(view, c, node) {
 
 function effectOfFailure(c, node) {
   if (nodeIsDown()) return '';
+  if (node.health === 'unhealthy') return 'The cluster does not count on it.';
   if (!responds(node)) return 'It may have. Start it, or check its network.';
   if (!c.leader) return 'Discovery on it ends too.';
   if (!isHealthyVoter(node)) return 'Its clients move to other nodes.';
@@ -196,17 +200,14 @@ const EVENTS = {
   became_voter: ['healthy', 'became a voter'],
   lost_vote: ['warning', 'lost its vote'],
   node_removed: ['absent', 'was removed'],
-  recovered: ['warning', 'recovered the cluster'],
-  restored: ['warning', 'A snapshot was restored'],
 };
 
 function eventEntry(event) {
   const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];
   const cause = {
-    handed_over: `${event.previous_leader} transferred leadership`,
+    transferred: `${event.previous_leader} transferred leadership`,
     lost: `the leader ${event.previous_leader} was lost`,
-    after_crash: 'after a crash',
-    operator: 'by an operator',
+    after_crash: 'it had announced no stop',
   }[event.cause];
   return feedEntry(time(event.time, exactClock), condition, [event.node, ' ', what],
     [cause, event.reason].filter(Boolean).join(': '),

@@ -47,7 +47,12 @@ export function notice(viewName) {
   if (!cluster.writes.available) {
     return banner(`Writes through ${nodeName()} fail.`, 'Discovery goes on.', sentence(cluster.writes.reason), seeCluster);
   }
-  const unresponsive = cluster.nodes.filter(node => node.role === 'voter' && !responds(node) && node.health !== 'healthy');
+  const unhealthy = votersOf(cluster).find(node => node.health === 'unhealthy');
+  if (unhealthy && !cluster.failure_tolerance) {
+    return banner(`${unhealthy.id} is unhealthy.`, 'The cluster works, but it may not survive another failure.',
+      `The cause: ${unhealthy.problem}.`, seeCluster);
+  }
+  const unresponsive = votersOf(cluster).filter(node => !responds(node));
   if (unresponsive.length && !cluster.failure_tolerance) {
     return banner(doNotRespond(unresponsive), 'The cluster works, but it does not survive another failure.',
       'Start what is stopped, or check the network.', seeCluster);
@@ -63,7 +68,8 @@ export const quorumOf = cluster => Math.floor(votersOf(cluster).length / 2) + 1;
 export function adviceWithoutLeader(cluster) {
   const unresponsive = votersOf(cluster).filter(node => !responds(node));
   const needed = quorumOf(cluster) - votersOf(cluster).filter(responds).length;
-  if (needed <= 0 || !unresponsive.length) return sentence(cluster.writes.reason ?? 'an election is in progress');
+  const allRun = unresponsive.every(node => node.health === 'unhealthy');
+  if (needed <= 0 || allRun) return sentence(cluster.writes.reason ?? 'an election is in progress');
   return `${doNotRespond(unresponsive)} With ${needed} more running, the nodes elect a leader by themselves. ` +
     `If the others do run, ${nodeName()} is cut off from them: open the dashboard there.`;
 }
