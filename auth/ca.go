@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -95,8 +97,8 @@ type CA struct {
 }
 
 // Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name must be
-// valid; "" means [DefaultCluster]. If one of its files exists, Init changes nothing and returns an [fs.ErrExist].
-func Init(dir, cluster string, subjects ...Subject) error {
+// valid; "" means [DefaultCluster]. If one of its files exists, the error is an [fs.ErrExist]. After an error, no new file remains.
+func Init(dir, cluster string, subjects ...Subject) (err error) {
 	names := []string{CAFile, CAKeyFile, GossipKeysFile}
 	for _, s := range subjects {
 		names = append(names, s.Name)
@@ -106,6 +108,13 @@ func Init(dir, cluster string, subjects ...Subject) error {
 			return fmt.Errorf("%s: %w", filepath.Join(dir, name), fs.ErrExist)
 		}
 	}
+	defer func() {
+		for _, name := range names {
+			if err != nil {
+				_ = os.RemoveAll(filepath.Join(dir, name)) // The first error says more.
+			}
+		}
+	}()
 	ca := new(CA)
 	certificate, key, err := ca.sign(&x509.Certificate{
 		Subject:  pkix.Name{CommonName: "Muster authority " + rand.Text()[:8]}, // People must tell two apart during a rotation.
@@ -115,7 +124,7 @@ func Init(dir, cluster string, subjects ...Subject) error {
 	if err != nil {
 		return err
 	}
-	err = writeFiles(dir,
+	err = writeFiles(dir, nil,
 		file{CAKeyFile, key, keyMode}, file{CAFile, certificate, publicMode}, file{GossipKeysFile, newGossipKey(), keyMode})
 	if err != nil {
 		return err
@@ -151,9 +160,12 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	return &CA{dir: dir, cluster: cluster, certificate: certificates[n], key: key}, nil
 }
 
-// Issue writes a new key and certificate to the directory of a valid subject, and returns the certificate. A new directory also gets
-// copies of the CA certificate and, for a node, of the gossip keys. An existing directory keeps its own, which may be in a rotation.
+// Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key, and copies of the
+// CA's certificates and, for a node, of its gossip keys. Issue changes nothing if the subject could not use the files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
+	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
+		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'", ca.dir, expiry.Format(time.RFC3339))
+	}
 	dir := filepath.Join(ca.dir, s.Name)
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: s.Name}, URIs: []*url.URL{Identity{Cluster: ca.cluster, Role: s.Role, Name: s.Name}.uri()},
@@ -177,15 +189,26 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	}
 	files := []file{{KeyFile, key, keyMode}, {CertificateFile, certificate, publicMode}}
 	for _, f := range copies {
-		if _, err := os.Stat(filepath.Join(dir, f.name)); err == nil {
-			continue
-		}
 		if f.content, err = os.ReadFile(filepath.Join(ca.dir, f.name)); err != nil {
 			return nil, err
 		}
 		files = append(files, f)
 	}
-	return template, writeFiles(dir, files...)
+	return template, writeFiles(dir, s.load, files...)
+}
+
+// load reads a TLS directory as the subject would.
+func (s Subject) load(dir string) (err error) {
+	if s.Role == RoleNode {
+		_, err = OpenNodeDir(dir, slog.New(slog.DiscardHandler))
+	} else {
+		_, err = OpenKeyPair(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was written for %s, because it could not use the files of the CA: %s",
+			s.Name, strings.ReplaceAll(err.Error(), dir+string(filepath.Separator), ""))
+	}
+	return nil
 }
 
 // setHosts sets the names and addresses of a node's certificate; see [Subject.Hosts].
@@ -245,7 +268,7 @@ func readKey(path string) (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if block, _ := pem.Decode(text); block != nil {
+	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
 		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
 		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
 			return key, nil
@@ -261,11 +284,12 @@ type file struct {
 }
 
 // writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the first, so a full
-// disk does not leave a new key beside an old certificate.
-func writeFiles(dir string, files ...file) error {
+// disk does not leave a new key beside an old certificate. Before that, it calls check with a directory that has them, unless it is nil.
+func writeFiles(dir string, check func(dir string) error, files ...file) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+	defer func() { _ = syscall.Rmdir(dir) }() // if it is empty after an error
 	staging, err := os.MkdirTemp(dir, ".new")
 	if err != nil {
 		return err
@@ -274,6 +298,9 @@ func writeFiles(dir string, files ...file) error {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)
 		}
+	}
+	if err == nil && check != nil {
+		err = check(staging)
 	}
 	for _, f := range files {
 		if err == nil {

@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -82,11 +83,28 @@ func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) 
 	return err
 }
 
-// verify returns the chains from a certificate to a CA. The certificate is the first of the list; intermediates follow.
-func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
-	return certificates[0].Verify(x509.VerifyOptions{
+// maxChain limits the certificates that one side of a connection sends. Anybody can send them, and each costs checks of signatures.
+const maxChain = 4
+
+// verify returns the chain from a certificate to a CA that lasts longest. The certificate is the first of the list; intermediates follow.
+func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
+	if len(certificates) > maxChain {
+		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(certificates), maxChain)
+	}
+	chains, err := certificates[0].Verify(x509.VerifyOptions{
 		Roots: roots, Intermediates: poolOf(certificates[1:]), KeyUsages: []x509.ExtKeyUsage{usage},
 	})
+	if err != nil {
+		return nil, err
+	}
+	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return expiryOf(a).Compare(expiryOf(b)) }), nil
+}
+
+// IsTLSError reports whether a connection has failed because one side has refused the TLS handshake of the other.
+func IsTLSError(err error) bool {
+	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
+	alert, ok := errors.AsType[*net.OpError](err)
+	return refused || ok && alert.Op == "remote error" // as crypto/tls reports an alert
 }
 
 func poolOf(certificates []*x509.Certificate) *x509.CertPool {
@@ -105,18 +123,25 @@ func expiryOf(chain []*x509.Certificate) time.Time {
 // parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is an error here:
 // it may be half written, and a node that lost a CA would refuse the others.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	blocks := 0
+	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
+		if blocks++; block.Type != "CERTIFICATE" {
+			continue // such as the key, if one file has both
+		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("block %d is not a certificate: %w", len(certificates)+1, err)
+			return nil, fmt.Errorf("block %d is not a certificate: %w", blocks, err)
 		}
 		certificates = append(certificates, certificate)
 	}
-	if len(certificates) == 0 || len(certificates) != bytes.Count(text, []byte("-----BEGIN")) {
+	if len(certificates) == 0 || blocks != bytes.Count(text, []byte("-----BEGIN")) {
 		return nil, errors.New("the file must contain complete certificates in the PEM format")
 	}
 	return certificates, nil
 }
+
+// withoutBOM removes the byte order marks that some editors write. Concatenated files can have several.
+func withoutBOM(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\uFEFF"), nil) }
 
 // OpenCAPool reads a file with the certificates of one or more CAs.
 func OpenCAPool(path string) (*Files[x509.CertPool], error) {
@@ -144,6 +169,6 @@ func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x50
 	if expiry := expiryOf(chain); time.Now().After(expiry) {
 		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'", path, expiry.Format(time.RFC3339))
 	}
-	pair, err := tls.X509KeyPair(certificate, key)
+	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
 	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
 }

@@ -1,7 +1,9 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -10,8 +12,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -26,15 +28,19 @@ type NodeDir struct {
 // nodeCertificates is one version of the files ca.crt, tls.crt and tls.key. They are replaced together, so a node never uses a
 // CA that refuses its own certificate.
 type nodeCertificates struct {
-	caCerts   []*x509.Certificate
-	expiry    Expiry
+	status    Status // only the times
+	roots     *x509.CertPool
+	verified  sync.Map // until when the certificates of others are valid, by their bytes
 	api, peer *tls.Config
 }
 
-// Expiry tells when the certificates of a node expire.
-type Expiry struct {
-	Node time.Time `json:"node"`
-	CA   time.Time `json:"authority"` // that has issued the node's certificate; of several, the first to expire
+// Status is what an operator must know about the TLS directory of a node.
+type Status struct {
+	LoadedAt    time.Time `json:"loaded_at"`              // when the certificates in use were loaded
+	ExpiresAt   time.Time `json:"expires_at"`             // of the node's certificate
+	CAExpiresAt time.Time `json:"ca_expires_at"`          // the first expiry among the CAs in its chain
+	ReloadError string    `json:"reload_error,omitempty"` // why a changed file can't be used; the next start would fail
+	GossipKeys  []string  `json:"gossip_keys"`            // their fingerprints; the first key encrypts
 }
 
 // OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
@@ -84,18 +90,48 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	if err != nil {
 		return nil, inFile(d.file(CertificateFile), err)
 	}
+	c := &nodeCertificates{roots: roots, status: Status{
+		LoadedAt: time.Now().UTC(), ExpiresAt: chain[0].NotAfter, CAExpiresAt: expiryOf(chain[min(1, len(chain)-1):]),
+	}}
 
-	// Without session tickets, each connection is verified with the current CAs.
-	api := &tls.Config{
+	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the chain. Without session tickets,
+	// each connection is verified with the current CAs.
+	c.api = &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}, NextProtos: []string{"http/1.1"},
-		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+		ClientAuth: tls.RequestClientCert, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if len(s.PeerCertificates) == 0 {
+				return nil
+			}
+			return c.verifyClient(s.PeerCertificates)
+		},
 	}
-	peer := api.Clone()
-	peer.MinVersion, peer.NextProtos, peer.ClientAuth = tls.VersionTLS13, nil, tls.RequireAndVerifyClientCert
-	peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
-	peer.VerifyConnection = func(s tls.ConnectionState) error { return VerifyNode(s.PeerCertificates, roots, d.cluster) }
-	expiry := Expiry{Node: chain[0].NotAfter, CA: expiryOf(chain[min(1, len(chain)-1):])}
-	return &nodeCertificates{caCerts: caCerts, expiry: expiry, api: api, peer: peer}, nil
+	c.peer = c.api.Clone()
+	c.peer.MinVersion, c.peer.NextProtos, c.peer.ClientAuth = tls.VersionTLS13, nil, tls.RequireAnyClientCert
+	c.peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
+	c.peer.VerifyConnection = func(s tls.ConnectionState) error {
+		err := VerifyNode(s.PeerCertificates, roots, d.cluster)
+		if err == nil {
+			err = c.verifyClient(s.PeerCertificates)
+		}
+		if err != nil {
+			return &tls.CertificateVerificationError{Err: err}
+		}
+		return nil
+	}
+	return c, nil
+}
+
+// verifyClient checks that a CA has issued a certificate for client authentication, and that it is valid now.
+func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
+	if until, ok := c.verified.Load(string(sent[0].Raw)); ok && len(sent) <= maxChain && time.Now().Before(until.(time.Time)) {
+		return nil
+	}
+	chain, err := verify(sent, c.roots, x509.ExtKeyUsageClientAuth)
+	if err == nil {
+		c.verified.Store(string(sent[0].Raw), expiryOf(chain))
+	}
+	return err
 }
 
 // verifyOwn checks the certificate of this node as other nodes will. It returns the chain to a CA.
@@ -107,14 +143,14 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 	if _, err := requireIdentity(own[0], d.cluster, RoleNode); err != nil {
 		return nil, err
 	}
-	chains, err := verify(own, roots, x509.ExtKeyUsageServerAuth)
+	chain, err := verify(own, roots, x509.ExtKeyUsageServerAuth)
 	if err == nil {
 		_, err = verify(own, roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; a CA in %s must have issued it for server and client authentication", err, CAFile)
 	}
-	return chains[0], nil
+	return chain, nil
 }
 
 // APIConfig returns the configuration of the API's port. It follows the files. A client may send a certificate; see
@@ -126,21 +162,39 @@ func (d *NodeDir) APIConfig() *tls.Config {
 // PeerConfig returns the configuration for either side of a connection between nodes. It accepts only nodes of this cluster.
 func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
-// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The chains are those that
-// the handshake has verified. A connection can last long, so Identify checks again that the certificate has not expired and that
-// its CA is still trusted.
-func (d *NodeDir) Identify(chains [][]*x509.Certificate, role Role) (Identity, error) {
-	for _, chain := range chains {
-		trusted := slices.ContainsFunc(d.certificates.Get().caCerts, chain[len(chain)-1].Equal)
-		if trusted && !time.Now().After(expiryOf(chain)) {
-			return requireIdentity(chain[0], d.cluster, role)
-		}
+// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The certificates are those of
+// its handshake, at least one. A connection can last long, so Identify verifies them with the current time and the current CAs.
+func (d *NodeDir) Identify(sent []*x509.Certificate, role Role) (Identity, error) {
+	if d.certificates.Get().verifyClient(sent) != nil {
+		return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
 	}
-	return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
+	return requireIdentity(sent[0], d.cluster, role)
 }
 
-// Expiry returns when the current certificates expire.
-func (d *NodeDir) Expiry() Expiry { return d.certificates.Get().expiry }
+// Status returns the status of the files, without reading them. It is nil if d is nil.
+func (d *NodeDir) Status() *Status {
+	if d == nil {
+		return nil
+	}
+	s := d.certificates.Get().status
+	s.ReloadError = cmp.Or(d.certificates.reloadError(), d.gossipKeys.reloadError())
+	for _, key := range d.GossipKeys() {
+		s.GossipKeys = append(s.GossipKeys, fmt.Sprintf("%.4x", sha256.Sum256(key)))
+	}
+	return &s
+}
+
+// Err returns an error if the certificate of the node or its CA has expired. It returns nil if d is nil.
+func (d *NodeDir) Err() error {
+	switch s := d.Status(); {
+	case s == nil:
+	case time.Now().After(s.CAExpiresAt):
+		return fmt.Errorf("the certificate of its CA has expired at %s: rotate the CA", s.CAExpiresAt.Format(time.RFC3339))
+	case time.Now().After(s.ExpiresAt):
+		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'", s.ExpiresAt.Format(time.RFC3339))
+	}
+	return nil
+}
 
 // GossipKeys returns the current keys, which must not be changed. The first encrypts, and all decrypt.
 func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }

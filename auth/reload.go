@@ -20,10 +20,10 @@ type Files[T any] struct {
 	paths   []string
 	parse   func(contents [][]byte) (*T, error)
 	current atomic.Pointer[T]
+	failure atomic.Value // the error message of the last reload; "" if it has succeeded
 
 	mu       sync.Mutex
 	contents [][]byte // of the current value
-	failure  string   // of the last reload; "" if it has succeeded
 }
 
 // openFiles reads the files. The function parse gets their contents in the order of the paths.
@@ -59,16 +59,20 @@ func (f *Files[T]) Reload(log *slog.Logger) (changed bool) {
 	defer f.mu.Unlock()
 	changed, err := f.load()
 	if err != nil {
-		if err.Error() != f.failure {
+		if err.Error() != f.failure.Swap(err.Error()) {
 			log.Warn("a changed file can't be used, so its old content stays in use", "error", err)
 		}
-		f.failure = err.Error()
 		return false
 	}
-	if f.failure = ""; changed {
+	if f.failure.Store(""); changed {
 		log.Info("changed files were loaded", "files", f.paths)
 	}
 	return changed
+}
+
+func (f *Files[T]) reloadError() string {
+	message, _ := f.failure.Load().(string)
+	return message
 }
 
 func (f *Files[T]) load() (changed bool, err error) {

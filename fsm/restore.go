@@ -307,7 +307,7 @@ func (s restoreStep) commit(t *txn) error {
 	if err != nil {
 		return err
 	}
-	before, instances := t.state.Registry, backup.Registry.Len()
+	before := t.state.Registry
 	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
 	store.Set(&t.state, tokens)
 	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))

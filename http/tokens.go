@@ -23,7 +23,7 @@ func bearerToken(r *nethttp.Request) auth.Secret {
 func (h *handler) authenticate(r *nethttp.Request, route string, token auth.Secret) (node.Caller, error) {
 	sent := node.Credentials{Token: token}
 	if r.TLS != nil {
-		sent.Chains = r.TLS.VerifiedChains
+		sent.Chain = r.TLS.PeerCertificates
 	}
 	caller := node.Caller{Address: h.sourceAddress(r), UserAgent: r.UserAgent(), Call: route}
 	return h.node.Authenticate(r.Context(), caller, sent, !isWrite(r))

@@ -31,8 +31,8 @@ type Caller struct {
 	token   *auth.Token
 	tokenID string // also of a token that was not found
 
-	operator string                // the name in the certificate
-	chains   [][]*x509.Certificate // of an operator
+	operator string              // the name in the certificate
+	chain    []*x509.Certificate // of an operator
 
 	memory        *quota.Reservation // nil until [Node.Admit]
 	requestMemory int                // bytes of the decoded headers and body
@@ -41,8 +41,8 @@ type Caller struct {
 
 // Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.
 type Credentials struct {
-	Token  auth.Secret
-	Chains [][]*x509.Certificate // of a client certificate, as TLS has verified them
+	Token auth.Secret
+	Chain []*x509.Certificate // of a client certificate, whose key TLS has checked
 }
 
 // Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes a request.
@@ -62,12 +62,12 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 		if c.token, err = n.findToken(ctx, c.tokenID, hash); err == nil {
 			err = n.checkCredentials(c)
 		}
-	case len(sent.Chains) > 0:
-		identity, err := n.config.Access.Identify(sent.Chains, auth.RoleOperator)
+	case len(sent.Chain) > 0:
+		identity, err := n.config.Access.Identify(sent.Chain, auth.RoleOperator)
 		if err != nil {
 			return c, n.refuse(c, fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err))
 		}
-		c.operator, c.chains = printable(identity.Name), sent.Chains
+		c.operator, c.chain = printable(identity.Name), sent.Chain
 	case !readOnly || len(n.config.Access.Public) == 0:
 		err = errNoCredentials
 	}
@@ -144,8 +144,8 @@ func (n *Node) checkCredentials(c Caller) error {
 		return errUnknownToken
 	case c.token != nil && c.token.Expired(time.Now()):
 		return errExpired(c.token)
-	case c.chains != nil:
-		if _, err := n.config.Access.Identify(c.chains, auth.RoleOperator); err != nil {
+	case c.chain != nil:
+		if _, err := n.config.Access.Identify(c.chain, auth.RoleOperator); err != nil {
 			return fmt.Errorf("%w: %w", api.ErrUnauthorized, err)
 		}
 	}
@@ -157,7 +157,7 @@ func errExpired(token *auth.Token) error {
 		api.ErrUnauthorized, time.Unix(0, token.ExpiresAt).UTC().Format(time.RFC3339))
 }
 
-func (c Caller) isAnonymous() bool { return c.token == nil && c.chains == nil }
+func (c Caller) isAnonymous() bool { return c.token == nil && c.chain == nil }
 
 // owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous. It stays the same when a client
 // gets a new token with the same name.
@@ -165,7 +165,7 @@ func (c Caller) owner() string {
 	switch {
 	case c.token != nil:
 		return "token " + c.token.Name
-	case c.chains != nil:
+	case c.chain != nil:
 		return "operator " + c.operator
 	default:
 		return ""

@@ -243,7 +243,7 @@ func (h Hosts) resolveID(matches func(host string) iter.Seq[*registry.Instance])
 
 // authorizeHost checks the permissions for an operation on the record of a host, which changes all instances on the host.
 func (n *Node) authorizeHost(caller Caller, record *registry.Instance) error {
-	if caller.chains == nil && (caller.token == nil || len(caller.token.Permissions.Write) == 0) { // It may change nothing at all.
+	if caller.chain == nil && (caller.token == nil || len(caller.token.Permissions.Write) == 0) { // It may change nothing at all.
 		return n.authorize(caller, auth.Write, registry.HostService)
 	}
 	if record != nil {

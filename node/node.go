@@ -35,7 +35,7 @@ type Config struct {
 	Peers   Peers
 	Admin   Admin
 
-	// Access closes the node. Nil means that every caller may do everything.
+	// Access makes the node secure. Nil means that every caller may do everything.
 	Access *Access
 
 	// Observer is notified of all changes of the state. It may be nil.

@@ -14,19 +14,22 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Access closes a node: callers need a token or the certificate of an operator.
+// Access makes a node secure: callers need a token or the certificate of an operator.
 type Access struct {
 	// Public selects the services that every caller may read, also an anonymous one.
 	Public auth.Patterns
 
 	// Identify is [auth.NodeDir.Identify].
-	Identify func(chains [][]*x509.Certificate, role auth.Role) (auth.Identity, error)
+	Identify func(sent []*x509.Certificate, role auth.Role) (auth.Identity, error)
+
+	// CertificateError is [auth.NodeDir.Err]. It may be nil.
+	CertificateError func() error
 }
 
 // allows reports whether a caller has a permission. It does not check that the caller's credentials are still valid.
 func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
-	return access == nil || c.chains != nil ||
+	return access == nil || c.chain != nil ||
 		c.token != nil && c.token.Permissions.Allows(permission, service) ||
 		permission == auth.Read && access.Public.Match(service)
 }

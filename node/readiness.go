@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// Ready returns nil if an orchestrator may stop the next node: this one knows a leader, has received everything that it had
-// missed at its start, and votes unless it is a read replica. Otherwise the error says what is missing. Reads and writes do not
-// wait for the vote.
+// Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate, knows a leader, has received
+// everything that it had missed at its start, and votes unless it is a read replica. Otherwise the error says what is missing. Reads
+// and writes do not wait for the vote.
 func (n *Node) Ready() error { return n.ready(n.log.FollowError()) }
 
 // ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader. It still serves reads then.
@@ -25,6 +25,11 @@ func (n *Node) ReadyWithoutLeader() error {
 func (n *Node) ready(followError error) error {
 	if n.ShuttingDown() {
 		return ErrShuttingDown
+	}
+	if access := n.config.Access; access != nil && access.CertificateError != nil {
+		if err := access.CertificateError(); err != nil {
+			return fmt.Errorf("%w: nobody can connect to this node, because %w", fault.ErrNotReady, err)
+		}
 	}
 	if err := cmp.Or(n.usable(), followError); err != nil {
 		return err

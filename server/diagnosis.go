@@ -27,9 +27,6 @@ const (
 func (a admin) Diagnose(ctx context.Context) api.Diagnosis {
 	usage := a.server.disk.Latest()
 	d := api.Diagnosis{DiskFree: usage.Free, DiskReserve: usage.Reserve, DiskFull: usage.Low}
-	if a.server.tls != nil {
-		d.Certificates = new(a.server.tls.Expiry())
-	}
 	var probing sync.WaitGroup
 	probing.Go(func() { d.Links = a.ProbeLinks(ctx) })
 	duration, err := a.server.measureSync(ctx)

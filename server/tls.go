@@ -64,7 +64,7 @@ func (s *Server) access() *node.Access {
 	if s.tls == nil {
 		return nil
 	}
-	return &node.Access{Public: s.config.Public, Identify: s.tls.Identify}
+	return &node.Access{Public: s.config.Public, Identify: s.tls.Identify, CertificateError: s.tls.Err}
 }
 
 // serveAPI serves HTTPS if the node is secure, and otherwise HTTP.
@@ -98,8 +98,9 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 	}
 	const name, help = "muster_certificate_expiry_time_seconds", "When a certificate in use expires, in seconds since 1970."
 	return []prometheus.Collector{
-		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"}, func() float64 { return float64(s.tls.Expiry().Node.Unix()) }),
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"},
+			func() float64 { return float64(s.tls.Status().ExpiresAt.Unix()) }),
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "authority"},
-			func() float64 { return float64(s.tls.Expiry().CA.Unix()) }),
+			func() float64 { return float64(s.tls.Status().CAExpiresAt.Unix()) }),
 	}
 }

@@ -178,8 +178,8 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	isMember := p.config.IsMember != nil && p.config.IsMember(from)
 	receive, finish := p.limitCall(w, r, isMember)
 	defer finish()
-	if isUntrusted(r.Context()) {
-		w.Header().Set("Connection", "close") // The caller opens a new connection, with its current certificate.
+	if p.isOutdated(r.Context()) {
+		w.Header().Set("Connection", "close") // The caller opens a new connection, with the current certificates.
 	}
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()

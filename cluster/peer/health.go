@@ -148,7 +148,7 @@ func DescribeError(err error) string {
 	case err == nil:
 		return ""
 	case auth.IsTLSError(err):
-		return "TLS: " + err.Error()
+		return api.TLSErrorPrefix + err.Error()
 	case errors.Is(err, context.DeadlineExceeded):
 		return "no response in time"
 	case errors.Is(err, fault.ErrNotLeader): // see [Port.serveCall]

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -204,7 +205,7 @@ func (c *connections) dial(ctx context.Context, address string) (net.Conn, error
 		conn, err = c.track(conn)
 	}
 	if err == nil && c.tls != nil {
-		conn, err = DialTLS(ctx, conn, c.tls)
+		conn, err = startTLS(ctx, c.ctx, tls.Client, conn, c.tls)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, err)

@@ -29,11 +29,9 @@ const (
 // entries are lost. The preamble also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if p.config.TLS != nil {
-		secured := p.acceptTLS(conn)
-		if secured == nil {
+		if conn = p.acceptTLS(conn); conn == nil {
 			return
 		}
-		conn = secured
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(preambleTimeout))
 	var first [1]byte

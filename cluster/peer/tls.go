@@ -16,10 +16,10 @@ import (
 
 // tlsConn is a connection between nodes with mutual TLS.
 type tlsConn struct {
-	net.Conn          // a [tls.Conn]
-	raw      net.Conn // below it
+	net.Conn             // a [tls.Conn]
+	raw      net.Conn    // below it
+	config   *tls.Config // of the handshake
 
-	// Only for connections that the port has accepted.
 	stopWatching context.CancelFunc
 	untrusted    atomic.Bool // the connection will soon be closed; see [tlsConn.closeWhenUntrusted]
 }
@@ -30,47 +30,47 @@ func (c *tlsConn) Close() error {
 	return c.raw.Close()
 }
 
-// DialTLS starts TLS on a connection to another node. After an error, the connection is closed.
+// DialTLS starts TLS on a connection to another node. The context limits the handshake. After an error, the connection is closed.
 func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
-	conn := tls.Client(raw, dir.PeerConfig())
+	return startTLS(ctx, context.Background(), tls.Client, raw, dir)
+}
+
+// startTLS makes the handshake of one side, and watches the certificate of the other until the connection is closed or watch ends.
+func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.Conn, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
+	config := dir.PeerConfig()
+	conn := side(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
-	return &tlsConn{Conn: conn, raw: raw, stopWatching: func() {}}, nil
+	watch, stop := context.WithCancel(watch)
+	c, theirs := &tlsConn{Conn: conn, raw: raw, config: config, stopWatching: stop}, conn.ConnectionState().PeerCertificates
+	go c.closeWhenUntrusted(watch, func() bool {
+		_, err := dir.Identify(theirs, auth.RoleNode)
+		return err == nil
+	})
+	return c, nil
 }
 
 // acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side is not a node
 // of this cluster.
-func (p *Port) acceptTLS(raw net.Conn) *tlsConn {
+func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	ctx, cancel := context.WithTimeout(p.connections.ctx, preambleTimeout)
 	defer cancel()
-	conn := tls.Server(raw, p.config.TLS.PeerConfig())
-	if err := conn.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
-		// Port scans, health checks and nodes that stop just end the connection.
-		if _, lost := errors.AsType[*net.OpError](err); !lost && !errors.Is(err, io.EOF) && ctx.Err() == nil {
-			p.refusals.Warn("the peer port refused a connection without a certificate of a node of this cluster",
-				"from", raw.RemoteAddr(), "error", err)
-		}
-		return nil
+	conn, err := startTLS(ctx, p.connections.ctx, tls.Server, raw, p.config.TLS)
+	// Port scans, health checks and nodes that stop just end the connection.
+	if _, lost := errors.AsType[*net.OpError](err); err != nil && !lost && !errors.Is(err, io.EOF) && ctx.Err() == nil {
+		p.refusals.Warn("the peer port refused a connection without a certificate of a node of this cluster",
+			"from", raw.RemoteAddr(), "error", err)
 	}
-	watching, stop := context.WithCancel(p.connections.ctx)
-	c := &tlsConn{Conn: conn, raw: raw, stopWatching: stop}
-	p.accepting.Go(func() {
-		c.closeWhenUntrusted(watching, func() bool {
-			_, err := p.config.TLS.Identify(conn.ConnectionState().VerifiedChains, auth.RoleNode)
-			return err == nil
-		})
-	})
-	return c
+	return conn
 }
 
 // trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
 const trustInterval = time.Second
 
-// closeWhenUntrusted closes the connection 1 to 4 s after its certificate has expired or its CA was removed. Otherwise the
-// thief of a key could use an open connection forever.
+// closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was removed.
+// Otherwise the thief of a key could use an open connection forever.
 //
 // Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
 // random, so that a leader does not lose all Raft connections at the same moment.
@@ -87,8 +87,9 @@ func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 // connKey is the key of the connection in the context of a call.
 type connKey struct{}
 
-// isUntrusted reports whether a call has come over a connection that will soon be closed.
-func isUntrusted(ctx context.Context) bool {
+// isOutdated reports whether a call has come over a connection that one side may soon close: this node no longer trusts the caller's
+// certificate, or has loaded new files since the handshake.
+func (p *Port) isOutdated(ctx context.Context) bool {
 	conn, ok := ctx.Value(connKey{}).(*replayConn).Conn.(*tlsConn)
-	return ok && conn.untrusted.Load()
+	return ok && (conn.untrusted.Load() || conn.config != p.config.TLS.PeerConfig())
 }

@@ -15,7 +15,7 @@ func (p *process) doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
-		Long: `Check all nodes: reachability, quorum, replication lag, versions, the ports between the nodes, certificates,
+		Long: `Check all nodes: reachability, quorum, health, replication lag, versions, the ports between the nodes, certificates, tokens,
 clocks, free disk space and disk sync time. The address of one node or of a load balancer is enough, and the cluster needs no leader.
 In a secure cluster, it needs the permissions of an operator.
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -161,3 +162,27 @@ func invalidValue(value string, err error) error {
 	}
 	return fmt.Errorf("invalid value %q: %w", value, err)
 }
+
+// lifetime is a flag for a positive duration that may also be given in days.
+type lifetime time.Duration
+
+func (l *lifetime) Set(text string) error {
+	d, err := time.ParseDuration(text)
+	if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil && strings.HasSuffix(text, "d") {
+		d, err = time.Duration(days)*24*time.Hour, nil
+	}
+	if err != nil || d <= 0 {
+		return errors.New("must be positive, such as 90d or 12h")
+	}
+	*l = lifetime(d)
+	return nil
+}
+
+func (l *lifetime) String() string {
+	if *l == 0 {
+		return "" // no default in the help
+	}
+	return time.Duration(*l).String()
+}
+
+func (*lifetime) Type() string { return "duration" }

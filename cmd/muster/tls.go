@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,7 +38,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
 	annotate(flags, nonEmptyFlag, "cluster")
-	flags.DurationVar(&f.expires, "expires", 0, "how long the certificates last (default 8760h for nodes, 2160h for operators)")
+	flags.Var((*lifetime)(&f.expires), "expires", "how long the certificates last (default 365d for nodes, 90d for operators)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -46,9 +47,6 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 		if err := auth.ValidateCluster(f.cluster); err != nil {
 			return nil, usagef("--cluster: %w", err)
 		}
-	}
-	if f.expires < 0 {
-		return nil, usagef("--expires must be positive, not %s", f.expires)
 	}
 	for _, node := range f.nodes {
 		name, hosts, hasHosts := strings.Cut(node, "=")
@@ -98,8 +96,7 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(p.stdout, describeDirectories(f.dir, subjects))
-			return err
+			return p.describeDirectories(f.dir, subjects)
 		},
 	}
 	f.addTo(cmd, auth.DefaultCluster)
@@ -107,19 +104,33 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 }
 
 // describeDirectories says what 'muster tls init' has written, and what to do with it.
-func describeDirectories(dir string, subjects []auth.Subject) string {
+func (p *process) describeDirectories(dir string, subjects []auth.Subject) error {
 	rows := [][]string{
-		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file"},
-		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes"},
+		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file", ""},
+		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes", ""},
 	}
 	for _, s := range subjects {
 		use := "has all permissions: muster token create --tls-dir"
 		if s.Role == auth.RoleNode {
 			use = "for node " + s.Name + ": muster server --tls-dir"
 		}
-		rows = append(rows, []string{filepath.Join(dir, s.Name) + "/", use})
+		pair, err := auth.OpenKeyPair(filepath.Join(dir, s.Name))
+		if err != nil {
+			return err
+		}
+		rows = append(rows, []string{filepath.Join(dir, s.Name) + "/", use, namesIn(pair.Get().Leaf)})
 	}
-	return table([]string{"WRITTEN", "USE"}, rows)
+	_, err := fmt.Fprint(p.stdout, table([]string{"WRITTEN", "USE", "NAMES"}, rows))
+	return err
+}
+
+// namesIn lists the hosts in a certificate, and its identity.
+func namesIn(c *x509.Certificate) string {
+	names := slices.Clone(c.DNSNames)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return strings.Join(append(names, c.URIs[0].String()), ", ")
 }
 
 func (p *process) tlsIssue() *cobra.Command {
@@ -129,8 +140,9 @@ func (p *process) tlsIssue() *cobra.Command {
 		Short: "Issue a further certificate, or renew one",
 		Long: `Issue a certificate with a new key, in the directory with the name of the node or the operator.
 
-If the directory exists, only tls.crt and tls.key are replaced, and a node without hosts keeps those that it had. A running node uses
-the new files within a second. The old certificate stays valid until it expires.`,
+The directory also gets the present ca.crt and gossip.keys from --dir. A node without hosts keeps those that it had. Nothing is written
+if the node could not start with the files. A running node uses them within a second.
+The old certificate stays valid until it expires.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -152,8 +164,8 @@ the new files within a second. The old certificate stays valid until it expires.
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(p.stdout, "issued %s, valid until %s\n",
-					filepath.Join(f.dir, s.Name, auth.CertificateFile), localTime(certificate.NotAfter))
+				fmt.Fprintf(p.stdout, "issued %s for %s, valid until %s\n",
+					filepath.Join(f.dir, s.Name, auth.CertificateFile), namesIn(certificate), localTime(certificate.NotAfter))
 			}
 			return nil
 		},

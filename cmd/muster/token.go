@@ -26,7 +26,7 @@ func (p *process) tokenCreate() *cobra.Command {
 NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it to the token
 file of the client, and revoke the old one.`,
 		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json | jq -r .secret > shop.token
-  muster token create prometheus --metrics --expires 720h --tls-dir pki/operator`,
+  muster token create prometheus --metrics --expires 30d --tls-dir pki/operator`,
 		Args: exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
@@ -46,7 +46,7 @@ file of the client, and revoke the old one.`,
 	flags.BoolVar(&r.Permissions.Checks, "checks", false, "allow instances with health checks that the nodes run")
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
 	flags.BoolVar(&r.Permissions.Operator, "operator", false, "allow everything")
-	flags.DurationVar((*time.Duration)(&r.ExpiresIn), "expires", 0, "how long the token lasts, such as 720h (default until it is revoked)")
+	flags.Var((*lifetime)(&r.ExpiresIn), "expires", "how long the token lasts, such as 30d (default until it is revoked)")
 	annotate(flags, explicitFlag, "read", "write", "checks", "metrics", "operator")
 	return cmd
 }

@@ -168,6 +168,9 @@ type Link struct {
 	GossipUDPError string `json:"gossip_udp_error,omitempty"`
 }
 
+// TLSErrorPrefix starts an error of a [Link] whose cause is a certificate.
+const TLSErrorPrefix = "TLS: "
+
 // InitClusterRequest is the body of POST /v1/cluster.
 type InitClusterRequest struct {
 	Force bool `json:"force,omitempty"` // form a new cluster beside those that the nodes have seen

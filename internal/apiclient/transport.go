@@ -140,10 +140,14 @@ func explainTLS(err error) error {
 		return &TLSError{err, "give the ca.crt of the cluster with --ca-file or " + EnvCAFile}
 	case is[x509.HostnameError](err):
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
+	case is[x509.CertificateInvalidError](err):
+		return &TLSError{err, "renew the node's certificate with 'muster tls issue', or correct the clock of this machine"}
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return &TLSError{err, "the node does not use TLS, so use http://"}
 	case alert != nil && alert.Op == "remote error":
 		return &TLSError{err, "the node may not trust the CA of this client's certificate"}
+	case auth.IsTLSError(err):
+		return &TLSError{err, "check the certificate of the node"}
 	default:
 		return err
 	}

@@ -67,6 +67,13 @@ func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
 // Created reports whether the file was missing or empty when it was opened.
 func (f *File) Created() bool { return f.created }
 
+// RemoveIfCreated removes a new file that could not be initialized, for example on a full disk. It would look corrupted next time.
+func (f *File) RemoveIfCreated() {
+	if f.created {
+		_ = os.Remove(f.file.Name()) // The caller reports the first error.
+	}
+}
+
 // Release unlocks and closes the file. Call it if bbolt could not open the file or has panicked. Otherwise close bbolt.
 func (f *File) Release() {
 	if f.file != nil {

@@ -85,6 +85,7 @@ func Open(path string) (*File, error) {
 		}
 	}
 	if err != nil {
+		c.file.RemoveIfCreated()
 		return nil, fmt.Errorf("open the checkpoint %s: %w", path, errors.Join(err, c.release()))
 	}
 	return c, nil

@@ -64,6 +64,7 @@ func Open(c Config) (_ *Store, err error) {
 	s := &Store{config: c, fatal: &fatalError{report: c.OnFailure}}
 	defer func() {
 		if err != nil {
+			s.file.RemoveIfCreated()
 			err = errors.Join(err, s.release())
 		}
 	}()

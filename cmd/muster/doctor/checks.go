@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -18,8 +19,6 @@ const (
 	maxClockDifference = time.Second
 	slowSync           = 100 * time.Millisecond // causes a warning
 	maxSync            = 500 * time.Millisecond
-
-	expiryWarning = 30 * 24 * time.Hour // before a certificate expires
 )
 
 // Status is the outcome of a check.
@@ -85,11 +84,13 @@ func (s *survey) report() Report {
 	}{
 		{"cluster", "reachability", s.checkReachability, false},
 		{"cluster", "quorum", s.checkQuorum, false},
+		{"cluster", "health", s.checkHealth, true},
 		{"cluster", "replication", s.checkReplication, true},
 		{"cluster", "version", s.checkVersions, true},
 		{"network", "peer_port", s.checkPeerPorts, true},
 		{"network", "gossip_port", s.checkGossipPorts, true},
 		{"network", "certificates", s.checkCertificates, true},
+		{"network", "tokens", s.checkTokens, true},
 		{"machines", "clock", s.checkClocks, true},
 		{"machines", "disk_space", s.checkDiskSpace, true},
 		{"machines", "disk_sync", s.checkDiskSync, true},
@@ -121,6 +122,8 @@ func (s *survey) checkReachability() (f findings) {
 		case !n.running() && n.Health == api.NodeStopped:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
+		case auth.IsTLSError(n.directErr) && (n.err != nil || inside && !isSeed):
+			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
 		case !n.running():
 			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
 		case n.err != nil, n.directErr != nil && inside && !isSeed:
@@ -152,25 +155,14 @@ func (s *survey) checkReachability() (f findings) {
 	return f.orOK("all nodes respond")
 }
 
-// leader returns the node that reports to be the leader, or nil. The others may still name a leader that has just failed.
-func (s *survey) leader() *node {
-	for _, n := range s.nodes {
-		if cmp.Or(n.self.State, n.State) == api.StateLeader {
-			return n
-		}
-	}
-	return nil
-}
-
 func (s *survey) checkQuorum() (f findings) {
 	voters, available := 0, 0
-	leader := s.leader()
 	for _, n := range s.nodes {
 		if n.Role != "voter" {
 			continue
 		}
 		voters++
-		if n.running() && (leader == nil || !s.lags(n) && leader.linkTo(n).PeerError == "") {
+		if n.Health == api.NodeHealthy {
 			available++
 		}
 	}
@@ -180,10 +172,10 @@ func (s *survey) checkQuorum() (f findings) {
 	case s.cluster.ID == "":
 		f.add(Failed, "", "no cluster has formed: "+s.cluster.Writes.Reason,
 			"Start the other nodes, and check --join, --bootstrap-expect and the gossip ports.")
-	case available < quorum:
+	case available < quorum && !s.cluster.Writes.Available:
 		f.add(Failed, "", fmt.Sprintf("no quorum: %s, and writes need %d", count, quorum),
 			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
-	case leader == nil:
+	case s.cluster.Leader == "":
 		f.add(Failed, "", "no leader, so writes fail: "+count,
 			"Repair the peer ports and the disks. If the network or the disks are slow, raise --raft-multiplier.")
 	case !s.cluster.Writes.Available:
@@ -191,31 +183,34 @@ func (s *survey) checkQuorum() (f findings) {
 			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
 	case voters < 3:
 		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
-	case available == quorum:
+	case s.cluster.FailureTolerance == 0:
 		f.add(Warning, "", count+": writes fail if one more fails", "Do not stop a node until all voters are available.")
 	default:
-		return f.orOK("%s is the leader; %s, %d may fail", leader.ID, count, available-quorum)
+		return f.orOK("%s is the leader; %s, %d may fail", s.cluster.Leader, count, s.cluster.FailureTolerance)
 	}
 	return f
 }
 
-func (s *survey) lags(n *node) bool {
-	return n.err == nil && n.self.AppliedIndex < s.cluster.CommitIndex
+func (s *survey) checkHealth() (f findings) {
+	for _, n := range s.nodes {
+		if n.Health == api.NodeUnhealthy {
+			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Repair it before you stop another node.")
+		}
+	}
+	return f.orOK("no running node has a fault")
 }
 
 func (s *survey) checkReplication() (f findings) {
-	if s.leader() == nil {
+	if s.cluster.Leader == "" {
 		return skip("the cluster has no leader")
 	}
 	for _, n := range s.nodes {
-		if s.lags(n) {
-			f.add(Failed, n.ID,
-				fmt.Sprintf("%s lags by more than %s: it has applied index %d of %d",
-					n.ID, maxLag, n.self.AppliedIndex, s.cluster.CommitIndex),
+		if n.Health == api.NodeCatchingUp {
+			f.add(Failed, n.ID, fmt.Sprintf("%s lags: it has applied index %d of %d", n.ID, n.AppliedIndex, s.cluster.CommitIndex),
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
 		}
 	}
-	return f.orOK("index %d is applied on %s", s.cluster.CommitIndex, names(s.responding()))
+	return f.orOK("the healthy nodes keep up with the log, which is at index %d", s.cluster.CommitIndex)
 }
 
 func (s *survey) checkVersions() (f findings) {
@@ -250,6 +245,9 @@ func (s *survey) checkPeerPorts() findings {
 }
 
 func (s *survey) checkGossipPorts() findings {
+	if f := s.checkGossipKeys(); len(f) > 0 {
+		return f // The probes fail then, whatever the firewall does.
+	}
 	f := slices.Concat(
 		s.checkPort("gossip", "TCP", func(l api.Link) string { return l.GossipTCPError }),
 		s.checkPort("gossip", "UDP", func(l api.Link) string { return l.GossipUDPError }),
@@ -276,42 +274,18 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 		if len(sources) == 0 {
 			return f
 		}
-		f.add(Failed, to.ID,
-			fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(sources[0].linkTo(to))),
-			fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, and check --advertise-%[2]s of %s.",
-				protocol, port, to.ID))
+		link := sources[0].linkTo(to)
+		advice := fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, and check --advertise-%[2]s of %s.",
+			protocol, port, to.ID)
+		if strings.HasPrefix(link.PeerError, api.TLSErrorPrefix) {
+			advice = tlsAdvice
+		}
+		f.add(Failed, to.ID, fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link)), advice)
 		delete(blocked, to)
 		for _, from := range sources {
 			blocked[from] = slices.DeleteFunc(blocked[from], func(n *node) bool { return n == to })
 		}
 	}
-}
-
-// checkCertificates reports the certificates that expire soon: those of the nodes, their CAs, and that of this command.
-func (s *survey) checkCertificates() (f findings) {
-	var expiries []time.Time
-	check := func(expiry time.Time, node, what, advice string) {
-		expiries = append(expiries, expiry)
-		switch left, date := time.Until(expiry), expiry.Local().Format(time.DateTime); {
-		case left < 0:
-			f.add(Failed, node, what+" has expired at "+date, advice)
-		case left < expiryWarning:
-			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
-		}
-	}
-	for _, n := range s.diagnosed() {
-		if expiry := n.diagnosis.Certificates; expiry != nil {
-			check(expiry.Node, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
-			check(expiry.CA, n.ID, "the CA of "+n.ID, "Rotate the CA, as docs/guides/security.md describes.")
-		}
-	}
-	if len(expiries) == 0 {
-		return f.orOK("none: the cluster is insecure, without TLS and tokens")
-	}
-	if own := s.client.CertificateExpiry(); !own.IsZero() {
-		check(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
-	}
-	return f.orOK("the first one expires on %s", slices.MinFunc(expiries, time.Time.Compare).Local().Format(time.DateOnly))
 }
 
 // checkClocks compares each clock with the median. The clock of this machine only decides between two medians.

@@ -17,11 +17,6 @@ import (
 )
 
 const (
-	// maxLag is how long a node may take to apply what was committed when the survey began. A limit in log entries would be
-	// too low for a busy cluster and too high for an idle one.
-	maxLag          = 3 * time.Second
-	lagPollInterval = 100 * time.Millisecond
-
 	// confirmDelay is the time between a survey that found a failure and the next one. An election takes about as long.
 	confirmDelay = 1500 * time.Millisecond
 
@@ -54,6 +49,9 @@ type survey struct {
 	seeds   []seed
 	cluster api.Cluster // the most recent view of a seed
 	nodes   []*node     // the members in that view
+
+	tokens    []api.Token
+	tokensErr error
 }
 
 // seed is an address that the user has given. Each request to it may reach another node.
@@ -77,8 +75,10 @@ type node struct {
 	diagnosisErr error
 }
 
-// running reports whether the node responds to this machine or another node.
-func (n *node) running() bool { return n.err == nil || n.State != api.StateUnknown }
+// running reports whether the node responds to this machine or another node, if only with a TLS error.
+func (n *node) running() bool {
+	return n.err == nil || n.State != api.StateUnknown || n.Health == api.NodeUnhealthy
+}
 
 func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []string) (*survey, error) {
 	s := &survey{client: client, seeds: make([]seed, len(addresses))}
@@ -101,6 +101,10 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		s.nodes = append(s.nodes, n)
 		requests.Go(func() { n.err = s.askNode(ctx, n) })
 	}
+	if s.isSecure() && s.cluster.Writes.Available {
+		list, err := get(ctx, client, apiclient.ListTokens())
+		s.tokens, s.tokensErr = list.Tokens, err
+	}
 	requests.Wait()
 	for _, n := range s.nodes {
 		if errors.Is(n.diagnosisErr, api.ErrForbidden) {
@@ -116,13 +120,13 @@ func (s *survey) askNode(ctx context.Context, n *node) error {
 	if s.sharesAddress() {
 		relayTo = n.RaftID
 	}
-	if n.directErr = n.ask(ctx, s.client, n.HTTP, relayTo, s.cluster.CommitIndex); n.directErr == nil {
+	if n.directErr = n.ask(ctx, s.client, n.HTTP, relayTo); n.directErr == nil {
 		return nil
 	}
 	for _, seed := range s.seeds {
 		// Do not wait for a node again that the others can't reach either.
 		mayRespond := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
-		if seed.err == nil && mayRespond && n.ask(ctx, s.client, seed.address, n.RaftID, s.cluster.CommitIndex) == nil {
+		if seed.err == nil && mayRespond && n.ask(ctx, s.client, seed.address, n.RaftID) == nil {
 			return nil
 		}
 	}
@@ -172,29 +176,21 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 	return err
 }
 
-// ask collects the reports of the node at an address, and waits up to maxLag until the node has applied the commit index. If
-// relayTo is empty, the node itself must respond at the address. Otherwise it is the Raft id of the node.
-func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string, commitIndex uint64) error {
+// ask collects the reports of the node at an address. If relayTo is empty, the node itself must respond there.
+// Otherwise it is the Raft id of the node.
+func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string) error {
 	if address == "" {
-		return errors.New("gossip has not found its address")
+		return errors.New("it has not told its address")
 	}
 	client, err := user.Pin(address)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	start := time.Now()
 	if err := n.readClock(ctx, client, relayTo); err != nil {
 		return err
 	}
 	n.diagnosis, n.diagnosisErr = get(ctx, client, apiclient.GetDiagnosis(relayTo))
-	for late := false; n.self.AppliedIndex < commitIndex && !late; {
-		concurrent.Sleep(ctx, lagPollInterval)
-		late = time.Since(start) >= maxLag
-		if err := n.readSelf(ctx, client, relayTo); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 
@@ -251,4 +247,8 @@ func (s *survey) responding() []*node {
 // diagnosed returns the nodes that have measured their disk and their links.
 func (s *survey) diagnosed() []*node {
 	return slices.DeleteFunc(s.responding(), func(n *node) bool { return n.diagnosisErr != nil })
+}
+
+func (s *survey) isSecure() bool {
+	return slices.ContainsFunc(s.cluster.Nodes, func(n api.Node) bool { return n.TLS != nil })
 }

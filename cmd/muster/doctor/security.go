@@ -1,0 +1,89 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+// How long before its expiry a certificate or a token causes a warning.
+const (
+	expiryWarning      = 30 * 24 * time.Hour
+	tokenExpiryWarning = 7 * 24 * time.Hour
+)
+
+const tlsAdvice = "Renew an expired certificate with 'muster tls issue', and check that each ca.crt has the CA of all certificates."
+
+// checkCertificates reports the certificates that expire soon: those of the nodes, their CAs, and that of this command.
+func (s *survey) checkCertificates() (f findings) {
+	var expiries []time.Time
+	check := func(expiry time.Time, node, what, advice string) {
+		expiries = append(expiries, expiry)
+		switch left, date := time.Until(expiry), expiry.Local().Format(time.DateTime); {
+		case left < 0:
+			f.add(Failed, node, what+" has expired at "+date, advice)
+		case left < expiryWarning:
+			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
+		}
+	}
+	for _, n := range s.nodes {
+		if n.TLS == nil {
+			continue
+		}
+		check(n.TLS.ExpiresAt, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
+		check(n.TLS.CAExpiresAt, n.ID, "the CA of "+n.ID, "Rotate the CA, as docs/guides/security.md describes.")
+		if n.TLS.ReloadError != "" {
+			f.add(Failed, n.ID, n.ID+" can't use a changed file: "+n.TLS.ReloadError,
+				"Copy its whole TLS directory again. The node still uses the old content, but its next start would fail.")
+		}
+	}
+	if len(expiries) == 0 {
+		return f.orOK("none: the cluster is insecure, without TLS and tokens")
+	}
+	if own := s.client.CertificateExpiry(); !own.IsZero() {
+		check(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
+	}
+	return f.orOK("the first one expires on %s", slices.MinFunc(expiries, time.Time.Compare).Local().Format(time.DateOnly))
+}
+
+// checkGossipKeys reports if a node encrypts with a key that another one lacks. That is never so during a correct rotation.
+func (s *survey) checkGossipKeys() (f findings) {
+	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
+	var keys []string
+	differ := false
+	for _, n := range nodes {
+		keys = append(keys, n.ID+" has "+strings.Join(n.TLS.GossipKeys, " and "))
+		for _, other := range nodes {
+			differ = differ || !slices.Contains(other.TLS.GossipKeys, n.TLS.GossipKeys[0])
+		}
+	}
+	if differ {
+		f.add(Failed, "", "the gossip keys differ, by their fingerprints: "+strings.Join(keys, ", "),
+			"Copy the same gossip.keys to all nodes. Until then, new nodes may not find the cluster.")
+	}
+	return f
+}
+
+// checkTokens reports the tokens that expire soon, unless a token with the same name lasts longer.
+func (s *survey) checkTokens() (f findings) {
+	if !s.isSecure() {
+		return f.orOK("none: the cluster is insecure")
+	}
+	if s.tokensErr != nil || !s.cluster.Writes.Available {
+		return skip("the tokens could not be listed")
+	}
+	lasts := func(t api.Token) bool { return t.ExpiresAt.IsZero() || time.Until(t.ExpiresAt) > tokenExpiryWarning }
+	for _, t := range s.tokens {
+		covered := slices.ContainsFunc(s.tokens, func(other api.Token) bool { return other.Name == t.Name && lasts(other) })
+		if !covered && time.Now().Before(t.ExpiresAt) {
+			f.add(Warning, "", fmt.Sprintf("the token %s of %s expires at %s", t.ID, t.Name, t.ExpiresAt.Local().Format(time.DateTime)),
+				"Create a new one with 'muster token create "+t.Name+"', and give it to the client.")
+		}
+	}
+	return f.orOK("no client loses its last token within 7 days")
+}
