@@ -60,14 +60,14 @@ func TestInitAndIssue(t *testing.T) {
 
 	n4 := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"10.0.0.4", "muster.internal"}})
 	first := leafIn(n4)
-	testutil.WriteFile(t, n4+"/gossip.keys", "in a rotation")
+	testutil.WriteFile(t, n4+"/gossip.keys", "an old key")
 	renewed := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"}))
 	err := errors.Join(renewed.VerifyHostname("10.0.0.4"), renewed.VerifyHostname("muster.internal"))
 	if err != nil || renewed.Equal(first) || renewed.VerifyHostname("localhost") == nil {
 		t.Errorf("the renewed certificate has %v and %v, want a new one for the same hosts", renewed.DNSNames, renewed.IPAddresses)
 	}
-	if keys := must(os.ReadFile(n4 + "/gossip.keys")); string(keys) != "in a rotation" {
-		t.Error("a renewal has replaced the gossip keys")
+	if keys := must(os.ReadFile(n4 + "/gossip.keys")); !bytes.Equal(keys, must(os.ReadFile(pki+"/gossip.keys"))) {
+		t.Error("a renewal has not written the present gossip keys")
 	}
 }
 
@@ -89,7 +89,7 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		"gossip.keys has no key":  func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\n") },
 		"gossip.keys: line 2 is ": func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\nc2hvcnQ=") },
 		"tls.crt has expired": func(t *testing.T, pki, _ string) {
-			testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n1", Validity: -time.Minute})
+			synctest.Test(t, func(t *testing.T) { replacePair(t, pki+"/n1", testutil.NewPKI(t)+"/n1") }) // in the year 2000
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -104,6 +104,9 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 			}
 			if strings.Count(log.String(), want) != 1 || d.PeerConfig() != config || !slices.EqualFunc(keys, d.GossipKeys(), bytes.Equal) {
 				t.Errorf("the node uses other files, or has not logged %q once:\n%s", want, &log)
+			}
+			if got := d.Status().ReloadError; !strings.Contains(got, want) {
+				t.Errorf("the status has the error %q, want %q", got, want)
 			}
 			if _, err := auth.OpenNodeDir(dir, discard); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("at a start: %v, want %q", err, want)
@@ -141,7 +144,7 @@ func TestIdentifyChecksAgain(t *testing.T) {
 		pki, next := testutil.NewPKI(t), testutil.NewPKI(t)
 		d, ca := must(auth.OpenNodeDir(pki+"/n1", discard)), must(tls.LoadX509KeyPair(pki+"/ca.crt", pki+"/ca.key")).Leaf
 		identify := func(dir string) error {
-			_, err := d.Identify([][]*x509.Certificate{{leafIn(dir), ca}}, auth.RoleOperator)
+			_, err := d.Identify([]*x509.Certificate{leafIn(dir), ca}, auth.RoleOperator)
 			return err
 		}
 		if err := identify(pki + "/operator"); err != nil {
@@ -152,8 +155,11 @@ func TestIdentifyChecksAgain(t *testing.T) {
 			t.Error("a node, or the operator of another cluster, is an operator")
 		}
 		brief := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
+		if _, err := d.Identify([]*x509.Certificate{brief}, auth.RoleOperator); err != nil {
+			t.Fatal(err)
+		}
 		time.Sleep(time.Hour)
-		if _, err := d.Identify([][]*x509.Certificate{{brief, ca}}, auth.RoleOperator); err == nil {
+		if _, err := d.Identify([]*x509.Certificate{brief, ca}, auth.RoleOperator); err == nil {
 			t.Error("an expired certificate still has its permissions")
 		}
 		for _, name := range []string{"/n1/ca.crt", "/n1/tls.crt", "/n1/tls.key"} {
@@ -212,5 +218,46 @@ func TestCertificateOfAnotherIssuer(t *testing.T) {
 		if _, err := auth.OpenNodeDir(dir, discard); (err == nil) != c.valid {
 			t.Errorf("%s with %v: %v, want valid = %t", c.uris, c.usage, err, c.valid)
 		}
+	}
+}
+
+func TestNothingIsWrittenThatDoesNotWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pki := testutil.NewPKI(t)
+		wantRefusal := func(want string) {
+			t.Helper()
+			before := must(os.ReadFile(pki + "/n1/tls.key"))
+			for _, name := range []string{"n1", "new"} {
+				_, err := must(auth.OpenCA(pki, "")).Issue(auth.Subject{Role: auth.RoleNode, Name: name})
+				if err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: error %v, want %q", name, err, want)
+				}
+			}
+			if _, err := os.Stat(pki + "/new"); err == nil || !bytes.Equal(before, must(os.ReadFile(pki+"/n1/tls.key"))) {
+				t.Errorf("files were written despite the error %q", want)
+			}
+		}
+		testutil.WriteFile(t, pki+"/gossip.keys", "short")
+		wantRefusal(": gossip.keys: line 1")
+		time.Sleep(11 * 365 * 24 * time.Hour)
+		wantRefusal("the CA in " + pki + " has expired")
+
+		dir := t.TempDir()
+		good, expired := auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{Role: auth.RoleNode, Name: "n2", Validity: -time.Minute}
+		if err := auth.Init(dir, "", good, expired); err == nil || len(must(os.ReadDir(dir))) > 0 {
+			t.Errorf("error %v and the files %v, want an error and no files", err, must(os.ReadDir(dir)))
+		}
+	})
+}
+
+func TestPEMFilesMayHaveOtherBlocksAndByteOrderMarks(t *testing.T) {
+	dir := testutil.NewPKI(t) + "/n1"
+	read := func(name string) string { return "\uFEFF" + string(must(os.ReadFile(dir+name))) }
+	bundle := read("/tls.key") + "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n" + read("/tls.crt")
+	for name, content := range map[string]string{"/tls.key": bundle, "/tls.crt": bundle, "/ca.crt": read("/ca.crt")} {
+		testutil.WriteFile(t, dir+name, content)
+	}
+	if _, err := auth.OpenNodeDir(dir, discard); err != nil {
+		t.Error(err)
 	}
 }

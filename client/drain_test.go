@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -48,7 +47,7 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 		r := mustRegister(t, c, payments("p1"))
 		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
 		startWatchers(t, f.nodes[0], time.Hour, "w1")
-		f.nodes[1].member.Handle(drain.CallProgress, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
+		f.nodes[1].member.Handle("drain-progress", func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
 		f.makeUnresponsive(f.nodes[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()

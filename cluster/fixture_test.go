@@ -2,12 +2,13 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,8 +16,12 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/musterhq/muster/cluster/consensus"
+	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
+	"github.com/musterhq/muster/store/diskstall"
 )
 
 // testTimeout is long because the machine may be busy.
@@ -30,47 +35,6 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// logRecorder records log lines.
-type logRecorder struct {
-	mu       sync.Mutex
-	recorded []string
-}
-
-func (n *logRecorder) log() *slog.Logger {
-	return slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelDebug}))
-}
-
-func (n *logRecorder) Write(line []byte) (int, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.recorded = append(n.recorded, string(line))
-	return len(line), nil
-}
-
-// lines returns the recorded lines that contain a string.
-func (n *logRecorder) lines(text string) []string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	var found []string
-	for _, line := range n.recorded {
-		if strings.Contains(line, text) {
-			found = append(found, line)
-		}
-	}
-	return found
-}
-
-// waitFor waits for a line that contains a string.
-func (n *logRecorder) waitFor(t *testing.T, text string) {
-	t.Helper()
-	testutil.Eventually(t, testTimeout, func() error {
-		if len(n.lines(text)) == 0 {
-			return fmt.Errorf("no log line contains %q", text)
-		}
-		return nil
-	})
-}
-
 // testNode is a member that can be restarted.
 type testNode struct {
 	*Member
@@ -78,8 +42,8 @@ type testNode struct {
 	network *testNetwork
 	host    string
 	config  Config
-	machine *testMachine
-	logs    *logRecorder
+	machine *clustertest.Machine
+	logs    *clustertest.Logs
 	running bool
 
 	wrapGossip func(memberlist.Transport) memberlist.Transport // changes the network in memory; may be nil
@@ -88,9 +52,10 @@ type testNode struct {
 // newNode returns a node that does not run yet. By default it forms a cluster of one node.
 func (w *testNetwork) newNode(name string, change ...func(*Config)) *testNode {
 	t := w.t
-	n := &testNode{t: t, network: w, logs: &logRecorder{}, config: Config{
-		DataDir: t.TempDir(), PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0", AdvertiseHTTP: "127.0.0.1:1",
-		Name: name, BootstrapExpect: 1, RaftMultiplier: 1, Network: peer.TCP{},
+	n := &testNode{t: t, network: w, logs: &clustertest.Logs{}, config: Config{
+		DataDir: t.TempDir(), PeerAddr: "127.0.0.1:0", Network: peer.TCP{}, Gossip: gossip.Config{Listen: "127.0.0.1:0"},
+		Self: peer.Info{Name: name, HTTPAddr: "127.0.0.1:1", BootstrapExpect: 1},
+		Raft: consensus.Config{Multiplier: 1, Stalls: diskstall.NewMonitor(1, slog.New(slog.DiscardHandler))},
 	}}
 	n.move()
 	for _, f := range change {
@@ -104,10 +69,10 @@ func (w *testNetwork) newNode(name string, change ...func(*Config)) *testNode {
 func (n *testNode) open() *testNode {
 	n.t.Helper()
 	if testutil.RaceDetector { // see needAddressChanges
-		n.config.addressSettling = time.Hour
+		n.config.Membership.AddressSettling = time.Hour
 	}
-	n.machine = newTestMachine()
-	n.config.Machine, n.config.Log = n.machine, n.logs.log()
+	n.machine = clustertest.NewMachine()
+	n.config.Raft.Machine, n.config.Log = n.machine, n.logs.Logger()
 	n.connect()
 	time.Sleep(time.Millisecond) // Raft ids have the order of the milliseconds in which they were made.
 	var err error
@@ -132,21 +97,21 @@ func (n *testNode) stop() {
 	if n.running {
 		n.running = false
 		if err := n.Close(context.Background()); err != nil {
-			n.t.Errorf("close %s: %v", n.config.Name, err)
+			n.t.Errorf("close %s: %v", n.config.Self.Name, err)
 		}
 	}
 	if n.t.Failed() {
-		n.t.Logf("%s:\n%s", n.config.Name, strings.Join(n.logs.lines(""), ""))
-		n.logs = &logRecorder{}
+		n.t.Logf("%s:\n%s", n.config.Self.Name, strings.Join(n.logs.Lines(""), ""))
+		n.logs = &clustertest.Logs{}
 	}
 }
 
 // joining makes a node join the others instead of forming a cluster.
 func joining(others ...*testNode) func(*Config) {
 	return func(c *Config) {
-		c.BootstrapExpect = 0
+		c.Self.BootstrapExpect = 0
 		for _, o := range others {
-			c.Join = append(c.Join, o.GossipAddr())
+			c.Gossip.Join = append(c.Gossip.Join, o.GossipAddr())
 		}
 	}
 }
@@ -155,8 +120,8 @@ func joining(others ...*testNode) func(*Config) {
 func (n *testNode) waitForCluster() *testNode {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		if n.joinedCluster() == "" {
-			return fmt.Errorf("%s has no cluster", n.config.Name)
+		if n.JoinedCluster() == "" {
+			return fmt.Errorf("%s has no cluster", n.config.Self.Name)
 		}
 		return nil
 	})
@@ -166,11 +131,70 @@ func (n *testNode) waitForCluster() *testNode {
 // commit appends an entry on this node, which must be the leader, and returns the index.
 func (n *testNode) commit(entry string) uint64 {
 	n.t.Helper()
-	response, err := n.appender.appendEntry(testContext(n.t), []byte(entry))
+	index, err := n.tryCommit(testContext(n.t), entry)
 	if err != nil {
-		n.t.Fatalf("commit %q on %s: %v", entry, n.config.Name, err)
+		n.t.Fatalf("commit %q on %s: %v", entry, n.config.Self.Name, err)
 	}
-	return response.(uint64)
+	return index
+}
+
+func (n *testNode) tryCommit(ctx context.Context, entry string) (index uint64, err error) {
+	_, err = n.ProposeAsLeader(ctx, commandOf(entry))
+	return n.machine.Applied(), err
+}
+
+func commandOf(name string) consensus.EncodedCommand {
+	return consensus.EncodedCommand{Data: []byte(name), Version: 1}
+}
+
+// commands returns what the node has applied.
+func (n *testNode) commands() []string {
+	commands := n.machine.Entries()
+	for i, entry := range commands {
+		commands[i] = strings.TrimPrefix(entry, clustertest.CommandPrefix)
+	}
+	return commands
+}
+
+func (n *testNode) PeerAddr() string   { return n.Self().PeerAddr }
+func (n *testNode) GossipAddr() string { return n.Gossip.Self().GossipAddr }
+func (n *testNode) LeaderName() string { return n.NameOf(n.KnownLeader()) }
+
+// receive passes a request in JSON to a handler of this node, as if another node had sent it.
+func (n *testNode) receive(name string, request any) error {
+	encoded, _ := json.Marshal(request)
+	_, err := n.Call(testContext(n.t), n.RaftID(), name, encoded)
+	return err
+}
+
+// callAt sends a call to a node at an address.
+func (n *testNode) callAt(to peer.Member) error {
+	_, err := n.Port.Call(testContext(n.t), peer.Address{RaftID: to.RaftID, HostPort: to.PeerAddr}, "term", nil)
+	return err
+}
+
+// connectRaft returns an error if a node closes a new Raft connection from this one.
+func (n *testNode) connectRaft(to peer.Member) error {
+	conn, err := n.RaftLayer().Dial(to.RaftAddress(), time.Second)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_ = conn.SetReadDeadline(time.Now().Add(time.Second))
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return err
+	}
+	return nil
+}
+
+// newGossipOnly returns a node that expects three voters, and only runs gossip.
+func (w *testNetwork) newGossipOnly() *testNode {
+	w.t.Helper()
+	n := w.newNode("n1", func(c *Config) { c.Self.BootstrapExpect = 3 }).open()
+	if err := n.Gossip.Start(w.t.Context(), n.Manager, nil); err != nil {
+		w.t.Fatal(err)
+	}
+	return n
 }
 
 // testCluster is a cluster of test nodes.
@@ -185,7 +209,7 @@ func (w *testNetwork) startCluster(n int, change ...func(*Config)) *testCluster 
 	w.t.Helper()
 	c := &testCluster{t: w.t, network: w}
 	for i := range n {
-		c.add(fmt.Sprintf("n%d", i+1), append([]func(*Config){func(c *Config) { c.BootstrapExpect = n }}, change...)...).start()
+		c.add(fmt.Sprintf("n%d", i+1), append([]func(*Config){func(c *Config) { c.Self.BootstrapExpect = n }}, change...)...).start()
 	}
 	c.leader()
 	return c
@@ -217,18 +241,18 @@ func (c *testCluster) leaderOf(nodes ...*testNode) *testNode {
 		for _, n := range nodes {
 			id, _ := n.Leader()
 			switch {
-			case n.joinedCluster() == "":
-				return fmt.Errorf("%s has no cluster", n.config.Name)
+			case n.JoinedCluster() == "":
+				return fmt.Errorf("%s has no cluster", n.config.Self.Name)
 			case n.RaftID() == id:
 				leader = n
 			}
 		}
-		if leader == nil || leader.leadership.readyTerm.Load() != leader.Term() {
+		if leader == nil || leader.ReadyTerm() != leader.Term() {
 			return errors.New("no leader is ready")
 		}
 		for _, n := range nodes {
 			if id, _ := n.Leader(); id != leader.RaftID() {
-				return fmt.Errorf("%s does not follow %s", n.config.Name, leader.config.Name)
+				return fmt.Errorf("%s does not follow %s", n.config.Self.Name, leader.config.Self.Name)
 			}
 		}
 		return nil
@@ -241,11 +265,8 @@ func (c *testCluster) commit(entry string) uint64 { return c.commitOn(c.nodes, e
 
 func (c *testCluster) commitOn(nodes []*testNode, entry string) (index uint64) {
 	c.t.Helper()
-	testutil.Eventually(c.t, testTimeout, func() error {
-		response, err := c.leaderOf(nodes...).appender.appendEntry(testContext(c.t), []byte(entry))
-		if err == nil {
-			index = response.(uint64)
-		}
+	testutil.Eventually(c.t, testTimeout, func() (err error) {
+		index, err = c.leaderOf(nodes...).tryCommit(testContext(c.t), entry)
 		return err
 	})
 	return index
@@ -282,12 +303,12 @@ func (c *testCluster) waitForServers(nodes []*testNode, want ...string) {
 	for _, n := range nodes {
 		testutil.Eventually(c.t, testTimeout, func() error {
 			var got []string
-			for _, s := range n.raft.servers() {
-				got = append(got, serverOf(s).Name+":"+strings.ToLower(s.Suffrage.String()))
+			for _, s := range n.Members() {
+				got = append(got, s.Name+map[bool]string{true: ":voter", false: ":nonvoter"}[s.Voter])
 			}
 			slices.Sort(got)
 			if !slices.Equal(got, want) {
-				return fmt.Errorf("%s has the servers %v, want %v", n.config.Name, got, want)
+				return fmt.Errorf("%s has the servers %v, want %v", n.config.Self.Name, got, want)
 			}
 			return nil
 		})
@@ -298,9 +319,9 @@ func (c *testCluster) waitForServers(nodes []*testNode, want ...string) {
 func (c *testCluster) serversWith(nonvoters ...*testNode) (want []string) {
 	for _, n := range c.nodes {
 		if slices.Contains(nonvoters, n) {
-			want = append(want, n.config.Name+":nonvoter")
+			want = append(want, n.config.Self.Name+":nonvoter")
 		} else {
-			want = append(want, n.config.Name+":voter")
+			want = append(want, n.config.Self.Name+":voter")
 		}
 	}
 	return want
@@ -310,7 +331,7 @@ func (c *testCluster) serversWith(nonvoters ...*testNode) (want []string) {
 func (n *testNode) restartAs(name string) {
 	n.t.Helper()
 	n.stop()
-	n.config.Name = name
+	n.config.Self.Name = name
 	n.start()
 	testutil.Eventually(n.t, testTimeout, func() error {
 		if leader, _ := n.Leader(); leader == "" {

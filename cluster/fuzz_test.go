@@ -2,64 +2,37 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/memberlist"
-
-	"github.com/musterhq/muster/cluster/consensus/workaround"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
 )
 
-// FuzzPeerInput passes bytes to a decoder, or to the handler of a call on a node in a simulated network. Nothing may panic or hang.
+// FuzzPeerInput passes bytes to the handler of a call on a node in a simulated network. Nothing may panic or hang.
 func FuzzPeerInput(f *testing.F) {
-	const server = `{"raft_id": "r2", "name": "n2", "peer": "127.0.0.9:7301", "command_version": 2}`
-	const vote = `{"cluster_id": "c", "servers": [` + server + `], "forced": true}`
-	meta, _ := nodeMeta{Name: "n1", HTTPAddr: "127.0.0.1:1", Extra: map[string]string{"a": "b"}}.encode()
-	identity, _ := encodeIdentity(identityRecord{RaftID: "r1", ClusterID: "c"})
-	commands := commandBatch{{[]byte("a"), traceparent}, {data: []byte(refusedPrefix)}, {}}
-	outcomes := outcomeBatch{encodeOutcome(newTestMachine(), "a", nil), encodeOutcome(nil, nil, fault.Unknown(fault.ErrTimeout))}
+	const member = `{"raft_id": "r2", "name": "n2", "peer": "127.0.0.9:7301", "command_version": 2}`
+	const vote = `{"cluster_id": "c", "voters": [` + member + `], "forced": true}`
 	inputs := []struct {
-		seed   string
-		decode func(t *testing.T, b []byte)
+		seed string
+		send func(t *testing.T, b []byte)
 	}{
-		{string(meta), func(_ *testing.T, b []byte) { decodeMeta(&memberlist.Node{Meta: b}).url() }},
-		{string(identity), func(_ *testing.T, b []byte) { _, _ = decodeIdentity(b) }},
-		{`{"raft_id": "r1", "vote": ` + vote + `}`, func(_ *testing.T, b []byte) { // with a valid checksum
-			sum, _ := checksumOf(b)
-			file, _ := json.Marshal(identityFile{Format: identityFormat, Checksum: sum, Node: b})
-			_, _ = decodeIdentity(file)
-		}},
-		{"n1/r1/1@127.0.0.1:1", func(_ *testing.T, b []byte) { parseServer(string(b)) }},
-		{string(confirmation{1, 2}.encode()), func(_ *testing.T, b []byte) { _, _ = decodeConfirmation(b) }},
-		{string(codec.Append(nil, outcomes.fields)), func(_ *testing.T, b []byte) {
-			decoded, _ := decodeOutcomes(b, len(outcomes))
-			for _, o := range decoded {
-				if _, err := o.decode(newTestMachine()); err != nil {
-					encodeOutcome(nil, nil, err) // A node that relays the call does this.
-				}
-			}
-		}},
-		{vote, callOf(callCanVote, 3)},
-		{vote, callOf(callVote, 3)},
-		{"true", callOf(callInit, 3)},
-		{server, callOf(callJoin, 1)},
-		{"r2", callOf(callRole, 1)},
-		{"a", callOf(callPropose, 1)},
-		{string(codec.Append(nil, commands.fields)), callOf(callProposeBatch, 1)},
-		{`{"leader": "r2", "term": 2}`, callOf(callLeaderGone, 1)},
-		{"r2", callOf(callTransfer, 1)},
-		{`{"raft_id": "r2", "force": true, "reason": "old"}`, callOf(callRemove, 1)},
-		{`{"term": 1, "reason": "stop"}`, callOf(callAnnounceTransfer, 1)},
-		{string(relayRequest(callStatus, nil)), callOf(callRelay, 1)},
-		{`{"voters": ["r2", "r3"], "majority": 2}`, callOf(workaround.CallSyncMajority, 1)},
+		{vote, callOf("bootstrap/can-vote", 3)},
+		{vote, callOf("bootstrap/vote", 3)},
+		{"true", callOf("bootstrap/init", 3)},
+		{member, callOf("join", 1)},
+		{`"r2"`, callOf("role", 1)},
+		{"\x0a\x06\x0a\x01a\x12\x01t\x0a\x00", callOf("propose", 1)},
+		{`{"leader": "r2", "term": 2}`, callOf("leader-gone", 1)},
+		{`"r2"`, callOf("transfer-leadership", 1)},
+		{`{"raft_id": "r2", "force": true, "reason": "old"}`, callOf("remove", 1)},
+		{`"r2"`, callOf("announce", 1)},
+		{"\x0a\x06status", callOf("relay", 1)},
+		{`{"voters": ["r2", "r3"], "majority": 2}`, callOf("sync-majority", 1)},
 	}
 	for n, input := range inputs {
 		f.Add(uint8(n), []byte(input.seed))
 	}
-	f.Fuzz(func(t *testing.T, input uint8, b []byte) { inputs[int(input)%len(inputs)].decode(t, b) })
+	f.Fuzz(func(t *testing.T, input uint8, b []byte) { inputs[int(input)%len(inputs)].send(t, b) })
 }
 
 // callOf returns a function that sends a request to a single node. The node is the leader if it expects one voter. Otherwise it has
@@ -71,11 +44,13 @@ func callOf(name string, expect int) func(*testing.T, []byte) {
 			if expect == 1 {
 				n = w.startCluster(1).leader()
 			} else {
-				n = w.newNode("n1", func(c *Config) { c.BootstrapExpect = expect }).start()
+				n = w.newNode("n1", func(c *Config) { c.Self.BootstrapExpect = expect }).start()
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, _ = n.port.CallLocal(ctx, name, request)
+			if _, err := n.Port.CallLocal(ctx, name, request); name != "relay" && strings.HasPrefix(fmt.Sprint(err), "no such call") {
+				t.Fatal(err)
+			}
 			time.Sleep(time.Second) // Background work uses what the call has stored.
 			if expect == 1 {
 				n.commit("after the call")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
 // breakStart makes a start fail.
@@ -28,9 +29,9 @@ func breakStart(t *testing.T, w *testNetwork, cause string, c *Config) {
 	case "the peer port":
 		c.PeerAddr = w.listenUnresponsive()
 	case "the gossip port":
-		c.GossipAddr = w.listenUnresponsive()
+		c.Gossip.Listen = w.listenUnresponsive()
 	case "the log":
-		c.Machine.(*testMachine).state.Applied = 7 // more than the log has
+		c.Raft.Machine.Apply(&raft.Log{Index: 7}) // more than the log has
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +54,7 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 			w := loopback(t)
 			n := w.newNode("n1")
 			config := n.config
-			config.Machine, config.Log = newTestMachine(), n.logs.log()
+			config.Raft.Machine, config.Log = clustertest.NewMachine(), n.logs.Logger()
 			breakStart(t, w, c.cause, &config)
 			m, err := New(t.Context(), config)
 			if err == nil {
@@ -121,10 +122,10 @@ func TestCloseDuringCalls(t *testing.T) {
 	done := make(chan struct{})
 	calls := []func(*testNode){
 		func(n *testNode) { _, _ = n.ReadIndex(ctx) },
-		func(n *testNode) { _, _ = n.appender.appendEntry(ctx, []byte("x")) },
-		func(n *testNode) { _, _ = n.Call(ctx, other.RaftID(), callReadIndex, nil) },
-		func(n *testNode) { _, _ = n.Call(ctx, leader.RaftID(), callStatus, nil) },
-		func(n *testNode) { _ = n.Nodes(ctx) },
+		func(n *testNode) { _, _ = n.tryCommit(ctx, "x") },
+		func(n *testNode) { _, _ = n.Call(ctx, other.RaftID(), "read-index", nil) },
+		func(n *testNode) { _, _ = n.Call(ctx, leader.RaftID(), "status", nil) },
+		func(n *testNode) { _ = n.Describe(ctx).Nodes },
 		func(n *testNode) {
 			_, _ = n.Age()
 			_, _ = n.WriteError(), n.FollowError()
@@ -169,22 +170,17 @@ func TestCloseDoesNotWaitForAnUnresponsiveNode(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		leader := c.leader()
-		unresponsive := w.listenUnresponsive()
-		if err := leader.raft.AddNonvoter("paused", raft.ServerAddress(unresponsive), 0, testTimeout).Error(); err != nil {
+		paused := peer.Member{RaftID: "paused", PeerAddr: w.listenUnresponsive()}
+		if err := leader.ChangeMember(t.Context(), raft.AddNonvoter, paused); err != nil {
 			t.Fatal(err)
 		}
 		c.commit("x") // The notifier sends it to the paused node.
 		calling := make(chan error, 1)
 		go func() {
-			_, err := leader.Call(context.Background(), "paused", callStatus, nil)
+			_, err := leader.Call(context.Background(), "paused", "status", nil)
 			calling <- err
 		}()
-		testutil.Eventually(t, testTimeout, func() error {
-			if _, busy := leader.notifier.busy.Load(raft.ServerID("paused")); !busy {
-				return errors.New("the notifier has sent nothing")
-			}
-			return nil
-		})
+		time.Sleep(100 * time.Millisecond)
 		began := time.Now()
 		leader.stop()
 		if took := time.Since(began); took > 6*time.Second { // The timeout of Raft is 10 s.
@@ -205,7 +201,7 @@ func TestCloseDoesNotWaitForUnresponsiveJoinAddresses(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		unresponsive := w.listenUnresponsive()
-		n := w.newNode("n1", func(c *Config) { c.Join = []string{unresponsive, unresponsive, unresponsive} })
+		n := w.newNode("n1", func(c *Config) { c.Gossip.Join = []string{unresponsive, unresponsive, unresponsive} })
 		n.start().waitForCluster()
 		began := time.Now()
 		n.stop()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // Operators must not learn to ignore warnings.
@@ -19,14 +20,13 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 		}
 		all := slices.Clone(c.nodes)
 		for _, n := range all {
+			n.AnnounceStop(testContext(t))
 			n.StepDown(testContext(t))
 			n.stop()
 			c.leaderOf(c.others(n)...)
+			time.Sleep(5 * time.Second)
 			n.start()
 			c.leader()
-			for _, n := range c.nodes { // Otherwise the next leader may know no node to which it can transfer the leadership.
-				waitForAlive(t, []*gossip{n.gossip}, len(c.nodes))
-			}
 		}
 		if _, err := c.leader().RemoveNode(testContext(t), "n4", false, ""); err != nil {
 			t.Fatal(err)
@@ -35,9 +35,9 @@ func TestNormalOperationLogsNoWarnings(t *testing.T) {
 		c.waitForServers(c.nodes, servers[:3]...)
 		all[3].stop()
 		for _, n := range all {
-			for _, line := range n.logs.lines("") {
+			for _, line := range n.logs.Lines("") {
 				if strings.Contains(line, "level=WARN") || strings.Contains(line, "level=ERROR") {
-					t.Errorf("%s: %s, want no warning or error", n.config.Name, line)
+					t.Errorf("%s: %s, want no warning or error", n.config.Self.Name, line)
 				}
 			}
 		}

@@ -90,11 +90,6 @@ func drawLog(t *rapid.T) []*raft.Log {
 	index := uint64(0)
 	for range rapid.IntRange(1, 40).Draw(t, "entries") {
 		index += uint64(rapid.IntRange(1, 3).Draw(t, "step"))
-		if rapid.IntRange(0, 5).Draw(t, "event") == 0 {
-			event := store.ClusterEvent{Type: store.NodeStarted, RaftID: rapid.SampledFrom([]string{"r1", "r2"}).Draw(t, "node")}
-			entries = append(entries, eventsEntry(t, index, nil, event))
-			continue
-		}
 		var writes []Write
 		for range rapid.IntRange(1, 4).Draw(t, "writes") {
 			w := Write{Key: rapid.SampledFrom([]string{"", "", "k1", "k2", "k3"}).Draw(t, "key")}
@@ -109,16 +104,6 @@ func drawLog(t *rapid.T) []*raft.Log {
 		entries = append(entries, entryOf(index, writes...))
 	}
 	return entries
-}
-
-// eventsEntry returns a log entry with events of the cluster.
-func eventsEntry(t interface{ Fatal(...any) }, index uint64, after *uint64, events ...store.ClusterEvent) *raft.Log {
-	command, err := new(Machine).EncodeEvents(after, events...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	data := encodeEntry(1, time.Unix(int64(index), 0), "leader", [][]byte{command})
-	return &raft.Log{Index: index, Term: 1 + index/50, Type: raft.LogCommand, Data: data}
 }
 
 // applyInBatches applies entries in batches of random sizes, as Raft does.

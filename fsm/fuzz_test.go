@@ -112,10 +112,7 @@ func (r *scriptRun) step() {
 		r.propose(CreateToken(corrupted(r, numberedToken(r.choose(4)), 2)).Encode())
 	case 18:
 		r.propose(RevokeToken(corrupted(r, numberedToken(r.choose(4)).ID(), 2)).Encode())
-	case 19:
-		event := store.ClusterEvent{Type: pick(r, store.LeaderElected, store.NodeStarted), StartedAt: time.Unix(1, 0)}
-		r.propose(corrupted(r, recordEvents{Events: []store.ClusterEvent{event}}, 2).Encode())
-	case 20, 21:
+	case 19, 20, 21:
 		r.restore()
 	case 22:
 		r.installSnapshot()
@@ -408,7 +405,6 @@ func FuzzDecodeCommand(f *testing.F) {
 	f.Add(CreateToken(numberedToken(30)).Encode())
 	f.Add(RevokeToken(numberedToken(30).ID()).Encode())
 	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode())
-	f.Add(recordEvents{Events: []store.ClusterEvent{{Type: store.NodeStarted, StartedAt: time.Unix(1, 0).UTC()}}}.Encode())
 	m := newMachine()
 	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {

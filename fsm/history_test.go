@@ -241,10 +241,6 @@ func TestRestoreIsInHistory(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", id, got, want)
 		}
 	}
-	events := m.ClusterEvents().All()
-	if want := "3 instances, requested by muster 10.0.0.7"; events[len(events)-1].Reason != want {
-		t.Errorf("the last event is %+v; want the restore with its client", events[len(events)-1])
-	}
 	wantConsistent(t, m)
 }
 

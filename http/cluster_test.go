@@ -9,11 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/store"
 )
 
 func TestClusterAndSelf(t *testing.T) {
@@ -34,14 +31,9 @@ func TestClusterEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.get("/v1/cluster/events").wantStatus(200).wantBody(`{"events":[]}`)
-		for index := range uint64(4) { // one for each hour
+		for range 4 { // one for each hour
 			time.Sleep(time.Hour)
-			machine := f.node.Machine
-			command, err := machine.EncodeEvents(nil, store.ClusterEvent{Type: store.NodeStarted, Node: "n1", RaftID: "n1"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			machine.Apply(&raft.Log{Index: index + 1, Term: 1, Data: machine.EncodeEntry(1, "n1", [][]byte{command})})
+			f.node.events = append(f.node.events, api.ClusterEvent{Type: api.EventStarted, Time: time.Now(), Node: "n1", RaftID: "n1"})
 		}
 		now := time.Now().UTC()
 		for query, want := range map[string]int{

@@ -34,6 +34,7 @@ type testNode struct {
 	commitIndex func() (uint64, error)      // replaces MaxCommitIndex
 	clusterErr  error                       // of ReadIndex and of changes to the membership
 
+	events          []api.ClusterEvent
 	membershipCalls []string
 	keys            []string // idempotency keys of all writes
 }
@@ -148,3 +149,5 @@ func (n *testNode) replaceState(index uint64, instances ...registry.Instance) {
 	txn.FinishRestore(index)
 	n.Machine.Catalog().Publish(txn.Commit(), services)
 }
+
+func (n *testNode) Events() []api.ClusterEvent { return n.events }

@@ -18,9 +18,7 @@ import (
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
 )
@@ -29,28 +27,28 @@ import (
 // name. Nothing may panic or hang, and the state must stay valid. The clock, the network and the health checks are simulated.
 func FuzzPeerCall(f *testing.F) {
 	seeds := map[string][]string{
-		lease.CallRenew: {
-			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`, "\x01",
+		"lease-renew": {
+			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`, `"AQ=="`,
 		},
-		lease.CallPing: {""},
-		lease.CallTransfer: {
-			"3", `[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
+		"lease-ping": {""},
+		"lease-transfer": {
+			`{"term": 3, "offset": 0}`, `[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
 		},
-		drain.CallProgress: {
+		"drain-progress": {
 			`{"service": "web", "index": 1, "wait": 1000, "names": ["w"]}`, `{"acknowledged": 1, "pending": ["v"], "lost": ["w"]}`,
 		},
-		traffic.CallCalls: {
-			"web", `[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", "count": 3}]}]`,
+		"traffic-calls": {
+			`"web"`, `[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", "count": 3}]}]`,
 		},
-		traffic.CallSeries: {"web db", `[{"from": "a", "to": "web", "now": "2000-01-01T00:01:00Z", "pending": 1000,
+		"traffic-series": {`"web db"`, `[{"from": "a", "to": "web", "now": "2000-01-01T00:01:00Z", "pending": 1000,
 			"slots": [{"count": 3, "failed": 1, "latencies": [3], "begin": "2000-01-01T00:00:00Z", "end": "2000-01-01T00:00:10Z"}]}]`},
-		traffic.CallWatchers: {"web", `{"shop": 2}`},
-		"node-self":          {`{"id": "n2"}`},
-		"node-diagnose":      {"{}"},
-		"watch-update":       {`{"id": "w", "owner": "", "index": 1, "end": false}`},
-		check.CallReport: {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", "seen_by": ["n2"]},
+		"traffic-watchers": {`"web"`, `{"shop": 2}`},
+		"node-self":        {`{"id": "n2"}`},
+		"node-diagnose":    {"{}"},
+		"watch-update":     {`{"id": "w", "owner": "", "index": 1, "end": false}`},
+		"check-report": {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", "seen_by": ["n2"]},
 			{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "unhealthy", "output": "no", "timed_out": true}]`},
-		check.CallConfirm: {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "GET",
+		"check-confirm": {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "GET",
 			"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`},
 	}
 	calls := slices.Sorted(maps.Keys(seeds))
@@ -69,8 +67,8 @@ func exchange(t *testing.T, call string, message []byte) {
 	t.Cleanup(log.Close)
 	other := log.Join("n2", "")
 	leader := log.Join("n1", "", func(c *node.Config) { c.Peers = fixedResponse{c.Peers, call, message} })
-	leader.Handle(check.CallConfirm, check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}}).HandleConfirm)
-	leader.Handle(check.CallReport, check.NewEvaluator(check.EvaluatorConfig{
+	check.CallConfirm.Handle(leader, check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}}).HandleConfirm)
+	check.CallReport.Handle(leader, check.NewEvaluator(check.EvaluatorConfig{
 		Term:  func() (uint64, error) { return leader.Term(), nil },
 		State: leader.Machine.Catalog().State, History: leader.Machine.History, Propose: leader.Node.Decide,
 	}).HandleReport)
@@ -142,7 +140,7 @@ func TestRenewalFromANodeWithALongNameIsRefused(t *testing.T) {
 	c := newCluster(t)
 	for _, field := range []string{"via", "node"} {
 		request := fmt.Appendf(nil, `{%q: "%0200d"}`, field, 0)
-		if _, err := c.follower.Call(t.Context(), "n1", lease.CallRenew, request); !errors.Is(err, registry.ErrInvalid) {
+		if _, err := c.follower.Call(t.Context(), "n1", "lease-renew", request); !errors.Is(err, registry.ErrInvalid) {
 			t.Errorf("a long %s: got %v, want ErrInvalid", field, err)
 		}
 	}

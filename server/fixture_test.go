@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster/internal/testutil/simnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
 )
 
 // testTimeout is long, because the machine may be busy.
@@ -178,10 +177,9 @@ func (n *testNode) deregister(id string) {
 	n.submit(operation.Deregister{Service: "payments", ID: id})
 }
 
-// state describes the state of the node, for comparisons. Each start adds events of the cluster, so it is without them.
+// state describes the state of the node, for comparisons.
 func (n *testNode) state() string {
 	state := n.machine.State()
-	store.Set(&state, store.ClusterEvents{})
 	return fmt.Sprintf("%d instances, hash %s", state.Registry.Len(), state.Hash())
 }
 

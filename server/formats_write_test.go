@@ -97,7 +97,7 @@ func (n *testNode) stopAndDescribe() storedContent {
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
 		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance", "/v1/tokens",
 			"/v1/health/service/consul-old", "/v1/health/service/consul-new"),
-		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until, "/v1/cluster/events"+until),
+		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until),
 	}
 	time.Sleep(time.Second)
 	machine := n.machine

@@ -12,8 +12,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/health/check"
-	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
@@ -125,7 +123,7 @@ func TestOnlyALeaderWithAHealthyStateServesHeartbeatsAndReports(t *testing.T) {
 		heartbeat := fmt.Sprintf(`{"via": %q, "heartbeats": [{"service": "payments", "id": "p0"}]}`, caller.RaftID())
 		call := func(to *testNode, want error) {
 			t.Helper()
-			for name, request := range map[string]string{lease.CallRenew: heartbeat, check.CallReport: "[]"} {
+			for name, request := range map[string]string{"lease-renew": heartbeat, "check-report": "[]"} {
 				testutil.Eventually(t, testTimeout, func() error {
 					_, err := caller.Call(t.Context(), to.member.RaftID(), name, []byte(request))
 					if want == nil && errors.Is(err, fault.ErrNotLeader) {

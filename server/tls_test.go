@@ -11,6 +11,7 @@ import (
 	"net"
 	nethttp "net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -271,5 +272,83 @@ func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
 			return errors.New("the node has not got to the second packet")
 		}
 		return nil
+	})
+}
+
+func TestLongChainIsRefusedOnEveryPort(t *testing.T) {
+	t.Parallel()
+	n := startSecureNode(t)
+	valid, _ := as(t, n.subjects["node"], 0).GetClientCertificate(nil)
+	for _, address := range []string{n.HTTPAddr(), n.PeerAddr(), n.GossipAddr()} {
+		for length, wantRefusal := range map[int]bool{4: false, 5: true} {
+			config, pair := as(t, "", 0), tls.Certificate{Certificate: slices.Repeat(valid.Certificate, length), PrivateKey: valid.PrivateKey}
+			config.Certificates = []tls.Certificate{pair}
+			if got := rawRequest(connect(t, address, config), startOfHTTP2); strings.Contains(got, "bad certificate") != wantRefusal {
+				t.Errorf("%d certificates at %s: got %q, want a refusal: %t", length, address, got, wantRefusal)
+			}
+		}
+	}
+}
+
+// startSecureCluster starts three nodes with the TLS directories in pki.
+func (w *testNetwork) startSecureCluster(pki string) (leader *testNode, followers []*testNode) {
+	nodes := w.startCluster()
+	for _, n := range nodes {
+		n.stop()
+	}
+	for _, n := range nodes {
+		n.conf.TLSDir = filepath.Join(pki, n.conf.ID)
+		if err := n.tryStart(); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+	time.Sleep(10 * time.Second)
+	return leaderOf(nodes[0].t, nodes)
+}
+
+func TestNodeWithAnExpiredCertificateIsNeitherReadyNorHealthy(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		pki := testutil.NewPKI(t)
+		leader, followers := network.startSecureCluster(pki)
+		expiring := followers[0]
+		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring.conf.ID, Validity: 5 * time.Second})
+		for range 2 { // with its old connections, and without
+			time.Sleep(5100 * time.Millisecond)
+			for _, err := range []error{expiring.Ready(), expiring.node.ReadyWithoutLeader()} {
+				if !strings.Contains(fmt.Sprint(err), "certificate has expired") {
+					t.Errorf("the node says %v, want that its certificate has expired", err)
+				}
+			}
+			for _, n := range []*testNode{leader, followers[1]} {
+				c := n.member.Describe(t.Context())
+				named := slices.ContainsFunc(c.Nodes, func(n api.Node) bool { return strings.Contains(n.Problem, "has expired") })
+				if c.FailureTolerance != 0 || !named || n.Ready() != nil {
+					t.Errorf("%s shows %+v and is ready: %v; want no tolerance, the cause, and no error", n.conf.ID, c, n.Ready())
+				}
+			}
+		}
+		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring.conf.ID})
+		time.Sleep(5 * time.Second)
+		if got := leader.member.Describe(t.Context()).FailureTolerance; got != 1 || expiring.Ready() != nil {
+			t.Errorf("after the renewal, the tolerance is %d, and the node says %v; want 1 and no error", got, expiring.Ready())
+		}
+	})
+}
+
+// The followers still trust the certificate with which the leader has dialed them. So the leader must close these connections.
+func TestLeaderWithAnotherCALosesItsLeadership(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		leader, followers := network.startSecureCluster(testutil.NewPKI(t))
+		other := testutil.NewPKI(t)
+		for _, name := range []string{"/ca.crt", "/tls.crt", "/tls.key"} {
+			testutil.Concatenate(t, leader.conf.TLSDir+name, other+"/n1"+name)
+		}
+		time.Sleep(15 * time.Second)
+		leaderOf(t, followers)
+		if err := leader.Ready(); !strings.Contains(fmt.Sprint(err), "TLS fails") {
+			t.Errorf("the former leader says %v, want that TLS fails", err)
+		}
 	})
 }

@@ -18,15 +18,16 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )
 
 // batchLog is a log that commits entries one by one, each after a delay.
 type batchLog struct {
-	*testMachine // the codec
-	delay        time.Duration
-	err          error // of every entry
+	*clustertest.Machine // the codec
+	delay                time.Duration
+	err                  error // of every entry
 
 	mu      sync.Mutex
 	entries [][]string // the commands of each entry
@@ -39,7 +40,7 @@ func (l *batchLog) append(_ context.Context, entry []byte) (any, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
-	commands := strings.Split(strings.TrimPrefix(string(entry), commandPrefix), "\n")
+	commands := strings.Split(strings.TrimPrefix(string(entry), clustertest.CommandPrefix), "\n")
 	l.entries = append(l.entries, commands)
 	results := make([]any, len(commands))
 	for i := range results {
@@ -49,7 +50,7 @@ func (l *batchLog) append(_ context.Context, entry []byte) (any, error) {
 }
 
 func (l *batchLog) newBatcher() *batcher {
-	l.testMachine = newTestMachine()
+	l.Machine = clustertest.NewMachine()
 	return newEntryBatcher(l, "leader", 1<<20, l.append)
 }
 

@@ -11,14 +11,14 @@ import (
 func TestFollowersLearnOfCommitsImmediately(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(3, func(c *Config) {
+		c := w.startCluster(3, func(c *testConfig) {
 			c.TuneRaft = func(r *raft.Config) {
 				r.CommitTimeout = time.Hour
 			}
 		})
 		for _, entry := range []string{"a", "b", "c"} {
 			// The slower follower would refuse a notification that overtakes its entry.
-			time.AfterFunc(50*time.Millisecond, c.leader().machine.hold())
+			time.AfterFunc(50*time.Millisecond, c.leader().machine.Hold())
 			index := c.commit(entry)
 			for _, n := range c.nodes {
 				if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
@@ -50,7 +50,7 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 		} {
 			var response raft.AppendEntriesResponse
 			id := raft.ServerID(follower.RaftID())
-			err := leader.raft.transport.NetworkTransport.AppendEntries(id, follower.self.address(),
+			err := leader.transport.NetworkTransport.AppendEntries(id, follower.peers.Self().RaftAddress(),
 				leader.notifier.request(a.entry), &response)
 			if err != nil || response.Success != a.success {
 				t.Errorf("%s: success %v, %v, want %t", a.name, response.Success, err, a.success)
@@ -64,9 +64,9 @@ func TestFollowerRejectsOutdatedCommitNotification(t *testing.T) {
 
 func TestOnlyCommitsOfTheCurrentTermAreNotified(t *testing.T) {
 	t.Parallel()
-	n := &commitNotifier{leadership: newLeadership(nil), pending: make(chan raft.Log, 1)}
+	n := &commitNotifier{node: bareNode(), pending: make(chan raft.Log, 1)}
 	n.committed(1, 3)
-	n.leadership.readyTerm.Store(4)
+	n.node.readyTerm.Store(4)
 	n.committed(1, 3)
 	if len(n.pending) != 0 {
 		t.Error("a commit of another term is pending")

@@ -65,13 +65,13 @@ func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 		_, leader, followers := w.settledCluster(5)
 		candidate := slices.MaxFunc(followers, byRaftID)
 		for _, n := range followers {
-			w.memory.SetQuality(candidate.host, n.host, simnet.Quality{Delay: 10 * time.Millisecond, Jitter: time.Millisecond})
+			w.SetQuality(candidate.host, n.host, simnet.Quality{Delay: 10 * time.Millisecond, Jitter: time.Millisecond})
 		}
 		term := leader.Term()
 		leader.stop()
 		wantFastElection(t, followers[0], term, workaround.HeartbeatTimeout/2)
 		for _, n := range followers {
-			if lines := n.logs.lines("this node starts an election"); n != candidate && len(lines) > 0 {
+			if lines := n.logs.Lines("this node starts an election"); n != candidate && len(lines) > 0 {
 				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
 			}
 		}
@@ -102,11 +102,11 @@ func TestLeaderThatRestartsAtOnceIsReplacedAtOnce(t *testing.T) {
 		c, leader, followers := w.settledCluster(voters)
 		term := leader.Term()
 		for _, n := range followers {
-			w.block(n.config.Name, leader.config.Name)
+			w.Block(n.config.Name, leader.config.Name)
 		}
 		leader.stop()
 		leader.start()
-		w.reconnect()
+		w.Reconnect()
 		wantFastElection(t, followers[0], term, pollTimeout/2)
 		if c.leader(); !leader.isApplied("after") {
 			t.Errorf("the previous leader has the log %q, want the later write in it", leader.machine.Entries())
@@ -120,7 +120,7 @@ func TestVoterWithTheMostRecentLogIsElectedAtOnce(t *testing.T) {
 		_, leader, followers := w.settledCluster(3)
 		slices.SortFunc(followers, byRaftID)
 		ahead, behind := followers[0], followers[1] // With equal logs, the higher id would win.
-		w.block(leader.config.Name, behind.config.Name)
+		w.Block(leader.config.Name, behind.config.Name)
 		leader.commit("only on one follower")
 		term := leader.Term()
 		leader.stop()
@@ -136,7 +136,7 @@ func TestUnresponsiveVoterDelaysAFastElectionByOnePoll(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c, leader, followers := w.settledCluster(5)
 		for _, n := range c.others(followers[3]) {
-			w.disconnect(n.config.Name, followers[3].config.Name)
+			w.Disconnect(n.config.Name, followers[3].config.Name)
 		}
 		time.Sleep(time.Second)
 		term := leader.Term()
@@ -149,14 +149,14 @@ func TestUnresponsiveVoterDelaysAFastElectionByOnePoll(t *testing.T) {
 func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 	t.Parallel()
 	for name, block := range map[string]func(w *testNetwork, leader, follower string){
-		"both ways":       (*testNetwork).disconnect,
-		"from the leader": (*testNetwork).block,
-		"to the leader":   func(w *testNetwork, leader, follower string) { w.block(follower, leader) },
+		"both ways":       (*testNetwork).Disconnect,
+		"from the leader": (*testNetwork).Block,
+		"to the leader":   func(w *testNetwork, leader, follower string) { w.Block(follower, leader) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
-				w.rejecting = true
+				w.Rejecting = true
 				_, leader, followers := w.settledCluster(voters)
 				term := leader.Term()
 				for first := range followers {
@@ -164,7 +164,7 @@ func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 						block(w, leader.config.Name, followers[(first+i)%len(followers)].config.Name)
 					}
 					time.Sleep(2 * time.Second)
-					w.reconnect()
+					w.Reconnect()
 					time.Sleep(3 * time.Second)
 					if !leader.IsLeader() || leader.Term() != term {
 						t.Fatalf("the previous leader is a %s in term %d, want the leader in term %d",
@@ -180,14 +180,14 @@ func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
 	t.Parallel()
 	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
-		w.rejecting = true
+		w.Rejecting = true
 		_, leader, followers := w.settledCluster(voters)
 		term := leader.Term()
 		for _, n := range followers {
-			w.block(n.config.Name, leader.config.Name)
+			w.Block(n.config.Name, leader.config.Name)
 		}
 		cutOff := slices.MaxFunc(followers, byRaftID)
-		w.block(leader.config.Name, cutOff.config.Name)
+		w.Block(leader.config.Name, cutOff.config.Name)
 		time.Sleep(5 * time.Second)
 		if !leader.IsLeader() || leader.Term() != term {
 			t.Errorf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(), leader.Term(), term)
@@ -202,7 +202,7 @@ func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 		c, leader, followers := w.settledCluster(voters)
 		term, start := leader.Term(), time.Now()
 		for _, n := range followers {
-			w.disconnect(n.config.Name, leader.config.Name)
+			w.Disconnect(n.config.Name, leader.config.Name)
 		}
 		time.Sleep(workaround.HeartbeatTimeout * 3 / 4) // The last heartbeat was up to a fifth of the timeout ago.
 		if followers[0].Term() != term {
@@ -215,20 +215,19 @@ func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 func TestReadReplicasDoNotCountInAPoll(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		w.rejecting = true
+		w.Rejecting = true
 		c, leader, followers := w.settledCluster(3)
 		term, voter := leader.Term(), followers[0]
 		var replicas []*testNode
 		for _, name := range []string{"r1", "r2"} {
-			replicas = append(replicas, c.add(name, func(c *Config) { c.NonVoter = true }).start())
+			replicas = append(replicas, c.addReplica(name))
 		}
-		c.waitForServers(c.nodes, c.serversWith(replicas...)...)
 		for _, n := range replicas {
-			w.disconnect(leader.config.Name, n.config.Name)
+			w.Disconnect(leader.config.Name, n.config.Name)
 		}
 		leader.commit("only on the voters") // So the voter that is cut off would be the candidate.
 		time.Sleep(time.Second)
-		w.disconnect(leader.config.Name, voter.config.Name)
+		w.Disconnect(leader.config.Name, voter.config.Name)
 		time.Sleep(5 * time.Second)
 		for _, n := range c.nodes {
 			if n.Term() != term {

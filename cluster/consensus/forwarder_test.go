@@ -15,13 +15,14 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/registry"
 )
 
 // isApplied reports whether the state machine of a node has a command.
 func (n *testNode) isApplied(command string) bool {
 	return slices.ContainsFunc(n.machine.Entries(), func(entry string) bool {
-		return slices.Contains(strings.Split(strings.TrimPrefix(entry, commandPrefix), "\n"), command)
+		return slices.Contains(strings.Split(strings.TrimPrefix(entry, clustertest.CommandPrefix), "\n"), command)
 	})
 }
 
@@ -45,8 +46,8 @@ func TestEachWriteOfAForwardedBatchHasItsOwnOutcome(t *testing.T) {
 		c := w.startCluster(3)
 		leader := c.leader()
 		follower := c.others(leader)[0]
-		batch := follower.forwarder.batcher.enqueue(
-			commandOf("a"), EncodedCommand{Keys: []string{"empty"}}, commandOf(refusedPrefix), commandOf(newerPrefix), commandOf("b"))
+		batch := follower.forwards.enqueue(
+			commandOf("a"), EncodedCommand{Keys: []string{"empty"}}, commandOf(clustertest.RefusedPrefix), commandOf(clustertest.NewerPrefix), commandOf("b"))
 		for i, want := range []struct {
 			result  any
 			err     error
@@ -55,12 +56,12 @@ func TestEachWriteOfAForwardedBatchHasItsOwnOutcome(t *testing.T) {
 			{result: "applied a"}, {err: registry.ErrInvalid}, {err: registry.ErrPreconditionFailed, decided: true},
 			{err: fault.ErrNodeTooOld}, {result: "applied b"},
 		} {
-			result, err := follower.forwarder.batcher.await(testContext(t), batch[i])
+			result, err := follower.forwards.await(testContext(t), batch[i])
 			if result != want.result || !errors.Is(err, want.err) || fault.IsUnknown(err) || (fault.IndexOf(err) > 0) != want.decided {
 				t.Errorf("write %d: result %v, error %v at index %d, want %+v", i, result, err, fault.IndexOf(err), want)
 			}
 		}
-		if got, want := leader.machine.Entries(), []string{commandPrefix + "a\nrefused\nb"}; !slices.Equal(got, want) {
+		if got, want := leader.machine.Entries(), []string{clustertest.CommandPrefix + "a\nrefused\nb"}; !slices.Equal(got, want) {
 			t.Errorf("the log has %q, want %q", got, want)
 		}
 	})
@@ -72,7 +73,7 @@ func TestWriteThatAFollowerHasNotSentIsNotApplied(t *testing.T) {
 		c := w.startCluster(3)
 		leader := c.leader()
 		follower := c.others(leader)[0]
-		release := leader.machine.hold()
+		release := leader.machine.Hold()
 		defer release()
 		sent := follower.fillCalls()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -97,11 +98,12 @@ func TestQueuedWriteGoesToTheNextLeaderAtOnce(t *testing.T) {
 		c := w.startCluster(3)
 		leader := c.leader()
 		follower := c.others(leader)[0]
-		defer leader.machine.hold()()
+		defer leader.machine.Hold()()
 		sent := follower.fillCalls()
-		successor, _ := serverIn(leader.raft.servers(), raft.ServerID(c.others(leader)[1].RaftID()))
+		next := c.others(leader)[1].peers.Self()
+		successor := raft.Server{ID: raft.ServerID(next.RaftID), Address: next.RaftAddress()}
 		time.AfterFunc(time.Second, func() {
-			_ = leader.raft.transport.TransferLeadership(t.Context(), leader.directory.rpcHeader(), successor)
+			_ = leader.transport.TransferLeadership(t.Context(), leader.rpcHeader(), successor)
 		})
 		if _, err := follower.Propose(testContext(t), commandOf("queued")); err != nil {
 			t.Errorf("the queued write: %v", err)
@@ -119,7 +121,7 @@ func TestQueuedWriteGoesToTheNextLeaderAtOnce(t *testing.T) {
 
 func TestForwardedBatchChangesNoMoreInstancesThanOneWriteCan(t *testing.T) {
 	t.Parallel()
-	b := newForwarder(nil, nil, 1<<30).batcher
+	b := loopback(t).newNode("n1").open().forwards
 	for i := range api.MaxOperations + 1 {
 		b.enqueue(commandOf(fmt.Sprint(i)))
 	}
@@ -130,10 +132,10 @@ func TestForwardedBatchChangesNoMoreInstancesThanOneWriteCan(t *testing.T) {
 
 func TestOutcomeKeepsItsMeaningOnTheWayToTheFollower(t *testing.T) {
 	t.Parallel()
-	machine := newTestMachine()
+	machine := clustertest.NewMachine()
 	for _, want := range []error{fault.ErrNotLeader, fault.ErrOverloaded, errLost} {
 		sent, received := outcomeBatch{encodeOutcome(machine, nil, want)}, outcomeBatch{}
-		if err := codec.Decode(codec.Append(nil, sent.fields), received.fields); err != nil {
+		if err := codec.Decode(codec.Append(nil, sent.Fields), received.Fields); err != nil {
 			t.Fatal(err)
 		}
 		_, got := received[0].decode(machine)
@@ -148,16 +150,28 @@ func TestOverloadedLeaderDoesNotGetWritesOneByOne(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		leader := w.newNode("leader").open()
-		leader.Handle(callProposeBatch, func(context.Context, []byte) ([]byte, error) { return nil, fault.ErrOverloaded })
-		if err := leader.Start(); err != nil {
-			t.Fatal(err)
-		}
-		c := &testCluster{t: t, network: w, nodes: []*testNode{leader.waitForCluster()}}
-		b := c.add("follower", func(c *Config) { c.NonVoter = true }).start().forwarder.batcher
+		leader.peers.Handle(string(callPropose), func(context.Context, []byte) ([]byte, error) { return nil, fault.ErrOverloaded })
+		leader.run()
+		c := w.bootstrap(leader)
+		b := c.addReplica("follower").forwards
 		c.leader()
 		for _, p := range b.enqueue(commandOf("a"), commandOf("b")) {
 			if _, err := b.await(testContext(t), p); !errors.Is(err, fault.ErrOverloaded) || fault.IsUnknown(err) {
 				t.Errorf("error %v, want ErrOverloaded with a known outcome", err)
+			}
+		}
+	})
+}
+
+func FuzzOutcomes(f *testing.F) {
+	seed := outcomeBatch{encodeOutcome(clustertest.NewMachine(), "a", nil), encodeOutcome(nil, nil, fault.Unknown(fault.ErrTimeout))}
+	f.Add(codec.Append(nil, seed.Fields))
+	f.Fuzz(func(_ *testing.T, b []byte) {
+		var outcomes outcomeBatch
+		_ = codec.Decode(b, outcomes.Fields)
+		for _, o := range outcomes {
+			if _, err := o.decode(clustertest.NewMachine()); err != nil {
+				encodeOutcome(nil, nil, err) // A node that relays the call does this.
 			}
 		}
 	})

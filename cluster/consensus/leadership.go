@@ -152,9 +152,7 @@ func (n *Node) watchLeadership(ctx context.Context) {
 	for {
 		select {
 		case leading := <-n.changes:
-			n.readyTerm.Store(0) // before the stop, which may take time
-			stopWaiting()
-			n.readyTerm.Store(0) // awaitReady may have set it meanwhile
+			n.stopLeading(stopWaiting)
 			if leading {
 				stopWaiting = concurrent.Start(ctx, n.awaitReady)
 			}
@@ -164,6 +162,12 @@ func (n *Node) watchLeadership(ctx context.Context) {
 			return
 		}
 	}
+}
+
+func (l *leadership) stopLeading(stopWaiting func()) {
+	l.readyTerm.Store(0) // before the stop, which may take time
+	stopWaiting()
+	l.readyTerm.Store(0) // awaitReady may have set it meanwhile
 }
 
 func (n *Node) logLeader(previous, leader string) {

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,15 +12,16 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/store/diskspace"
 )
 
 // smallDisk gives a node the lowest limit for its log.
-func smallDisk(c *Config) { c.Disk = func() diskspace.Usage { return diskspace.Usage{Total: 1} } }
+func smallDisk(c *testConfig) { c.Disk = func() diskspace.Usage { return diskspace.Usage{Total: 1} } }
 
 // largeCommand returns a command of 1 MiB that adds little to the state.
 func largeCommand() EncodedCommand {
-	return EncodedCommand{Data: []byte("large" + strings.Repeat(padding, 1<<20))}
+	return EncodedCommand{Data: []byte("large" + strings.Repeat(clustertest.Padding, 1<<20))}
 }
 
 type snapshotOfSize struct {
@@ -71,14 +73,14 @@ func TestLogIsLimitedInBytesOnAllNodes(t *testing.T) {
 				t.Errorf("the log of %s has %d bytes, want about %d at most", n.config.Name, got, minLogBytes)
 			}
 		}
-		late.logs.waitFor(t, "Installed remote snapshot")
+		late.logs.WaitFor(t, "Installed remote snapshot")
 	})
 }
 
 func TestLeaderReplacesACorruptedSnapshotThatAFollowerNeeds(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(1, func(c *Config) { c.TrailingLogs = 1 })
+		c := w.startCluster(1, func(c *testConfig) { c.TrailingLogs = 1 })
 		leader := c.leader()
 		index := c.commit("before")
 		if err := leader.raft.Snapshot().Error(); err != nil {
@@ -91,10 +93,10 @@ func TestLeaderReplacesACorruptedSnapshotThatAFollowerNeeds(t *testing.T) {
 		if err := os.Truncate(files[0], 1); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.add("n2").start().machine.WaitForIndex(testContext(t), index); err != nil {
+		if err := c.addReplica("n2").machine.WaitForIndex(testContext(t), index); err != nil {
 			t.Errorf("the new node has not caught up: %v", err)
 		}
-		leader.logs.waitFor(t, "the snapshot is corrupted")
+		leader.logs.WaitFor(t, "the snapshot is corrupted")
 	})
 }
 
@@ -104,7 +106,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 		c := w.startCluster(2, smallDisk)
 		leader := c.leader()
 		follower := c.others(leader)[0]
-		leader.machine.noSnapshots.Store(true)
+		leader.machine.NoSnapshots.Store(true)
 		write := func(c EncodedCommand) error {
 			_, err := follower.Propose(testContext(t), c)
 			return err
@@ -125,7 +127,7 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 		if err := write(EncodedCommand{Data: []byte("small")}); err != nil {
 			t.Errorf("a small write: %v, want no error", err)
 		}
-		leader.machine.noSnapshots.Store(false)
+		leader.machine.NoSnapshots.Store(false)
 		testutil.Eventually(t, testTimeout, func() error { return write(largeCommand()) })
 	})
 }
@@ -133,8 +135,8 @@ func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
 func TestNodeWithLittleMemoryHasSmallerBatchesOfEntries(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[memlimit.Node]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
-		c := Config{MemoryLimit: limit, Log: new(logRecorder).log()}
-		if got := c.raftConfig("id", false, nil).MaxAppendEntries; got != want {
+		c := Config{MemoryLimit: limit}
+		if got := c.raftConfig("id", false, nil, slog.Default()).MaxAppendEntries; got != want {
 			t.Errorf("with %d MiB a batch has %d entries, want %d", limit>>20, got, want)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
 func TestProposeOnAnyNode(t *testing.T) {
@@ -34,7 +36,7 @@ func TestProposeOnAnyNode(t *testing.T) {
 		if _, err := follower.ProposeAsLeader(testContext(t), commandOf("x")); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a follower proposed as the leader: error %v, want ErrNotLeader", err)
 		}
-		if !bytes.Contains([]byte(strings.Join(c.leader().machine.Entries(), ",")), []byte(commandPrefix)) {
+		if !bytes.Contains([]byte(strings.Join(c.leader().machine.Entries(), ",")), []byte(clustertest.CommandPrefix)) {
 			t.Error("the log has no commands")
 		}
 	})
@@ -65,7 +67,7 @@ func TestOnlyTheLeaderAppendsEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(2)
 		leader := c.leader()
-		_, err := c.others(leader)[0].appender.appendEntry(testContext(t), []byte("x"))
+		_, err := c.others(leader)[0].appendEntry(testContext(t), []byte("x"))
 		if !errors.Is(err, fault.ErrNotLeader) || fault.IsUnknown(err) {
 			t.Errorf("a follower: %v, want ErrNotLeader with a known outcome", err)
 		}
@@ -80,8 +82,8 @@ func TestEntryWithoutAQuorumHasAnUnknownOutcome(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(2)
 		leader := c.leader()
-		w.disconnect("n1", "n2")
-		if _, err := leader.appender.appendEntry(testContext(t), []byte("x")); !fault.IsUnknown(err) &&
+		w.Disconnect("n1", "n2")
+		if _, err := leader.appendEntry(testContext(t), []byte("x")); !fault.IsUnknown(err) &&
 			!errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("got %v, want an unknown outcome or ErrNotLeader", err)
 		}
@@ -94,18 +96,18 @@ func TestAppendEntryEndsWithItsContext(t *testing.T) {
 		n := w.startCluster(1).leader()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := n.appender.appendEntry(ended, []byte("never proposed")); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
+		if _, err := n.appendEntry(ended, []byte("never proposed")); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
 			t.Errorf("before the entry was proposed: %v", err)
 		}
 
-		release := n.machine.hold()
+		release := n.machine.Hold()
 		defer release()
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
-			<-n.machine.held
+			<-n.machine.Held
 			cancel()
 		}()
-		if _, err := n.appender.appendEntry(ctx, []byte("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
+		if _, err := n.appendEntry(ctx, []byte("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
 			t.Errorf("while the entry is replicated: %v, want ErrTimeout with an unknown outcome", err)
 		}
 	})
@@ -118,12 +120,12 @@ func TestCloseEndsPendingEntries(t *testing.T) {
 	w := loopback(t)
 	const entries = 16
 	n := w.startCluster(1).nodes[0]
-	release := n.machine.hold()
+	release := n.machine.Hold()
 	results := make(chan error, entries)
 	before := n.raft.LastIndex()
 	for i := range uint64(entries) { // one by one, so that Raft does not batch them
 		go func() {
-			_, err := n.appender.appendEntry(context.Background(), []byte("x"))
+			_, err := n.appendEntry(context.Background(), []byte("x"))
 			results <- err
 		}()
 		testutil.Eventually(t, testTimeout, func() error {
@@ -133,10 +135,12 @@ func TestCloseEndsPendingEntries(t *testing.T) {
 			return nil
 		})
 	}
-	n.wait.Go(func() { n.awaitReady(context.Background()) }) // waits for a barrier
+	var waiting sync.WaitGroup
+	waiting.Go(func() { n.awaitReady(context.Background()) }) // waits for a barrier
 	stopped := make(chan struct{})
 	go func() {
 		n.stop()
+		waiting.Wait()
 		close(stopped)
 	}()
 	testutil.Eventually(t, testTimeout, func() error {
@@ -182,17 +186,17 @@ func (l *slowLog) StoreLogs(entries []*raft.Log) error {
 }
 
 // withStalledDisk calls f with a leader whose disk is blocked by an entry, so that Raft accepts no further ones.
-func withStalledDisk(t *testing.T, f func(t *testing.T, m *appender)) {
+func withStalledDisk(t *testing.T, f func(t *testing.T, m *Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		log := &slowLog{disk: make(chan struct{}, 1)}
-		m := &appender{raft: &raftNode{}, transferLock: newTransferLock(), stepDownMonitor: &stepDownMonitor{checkCanLead: noError}}
+		m := bareNode()
 		notify := func(int) chan<- bool { return nil }
 		rafts, _ := startRaftsWith(t, 1, notify, func(inner raft.LogStore) raft.LogStore {
 			log.LogStore = inner
 			return log
 		})
-		m.raft.Raft = rafts[0]
+		m.raft = rafts[0]
 		time.Sleep(time.Minute)
 		log.disk <- struct{}{}
 		gone, cancel := context.WithTimeout(t.Context(), time.Millisecond)
@@ -221,7 +225,7 @@ func TestEntryThatRaftDoesNotAcceptIsNotInTheLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			withStalledDisk(t, func(t *testing.T, m *appender) {
+			withStalledDisk(t, func(t *testing.T, m *Node) {
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
 				began := time.Now()

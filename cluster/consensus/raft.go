@@ -47,6 +47,7 @@ type Node struct {
 	transfers  transfers
 	stepDown   *stepDownMonitor
 	stallGuard *workaround.StallGuard
+	slowSyncs  atomic.Int64 // in a row; see [Node.probeDisk]
 
 	stopping atomic.Bool
 	stopped  chan struct{}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
@@ -15,11 +16,12 @@ import (
 func TestOnlyVoterIsElectedImmediately(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		n := w.newNode("n1", func(c *Config) {
+		n := w.newNode("n1", func(c *testConfig) {
 			c.TuneRaft = func(r *raft.Config) { r.HeartbeatTimeout, r.ElectionTimeout = time.Hour, time.Hour }
 		})
 		for range 2 {
-			n.start().waitForCluster()
+			n.start()
+			n.must(n.Bootstrap([]peer.Member{n.peers.Self()}))
 			testutil.Eventually(t, testTimeout, func() error {
 				if !n.IsLeader() {
 					return fmt.Errorf("%s is not the leader", n.config.Name)
@@ -46,7 +48,7 @@ func TestOneOfSeveralVotersWaitsForHeartbeats(t *testing.T) {
 		n := c.nodes[0]
 		n.config.TuneRaft = func(r *raft.Config) { r.HeartbeatTimeout, r.ElectionTimeout = time.Hour, time.Hour }
 		n.start()
-		if err := n.raft.electOnlyVoter(); err != nil {
+		if err := n.electOnlyVoter(); err != nil {
 			t.Fatal(err)
 		}
 		if state := n.raft.State(); state != raft.Follower {
@@ -65,7 +67,7 @@ func TestShortPauseCausesNoElection(t *testing.T) {
 		for range 10 {
 			for _, quality := range []simnet.Quality{{Delay: 300 * time.Millisecond, Jitter: 1}, simnet.Normal()} {
 				for _, n := range c.others(leader) {
-					w.memory.SetQuality(n.host, leader.host, quality)
+					w.SetQuality(n.host, leader.host, quality)
 				}
 				time.Sleep(time.Second)
 			}
@@ -85,8 +87,8 @@ func TestMajorityElectsALeaderThatOneOfThemDoesNotKnow(t *testing.T) {
 		second, behind := c.others(leader)[0], c.others(leader)[1]
 		behind.stop()
 		for _, name := range []string{"n4", "n5"} {
-			n := w.newNode(name, joining(leader)).start().waitForCluster()
-			if err := leader.membership.promote(testContext(t), raft.ServerID(n.RaftID())); err != nil {
+			n := w.newNode(name).start()
+			if err := leader.ChangeMember(testContext(t), raft.AddVoter, n.peers.Self()); err != nil {
 				t.Fatal(err)
 			}
 			c.nodes = append(c.nodes, n)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
@@ -43,7 +42,7 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 		before := c.commit("before")
 		old := c.leader()
 		for _, n := range c.others(old) {
-			w.disconnect(old.config.Name, n.config.Name)
+			w.Disconnect(old.config.Name, n.config.Name)
 		}
 		began := time.Now()
 		if index, err := old.ReadIndex(testContext(t)); !errors.Is(err, fault.ErrNoLeader) {
@@ -59,14 +58,14 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 				t.Errorf("%s: read index %d (%v), committed %d", n.config.Name, read, err, after)
 			}
 		}
-		if read, err := old.confirmer.confirmAsLeader(t.Context()); err == nil {
+		if read, err := old.confirmAsLeader(t.Context()); err == nil {
 			t.Errorf("the old leader confirms %d, want an error", read)
 		}
 		if applied := old.machine.Applied(); applied >= after || applied < before {
 			t.Errorf("the old leader has applied %d, and %d before", applied, before)
 		}
 
-		w.reconnect()
+		w.Reconnect()
 		testutil.Eventually(t, testTimeout, func() error {
 			read, err := old.ReadIndex(testContext(t))
 			if err == nil && read < after {
@@ -81,28 +80,27 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 func TestReadReplicasDoNotConfirmALeader(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(3, func(c *Config) {
+		c := w.startCluster(3, func(c *testConfig) {
 			if c.Name == "n2" {
 				c.TuneRaft = func(r *raft.Config) { // The leader does not step down.
 					r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = testTimeout, testTimeout, testTimeout
 				}
 			}
 		})
-		replica := func(c *Config) { c.NonVoter = true }
-		replicas := []*testNode{c.add("r1", replica).start().waitForCluster(), c.add("r2", replica).start().waitForCluster()}
+		replicas := []*testNode{c.addReplica("r1"), c.addReplica("r2")}
 		old, voters := c.nodes[1], []*testNode{c.nodes[0], c.nodes[2]}
 		testutil.Eventually(t, testTimeout, func() error {
 			if old.IsLeader() {
 				return nil
 			}
-			_, _ = c.leader().TransferLeadership(t.Context(), "n2")
+			_, _ = c.leader().RequestTransfer(t.Context(), old.RaftID())
 			return errors.New("n2 is not the leader")
 		})
 		c.commit("before")
 
 		for _, v := range voters {
 			for _, n := range append(replicas, old) {
-				w.disconnect(n.config.Name, v.config.Name)
+				w.Disconnect(n.config.Name, v.config.Name)
 			}
 		}
 		after := c.commitOn(voters, "after")
@@ -116,7 +114,7 @@ func TestReadReplicasDoNotConfirmALeader(t *testing.T) {
 		}
 		readers.Wait()
 		began := time.Now()
-		if read, err := old.confirmer.confirmAsLeader(t.Context()); err == nil || time.Since(began) > confirmTimeout {
+		if read, err := old.confirmAsLeader(t.Context()); err == nil || time.Since(began) > confirmTimeout {
 			t.Errorf("a round returned %d (%v) after %v, want an error within %v", read, err, time.Since(began), confirmTimeout)
 		}
 		if !old.IsLeader() {
@@ -130,34 +128,22 @@ func TestNewLeaderConfirmsNoReadIndexBeforeItIsReady(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		n := c.leader()
-		if _, err := n.confirmer.confirmAsLeader(t.Context()); err != nil {
+		if _, err := n.confirmAsLeader(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		n.leadership.readyTerm.Store(n.Term() - 1)
-		if index, err := n.confirmer.confirmAsLeader(t.Context()); !errors.Is(err, fault.ErrNoLeader) {
+		n.readyTerm.Store(n.Term() - 1)
+		if index, err := n.confirmAsLeader(t.Context()); !errors.Is(err, fault.ErrNoLeader) {
 			t.Errorf("a leader that is not ready confirms %d (%v)", index, err)
 		}
 	})
 }
 
-func TestDecodeConfirmation(t *testing.T) {
-	t.Parallel()
-	for _, b := range [][]byte{nil, make([]byte, 8), make([]byte, 15), make([]byte, 17)} {
-		if c, err := decodeConfirmation(b); err == nil {
-			t.Errorf("%d bytes are decoded as %v, want an error", len(b), c)
-		}
-	}
-	if c, err := decodeConfirmation(confirmation{1 << 60, 7}.encode()); err != nil || c != (confirmation{1 << 60, 7}) {
-		t.Errorf("got %v, %v, want what was encoded", c, err)
-	}
-}
-
 // newReader returns a reader without a leader.
-func newReader() (m *reader, rounds *atomic.Int32) {
+func newReader() (m *Node, rounds *atomic.Int32) {
 	rounds = new(atomic.Int32)
-	m = &reader{raft: &raftNode{multiplier: 1}, removalWatcher: &removalWatcher{}, machine: newTestMachine(), interval: time.Second}
-	m.diagnosis = &diagnosis{removalWatcher: m.removalWatcher, leadership: &leadership{view: leaderView{noWrites: fault.ErrNoLeader}}}
-	m.rounds = newCoalescer(func(ctx context.Context) (confirmation, error) {
+	m = bareNode()
+	m.view.noWrites = fault.ErrNoLeader
+	m.reads.rounds = newCoalescer(func(ctx context.Context) (confirmation, error) {
 		rounds.Add(1)
 		select {
 		case <-time.After(readIndexWait):
@@ -182,7 +168,7 @@ func TestReadIndexWaitsForALimitedTime(t *testing.T) {
 		if _, err := m.ReadIndex(ctx); err == nil || time.Since(start) != readIndexWait/2 {
 			t.Errorf("with a shorter context: %v after %v, want an error after %v", err, time.Since(start), readIndexWait/2)
 		}
-		m.rounds.close()
+		m.reads.rounds.close()
 		start = time.Now()
 		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) || time.Since(start) > 0 {
 			t.Errorf("after the member was closed: %v after %v, want ErrNoLeader immediately", err, time.Since(start))
@@ -199,9 +185,9 @@ func TestReadIndexCoversEntriesThatOnlyAFollowerHasApplied(t *testing.T) {
 		leader := c.leader()
 		follower := c.others(leader)[0]
 		before := leader.machine.Applied()
-		release := leader.machine.hold()
+		release := leader.machine.Hold()
 		defer release()
-		go func() { _, _ = leader.appender.appendEntry(testContext(t), []byte("x")) }()
+		go func() { _, _ = leader.appendEntry(testContext(t), []byte("x")) }()
 		testutil.Eventually(t, testTimeout, func() error {
 			if follower.machine.Applied() <= before {
 				return errors.New("the follower has not applied it")
@@ -250,7 +236,7 @@ func TestIsolatedLeaderKnowsNoMaxCommitIndex(t *testing.T) {
 		c.commit("before")
 		old := c.leader()
 		for _, n := range c.others(old) {
-			w.disconnect(old.config.Name, n.config.Name)
+			w.Disconnect(old.config.Name, n.config.Name)
 		}
 		if limit, err := old.MaxCommitIndex(testContext(t)); !errors.Is(err, fault.ErrNoLeader) {
 			t.Errorf("the isolated leader returns %d (%v), want ErrNoLeader", limit, err)
@@ -269,12 +255,12 @@ func TestReadIndexAndMaxCommitIndexShareRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rounds := 0
 		m, _ := newReader()
-		m.rounds = newCoalescer(func(context.Context) (confirmation, error) {
+		m.reads.rounds = newCoalescer(func(context.Context) (confirmation, error) {
 			rounds++
 			time.Sleep(readIndexWait / 4)
-			return confirmation{command: 3, committed: 5}, nil
+			return confirmation{Command: 3, Committed: 5}, nil
 		})
-		defer m.rounds.close()
+		defer m.reads.rounds.close()
 		var reads sync.WaitGroup
 		for range 10 {
 			reads.Go(func() {
@@ -292,158 +278,5 @@ func TestReadIndexAndMaxCommitIndexShareRounds(t *testing.T) {
 		if rounds > 2 {
 			t.Errorf("%d rounds, want at most 2", rounds)
 		}
-	})
-}
-
-// request is a request to a coalescer after a time, with a timeout.
-type request struct{ at, timeout time.Duration }
-
-// requestResult is the result of a request. A counter orders all requests and rounds.
-type requestResult struct {
-	asked, round uint64 // the counter at the request, and at the start of the round that served it
-	err          error
-	took         time.Duration
-}
-
-// runRequests sends the requests to a coalescer. Its rounds take the given times; further rounds take the last of them.
-func runRequests(t *testing.T, requests []request, rounds []time.Duration) (results []requestResult, done int) {
-	t.Helper()
-	results = make([]requestResult, len(requests))
-	synctest.Test(t, func(t *testing.T) {
-		var mu sync.Mutex
-		var counter uint64
-		next := func() uint64 {
-			mu.Lock()
-			defer mu.Unlock()
-			counter++
-			return counter
-		}
-		c := newCoalescer(func(context.Context) (uint64, error) {
-			began := next()
-			time.Sleep(rounds[min(done, len(rounds)-1)])
-			done++
-			return began, nil
-		})
-		var wait sync.WaitGroup
-		for i, q := range requests {
-			wait.Go(func() {
-				time.Sleep(q.at)
-				ctx, cancel := context.WithTimeout(t.Context(), q.timeout)
-				defer cancel()
-				a, began := &results[i], time.Now()
-				a.asked = next()
-				a.round, a.err = c.ask(ctx)
-				a.took = time.Since(began)
-			})
-		}
-		wait.Wait()
-		c.close()
-	})
-	return results, done
-}
-
-func TestCoalescerRespondsWithARoundThatStartedAfterTheRequest(t *testing.T) {
-	t.Parallel()
-	short := rapid.Custom(func(rt *rapid.T) time.Duration {
-		return time.Duration(rapid.IntRange(0, 20).Draw(rt, "ms")) * time.Millisecond
-	})
-	rapid.Check(t, func(rt *rapid.T) {
-		requests := rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) request {
-			return request{at: short.Draw(rt, "at"), timeout: 1 + short.Draw(rt, "timeout")*5}
-		}), 1, 20).Draw(rt, "requests")
-		rounds := rapid.SliceOfN(short, 1, 10).Draw(rt, "rounds")
-		results, done := runRequests(t, requests, rounds)
-		var longest time.Duration
-		for _, r := range rounds {
-			longest = max(longest, r)
-		}
-		for i, a := range results {
-			switch {
-			case a.err == nil && a.round <= a.asked:
-				rt.Errorf("request %d, at %d, got the result of a round that started at %d", i, a.asked, a.round)
-			case a.err == nil && a.took > 2*longest:
-				rt.Errorf("request %d took %v, longer than two rounds", i, a.took)
-			case a.err != nil && (!errors.Is(a.err, context.DeadlineExceeded) || a.took != requests[i].timeout):
-				rt.Errorf("request %d failed after %v with %v, want a timeout after %v", i, a.took, a.err, requests[i].timeout)
-			}
-		}
-		if done > len(requests) {
-			rt.Errorf("%d rounds for %d requests, want at most one for each", done, len(requests))
-		}
-	})
-}
-
-func TestWaitingRequestsShareARound(t *testing.T) {
-	t.Parallel()
-	requests := []request{{0, time.Hour}}
-	for i := range 100 { // all during the first round
-		requests = append(requests, request{time.Duration(1+i%9) * time.Millisecond, time.Hour})
-	}
-	_, done := runRequests(t, requests, []time.Duration{10 * time.Millisecond})
-	if done != 2 {
-		t.Errorf("%d rounds, not 2", done)
-	}
-}
-
-func TestCancelledRequestDoesNotCancelItsRound(t *testing.T) {
-	t.Parallel()
-	requests := []request{{0, time.Millisecond}, {0, time.Hour}, {1, time.Millisecond}, {1, time.Hour}}
-	results, _ := runRequests(t, requests, []time.Duration{time.Minute})
-	for i, a := range results {
-		if cancelled := i%2 == 0; (a.err != nil) != cancelled {
-			t.Errorf("request %d: %v, want an error: %t", i, a.err, cancelled)
-		}
-	}
-}
-
-func TestCoalescerSharesErrors(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		failure := errors.New("failure")
-		c := newCoalescer(func(context.Context) (uint64, error) { return 0, failure })
-		for range 3 { // Each request starts a new round.
-			if _, err := c.ask(t.Context()); !errors.Is(err, failure) {
-				t.Errorf("got %v, want %v", err, failure)
-			}
-		}
-		c.close()
-	})
-}
-
-func TestCoalescerClose(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		rounds := 0
-		c := newCoalescer(func(ctx context.Context) (uint64, error) {
-			rounds++
-			<-ctx.Done()
-			time.Sleep(time.Second)
-			return 0, fmt.Errorf("round %d: %w", rounds, ctx.Err())
-		})
-		responses := make(chan error, 2)
-		for range 2 { // one in the current round, one in the next
-			go func() {
-				_, err := c.ask(t.Context())
-				responses <- err
-			}()
-			synctest.Wait()
-		}
-		began := time.Now()
-		c.close()
-		if took := time.Since(began); took < time.Second {
-			t.Errorf("close did not wait for the rounds: %v", took)
-		}
-		for range 2 {
-			if err := <-responses; !errors.Is(err, context.Canceled) {
-				t.Errorf("got %v, want context.Canceled", err)
-			}
-		}
-		if _, err := c.ask(t.Context()); !errors.Is(err, errStopping) || !errors.Is(err, fault.ErrNoLeader) {
-			t.Errorf("a request after close: %v, want errStopping", err)
-		}
-		if rounds > 2 {
-			t.Errorf("%d rounds, want at most 2", rounds)
-		}
-		c.close() // must not block
 	})
 }

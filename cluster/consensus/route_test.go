@@ -7,8 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
@@ -36,7 +35,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		leader := c.leader()
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		term := leader.Term()
-		w.disconnect(cutOff.config.Name, leader.config.Name)
+		w.Disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(),
 			"through "+between.config.Name)
 		if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
@@ -45,14 +44,14 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		if err := cutOff.WriteError(); err != nil {
 			t.Errorf("writes are said to fail: %v", err)
 		}
-		if got := cutOff.LeaderName(); got != leader.config.Name {
+		if got := cutOff.peers.NameOf(cutOff.KnownLeader()); got != leader.config.Name {
 			t.Errorf("the leader is said to be %q, want %q", got, leader.config.Name)
 		}
-		if _, err := cutOff.Health(testContext(t)); err != nil {
-			t.Errorf("the node can't tell how many failures the cluster survives: %v", err)
+		if !cutOff.Status().MissesWrites {
+			t.Error("the status does not say that the node misses writes")
 		}
-		cutOff.logs.waitFor(t, "can't reach the leader "+leader.config.Name)
-		if lines := cutOff.logs.lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
+		cutOff.logs.WaitFor(t, "can't reach the leader "+leader.config.Name)
+		if lines := cutOff.logs.Lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
 			t.Errorf("the node speaks of an election: %s", lines)
 		}
 
@@ -71,14 +70,14 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 			t.Errorf("the leader has changed: term %d instead of %d", leader.Term(), term)
 		}
 
-		w.reconnect()
+		w.Reconnect()
 		if c.leader() != leader || leader.Term() != term {
 			t.Error("the leader has changed after the repair")
 		}
 		if err := cutOff.machine.WaitForIndex(testContext(t), read); err != nil {
 			t.Error(err)
 		}
-		cutOff.logs.waitFor(t, "requests reach the leader again")
+		cutOff.logs.WaitFor(t, "requests reach the leader again")
 	})
 }
 
@@ -97,13 +96,13 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 		}
 		leaderFault := func() error { return errors.New(other.LeaderFault()) }
 
-		w.block(other.config.Name, leader.config.Name)
+		w.Block(other.config.Name, leader.config.Name)
 		other.waitForError(leaderFault, "although the leader reaches this node", "through "+between.config.Name)
 		write("x")
 		if err := other.FollowError(); err != nil {
 			t.Errorf("the node receives new writes, but says: %v", err)
 		}
-		w.reconnect()
+		w.Reconnect()
 		testutil.Eventually(t, testTimeout, func() error {
 			if text := other.LeaderFault(); text != "" {
 				return errors.New(text)
@@ -111,7 +110,7 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 			return nil
 		})
 
-		w.block(leader.config.Name, other.config.Name)
+		w.Block(leader.config.Name, other.config.Name)
 		other.waitForError(other.FollowError, "gets no new writes", other.PeerAddr())
 		write("y")
 	})
@@ -124,13 +123,13 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		c := w.startCluster(3)
 		leader := c.leader()
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
-		w.disconnect(cutOff.config.Name, leader.config.Name)
+		w.Disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
-		request := relayRequest(callReadIndex, nil)
-		if _, err := between.Call(testContext(t), cutOff.RaftID(), callRelay, request); !errors.Is(err, fault.ErrNotLeader) {
+		request := relayed{name: string(callReadIndex)}
+		if _, err := callRelay.Call(testContext(t), between.peers, cutOff.RaftID(), request); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
-		if _, err := cutOff.Call(testContext(t), between.RaftID(), callRelay, request); err != nil {
+		if _, err := callRelay.Call(testContext(t), cutOff.peers, between.RaftID(), request); err != nil {
 			t.Errorf("a node with a connection to the leader returned %v, want the leader's response", err)
 		}
 	})
@@ -143,11 +142,12 @@ func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T)
 		c := w.startCluster(3)
 		leader := c.leader()
 		follower, other := c.others(leader)[0], c.others(leader)[1]
-		watcher := routeWatcher{raft: follower.raft, directory: follower.directory, diagnosis: follower.routeWatcher.diagnosis}
+		watcher := routeWatcher{Node: follower.Node}
 
-		w.disconnect(follower.config.Name, leader.config.Name)
-		time.Sleep(time.Millisecond) // The follower notices the closed connection, so its check waits for a new one.
-		time.AfterFunc(routeTimeout*3/4, func() { w.disconnect(other.config.Name, leader.config.Name) })
+		w.Block(follower.config.Name, leader.config.Name)
+		time.Sleep(time.Millisecond) // The follower notices the closed connection, so its request waits for a new one.
+		time.AfterFunc(900*time.Millisecond, func() { w.Disconnect(other.config.Name, leader.config.Name) })
+		follower.peers.Ask(t.Context(), leader.RaftID())
 		if _, ok := watcher.check(t.Context(), leader.RaftID()); ok {
 			t.Fatal("the first check has a result, want none")
 		}
@@ -164,41 +164,47 @@ func TestChooseRoute(t *testing.T) {
 	const recent, old = 100 * time.Millisecond, 2 * time.Second
 	for _, c := range []struct {
 		name     string
-		statuses map[raft.ServerID]status
+		statuses map[string]peer.RaftStatus
 		want     route
 	}{
 		{name: "nobody responds"},
 		{
 			name:     "the other nodes have not noticed yet that the leader is lost",
-			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: old}},
+			statuses: map[string]peer.RaftStatus{"b": {Leader: "a", Term: 1, LastContact: old}},
 		},
 		{
 			name:     "another node has contact with the leader",
-			statuses: map[raft.ServerID]status{"b": {Leader: "a", Term: 1, LastContact: recent}},
+			statuses: map[string]peer.RaftStatus{"b": {Leader: "a", Term: 1, LastContact: recent}},
 			want:     route{leader: "a", via: "b"},
 		},
 		{
 			name: "the leader responds",
-			statuses: map[raft.ServerID]status{
+			statuses: map[string]peer.RaftStatus{
 				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "a", Term: 1, LastContact: recent},
 			},
 			want: route{leader: "a"},
 		},
 		{
 			name: "the previous leader does not know its successor",
-			statuses: map[raft.ServerID]status{
+			statuses: map[string]peer.RaftStatus{
 				"a": {State: api.StateLeader, Leader: "a", Term: 1}, "b": {Leader: "c", Term: 2, LastContact: recent},
 			},
 			want: route{leader: "c", via: "b"},
 		},
 		{
 			name:     "this node was the leader until now",
-			statuses: map[raft.ServerID]status{"b": {Leader: "self", Term: 1, LastContact: recent}},
+			statuses: map[string]peer.RaftStatus{"b": {Leader: "self", Term: 1, LastContact: recent}},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			if got := chooseRoute(c.statuses, "self", asked, failing); got != c.want {
+			var members peer.View
+			for id, status := range c.statuses {
+				members = append(members, peer.Entry{
+					Member: peer.Member{RaftID: id}, Status: peer.Status{RaftStatus: status}, RespondedAt: asked,
+				})
+			}
+			if got := chooseRoute(members, "self", failing); got != c.want {
 				t.Errorf("the route is %+v, want %+v", got, c.want)
 			}
 		})
@@ -207,13 +213,11 @@ func TestChooseRoute(t *testing.T) {
 
 func TestWaitForTheClusterDoesNotCountAsFailingWrites(t *testing.T) {
 	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		n := w.newNode("n1").open()
-		started := time.Now().Add(-time.Hour)
-		n.routeWatcher.failing = started
-		n.routeWatcher.logView(leaderView{noWrites: errors.New("no leader")})
-		if !n.routeWatcher.failing.After(started) {
-			t.Error("the first election will be logged as an outage")
-		}
-	})
+	w := &routeWatcher{Node: bareNode()}
+	started := time.Now().Add(-time.Hour)
+	w.failing = started
+	w.logView(leaderView{noWrites: errors.New("no leader")})
+	if !w.failing.After(started) {
+		t.Error("the first election will be logged as an outage")
+	}
 }

@@ -15,11 +15,11 @@ func TestStaleNodeKeepsAskingForAReadIndex(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, rounds := newReader()
-		m.rounds.do = func(context.Context) (confirmation, error) {
+		m.reads.rounds.do = func(context.Context) (confirmation, error) {
 			rounds.Add(1)
 			return confirmation{}, fault.ErrNoLeader
 		}
-		defer m.rounds.close()
+		defer m.reads.rounds.close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		m.keepFresh(ctx)
@@ -36,11 +36,11 @@ func TestAgeCountsFromTheRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, _ := newReader()
-		m.rounds = newCoalescer(func(context.Context) (confirmation, error) {
+		m.reads.rounds = newCoalescer(func(context.Context) (confirmation, error) {
 			time.Sleep(time.Second)
 			return confirmation{}, nil
 		})
-		defer m.rounds.close()
+		defer m.reads.rounds.close()
 		m.refresh(t.Context())
 		if age, ok := m.Age(); !ok || age != time.Second {
 			t.Errorf("got %v, %v, want 1s, true", age, ok)
@@ -60,11 +60,9 @@ func TestTargetIndexWhileCatchingUp(t *testing.T) {
 		follower.stop()
 		want := c.commitOn(c.others(follower), "missed")
 		follower.open()
-		release := follower.machine.hold()
+		release := follower.machine.Hold()
 		defer release()
-		if err := follower.Start(); err != nil {
-			t.Fatal(err)
-		}
+		follower.run()
 		await := func(want uint64) {
 			t.Helper()
 			testutil.Eventually(t, testTimeout, func() error {

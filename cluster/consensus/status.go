@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
@@ -29,7 +30,8 @@ func (n *Node) Status() peer.RaftStatus {
 		Voters: n.peers.Voters(), AppliedIndex: n.config.Machine.Applied(), LastIndex: n.raft.LastIndex(),
 		Current:      caughtUp && age < n.config.ReadIndexInterval+n.Scaled(maxLag),
 		MissesWrites: errors.Is(n.FollowError(), fault.ErrNotReady),
-		CanLead:      n.Problem() == nil, Transfer: n.transfers.last.Load(), Disk: n.config.Disk(),
+		CanLead:      cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead()) == nil,
+		Transfer:     n.transfers.last.Load(), Disk: n.config.Disk(),
 	}
 	if err := n.WriteError(); err != nil {
 		s.NoWrites = new(peer.EncodeError(err))
@@ -44,15 +46,34 @@ func (n *Node) Status() peer.RaftStatus {
 }
 
 // Problem returns the fault of this node's disk or state, or nil.
-func (n *Node) Problem() error { return cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead()) }
+func (n *Node) Problem() error {
+	err := cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead())
+	if err == nil && n.slowSyncs.Load() >= maxSlowSyncs {
+		return fmt.Errorf("its disk takes more than %s for a sync, so its votes would come too late: "+
+			"use a faster disk, or raise --raft-multiplier", n.Scaled(slowSync))
+	}
+	return err
+}
 
-// diskProbeInterval is how often a node syncs its disk. Otherwise an idle node would not notice that the disk hangs.
-const diskProbeInterval = 30 * time.Second
+const (
+	// diskProbeInterval is how often a node syncs its disk. Otherwise an idle node would not notice that the disk is slow or hangs.
+	diskProbeInterval = 30 * time.Second
+
+	// A vote needs two syncs within the election timeout. A disk is too slow if maxSlowSyncs in a row take longer than slowSync.
+	slowSync     = workaround.ElectionTimeout / 2
+	maxSlowSyncs = 3
+)
 
 func (n *Node) probeDisk(ctx context.Context) {
-	for concurrent.Sleep(ctx, diskProbeInterval) {
-		if n.Problem() == nil {
-			_ = n.storage.Sync() // The storage reports an error, and the process exits.
+	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
+		start := time.Now()
+		// A full disk gets no probe. After an error, the storage makes the process exit.
+		if n.config.CheckCanLead() == nil && n.storage.Sync() == nil && time.Since(start) > n.Scaled(slowSync) {
+			n.slowSyncs.Add(1)
+			pause = time.Second
+		} else {
+			n.slowSyncs.Store(0)
+			pause = diskProbeInterval
 		}
 	}
 }

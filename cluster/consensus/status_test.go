@@ -40,9 +40,8 @@ func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
 	t.Parallel()
 	log := &batchLog{delay: time.Minute}
 	batching(t, log, func(t *testing.T, b *batcher) {
-		m := &diagnosis{
-			raft: &raftNode{multiplier: 1}, batcher: b, appender: &appender{stepDownMonitor: &stepDownMonitor{checkCanLead: noError}},
-		}
+		m := bareNode()
+		m.entries = b
 		done := make(chan struct{})
 		go func() {
 			_, _ = b.propose(t.Context(), EncodedCommand{Data: []byte("x"), Version: 1})
@@ -61,4 +60,30 @@ func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
 			t.Errorf("after the write: %v", err)
 		}
 	})
+}
+
+func TestNodeThatDoesNotApplyTheLogIsNotCurrent(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(3)
+		defer followers[0].machine.Hold()()
+		leader.commit("one entry")
+		time.Sleep(maxLag + time.Second)
+		if stuck, other := followers[0].Status().Current, followers[1].Status().Current; stuck || !other {
+			t.Errorf("current: the stuck node %t, the other %t, want only the other", stuck, other)
+		}
+	})
+}
+
+func TestIdleNodeNoticesASlowOrHangingDisk(t *testing.T) {
+	t.Parallel()
+	for syncTime, wantProblem := range map[time.Duration]bool{100 * time.Millisecond: false, time.Second: true, time.Minute: true} {
+		simulate(t, func(t *testing.T, w *testNetwork) {
+			n := w.startCluster(1, func(c *testConfig) { c.syncTime = syncTime }).leader()
+			time.Sleep(diskProbeInterval + 11*time.Second)
+			if err := n.Problem(); (err != nil) != wantProblem {
+				t.Errorf("a sync takes %s, and the problem is %v, want one: %t", syncTime, err, wantProblem)
+			}
+		})
+	}
 }

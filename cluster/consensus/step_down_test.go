@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -26,10 +25,6 @@ type fakeVoters struct {
 	err          error    // of each transfer
 }
 
-func (p *fakeVoters) RaftID() string { return "n1" }
-
-func (p *fakeVoters) Voters() []string { return []string{"n1", "n2", "n3"} }
-
 func (p *fakeVoters) Leader() (string, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,17 +36,10 @@ func (p *fakeVoters) IsLeader() bool {
 	return leader == "n1"
 }
 
-func (p *fakeVoters) Call(_ context.Context, id, name string, _ []byte) ([]byte, error) {
+func (p *fakeVoters) eligibleVoters(context.Context) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case name != callCanLead || p.down[id]:
-		return nil, peer.ErrUnreachable
-	case p.unableToLead[id]:
-		return nil, fault.ErrDiskFull
-	default:
-		return nil, nil
-	}
+	return slices.DeleteFunc([]string{"n2", "n3"}, func(id string) bool { return p.down[id] || p.unableToLead[id] })
 }
 
 func (p *fakeVoters) transferToVoter(_ context.Context, id, _ string) error {
@@ -180,6 +168,23 @@ func TestFailedTransferIsRetried(t *testing.T) {
 		synctest.Wait()
 		if p.IsLeader() {
 			t.Error("n1 is still the leader")
+		}
+	})
+}
+
+func TestOnlyVotersThatRespondAndCanLeadAreEligible(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(4, func(c *testConfig) {
+			if c.Name == "n2" {
+				c.CheckCanLead = func() error { return fault.ErrDiskFull }
+			}
+		})
+		time.Sleep(5 * time.Second) // n2 may have been the first leader.
+		c.addReplica("replica")
+		c.nodes[2].stop()
+		if got := c.nodes[0].eligibleVoters(t.Context()); !slices.Equal(got, []string{c.nodes[3].RaftID()}) {
+			t.Errorf("the eligible voters are %v, want only n4", got)
 		}
 	})
 }

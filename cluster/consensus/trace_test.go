@@ -11,6 +11,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
 const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
@@ -28,25 +29,23 @@ func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		recorder := tracetest.NewSpanRecorder()
 		tracer := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder)).Tracer("test")
-		leader := w.newNode("leader", func(c *Config) { c.Tracer = tracer }).open()
-		leader.Member.config.Machine = slowMachine{leader.machine}
-		if err := leader.Start(); err != nil {
-			t.Fatal(err)
-		}
-		c := &testCluster{t: t, network: w, nodes: []*testNode{leader.waitForCluster()}}
-		follower := c.add("follower", func(c *Config) { c.NonVoter, c.Tracer = true, nil }).start()
+		leader := w.newNode("leader", func(c *testConfig) { c.Tracer = tracer }).open()
+		leader.Node.config.Machine = slowMachine{leader.machine}
+		leader.run()
+		c := w.bootstrap(leader)
+		follower := c.addReplica("follower")
 		c.leader()
 
 		traced := func(name string) EncodedCommand {
 			ctx, _ := tracer.Start(t.Context(), name)
 			return commandOf(name).traced(ctx)
 		}
-		batch := follower.forwarder.batcher.enqueue(traced("a"), commandOf("untraced"), traced(newerPrefix), traced("b"))
+		batch := follower.forwards.enqueue(traced("a"), commandOf("untraced"), traced(clustertest.NewerPrefix), traced("b"))
 		for _, p := range batch {
-			_, _ = follower.forwarder.batcher.await(testContext(t), p)
+			_, _ = follower.forwards.await(testContext(t), p)
 		}
 		time.Sleep(time.Second)
-		if got, want := leader.machine.Entries(), []string{commandPrefix + "a\nuntraced\nb"}; !slices.Equal(got, want) {
+		if got, want := leader.machine.Entries(), []string{clustertest.CommandPrefix + "a\nuntraced\nb"}; !slices.Equal(got, want) {
 			t.Errorf("the log has %q, want %q without trace context", got, want)
 		}
 		paths := map[string]string{} // by span ID
@@ -64,7 +63,7 @@ func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
 		slices.Sort(got)
 		want := []string{
 			"/a/propose ", "/a/propose/apply ", "/a/propose/commit ", "/b/propose ", "/b/propose/apply ", "/b/propose/commit ",
-			fmt.Sprintf("/%s/propose node_too_old", newerPrefix),
+			fmt.Sprintf("/%s/propose node_too_old", clustertest.NewerPrefix),
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("got the spans %q, want %q", got, want)
@@ -89,7 +88,7 @@ func TestOlderVersionsReadABatchWithTraceContext(t *testing.T) {
 		codec.List(c, 1, "commands", &older, func(data *[]byte) { codec.Bytes(c, 1, "data", data) })
 	}
 	sent := commandBatch{{[]byte("a"), traceparent}, {data: []byte("b")}}
-	if err := codec.Decode(codec.Append(nil, sent.fields), olderFields); err != nil || fmt.Sprintf("%s", older) != "[a b]" {
+	if err := codec.Decode(codec.Append(nil, sent.Fields), olderFields); err != nil || fmt.Sprintf("%s", older) != "[a b]" {
 		t.Errorf("got %q and error %v, want a and b", older, err)
 	}
 }

@@ -1,57 +1,28 @@
 package gossip
 
 import (
-	"errors"
+	"log/slog"
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testutil"
-)
+	"github.com/oklog/ulid/v2"
 
-func TestTooLargeMetadataIsRejectedAtTheStart(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		n := w.newNode("n1", func(c *Config) { c.Meta = map[string]string{"note": strings.Repeat("x", 500)} })
-		n.config.Machine, n.config.Log = newTestMachine(), n.logs.log()
-		n.connect()
-		_, err := New(t.Context(), n.config)
-		if err == nil || !strings.Contains(err.Error(), "shorten --node-meta") {
-			t.Fatalf("error %v, want the advice to shorten --node-meta", err)
-		}
-		n.config.Meta = nil
-		n.start()
-	})
-}
+	"github.com/musterhq/muster/cluster/peer"
+)
 
 // The metadata must still fit after the node has joined a cluster.
 func TestMetadataLimitIncludesTheClusterID(t *testing.T) {
 	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		n := w.newNode("n1").open()
-		largest := 0
-		for ; ; largest++ {
-			n.config.Meta = map[string]string{"note": strings.Repeat("x", largest)}
-			n.Member.config.Meta = n.config.Meta
-			if n.gossipMeta().fits() != nil {
-				break
-			}
+	var largest *Gossip
+	for size := range maxMeta {
+		if g, err := New(Config{}, peer.Info{Meta: map[string]string{"note": strings.Repeat("x", size)}}, nil, slog.Default()); err == nil {
+			largest = g
 		}
-		n.stop()
-		n.config.Meta = map[string]string{"note": strings.Repeat("x", largest-1)}
-		n.start()
-		testutil.Eventually(t, testTimeout, func() error {
-			if n.gossip.localMeta().ClusterID == "" {
-				return errors.New("the metadata has no cluster id yet")
-			}
-			return nil
-		})
-		if b, err := n.gossip.localMeta().encode(); err != nil || len(b) != maxMeta {
-			t.Errorf("with the cluster id it has %d of %d bytes: %v, want all of them", len(b), maxMeta, err)
-		}
-		if len(n.logs.lines("can't carry")) > 0 {
-			t.Errorf("got %v, want none", n.logs.lines("can't carry"))
-		}
-	})
+	}
+	largest.SetCluster(ulid.Make().String())
+	if size := len(encodeMeta(largest.Self())); size != maxMeta {
+		t.Errorf("with the cluster id it has %d of %d bytes, want all of them", size, maxMeta)
+	}
 }
 
 func TestResolveAddress(t *testing.T) {

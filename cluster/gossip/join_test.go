@@ -34,26 +34,16 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-// newGossipOnly returns a member that expects three voters, and only runs gossip.
-func (w *testNetwork) newGossipOnly(join ...string) (*Member, *logRecorder) {
-	w.t.Helper()
-	n := w.newNode("n1", func(c *Config) { c.Join, c.BootstrapExpect = join, 3 }).open()
-	if err := n.advertiser.start(w.t.Context()); err != nil {
-		w.t.Fatal(err)
-	}
-	return n.Member, n.logs
-}
-
 const joinWarning = "no node responds at the addresses to join"
 
 func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		m, logs := w.newGossipOnly("127.0.0.1:1")
+		m, logs := w.start("127.0.0.1:1")
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
-			m.joiner.run(ctx)
+			m.Run(ctx)
 			close(done)
 		}()
 		for _, want := range []struct {
@@ -64,13 +54,13 @@ func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 			{6 * joinWarningDelay, 1}, {8 * joinWarningDelay, 2},
 		} {
 			time.Sleep(time.Until(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(want.after)))
-			if n := len(logs.lines(joinWarning)); n != want.warnings {
+			if n := len(logs.Lines(joinWarning)); n != want.warnings {
 				t.Errorf("after %v there are %d warnings, want %d", want.after, n, want.warnings)
 			}
 		}
 		cancel()
 		<-done
-		if tries := len(logs.lines("a node to join did not respond")); tries < 100 {
+		if tries := len(logs.Lines("a node to join did not respond")); tries < 100 {
 			t.Errorf("%d tries, want at least 100", tries)
 		}
 	})
@@ -79,11 +69,11 @@ func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 func TestNodeWithoutJoinAddressesLogsNoWarning(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		m, logs := w.newGossipOnly()
+		m, logs := w.start()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		m.joiner.run(ctx)
-		if warnings := logs.lines("WARN"); len(warnings) > 0 {
+		m.Run(ctx)
+		if warnings := logs.Lines("WARN"); len(warnings) > 0 {
 			t.Errorf("got %v, want none", warnings)
 		}
 	})
@@ -92,19 +82,21 @@ func TestNodeWithoutJoinAddressesLogsNoWarning(t *testing.T) {
 func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		unresponsive := w.listenUnresponsive()
-		other, _ := w.newGossipOnly()
-		m, _ := w.newGossipOnly(unresponsive, "127.0.0.1:1", "no address", other.GossipAddr())
+		const unresponsive = "127.0.9.9:7301"
+		listener, _ := w.NewTransport("127.0.9.9").Listen(t.Context(), unresponsive)
+		defer listener.Close()
+		other, _ := w.start()
+		m, _ := w.start(unresponsive, "127.0.0.1:1", "no address", other.Self().GossipAddr)
 		began := time.Now()
 		joined := make(chan struct{})
 		go func() {
-			m.joiner.joinGossip(t.Context())
+			m.joinGossip(t.Context())
 			close(joined)
 		}()
-		for len(m.gossip.aliveNodes()) < 2 {
+		for len(m.Nodes()) < 2 {
 			select {
 			case <-joined:
-				if len(m.gossip.aliveNodes()) < 2 {
+				if len(m.Nodes()) < 2 {
 					t.Fatal("the live node was not found")
 				}
 			case <-time.After(time.Millisecond):
@@ -116,9 +108,9 @@ func TestUnresponsiveJoinAddressDoesNotDelayOthers(t *testing.T) {
 		<-joined
 
 		// Known nodes are not contacted again.
-		m.joiner.join = []string{other.GossipAddr()}
+		m.config.Join = []string{other.Self().GossipAddr}
 		began = time.Now()
-		m.joiner.joinGossip(t.Context())
+		m.joinGossip(t.Context())
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the second call took %v, want 0", took)
 		}

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,14 +12,16 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/oklog/ulid/v2"
+
+	"github.com/musterhq/muster/cluster/peer"
 )
 
 // newIdentity returns the identity in a data directory, and creates it if there is none.
-func newIdentity(t *testing.T, dir string) *identity {
+func newIdentity(t *testing.T, dir string) *Identity {
 	t.Helper()
-	id, err := openIdentity(dir, func(err error) { t.Error(err) })
+	id, err := OpenIdentity(dir, nil, func(err error) { t.Error(err) }, nil)
 	if err == nil {
-		err = id.save()
+		err = id.Save()
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -29,23 +32,23 @@ func newIdentity(t *testing.T, dir string) *identity {
 func TestIdentityIsCreatedOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	first, err := openIdentity(dir, nil)
+	first, err := OpenIdentity(dir, nil, nil, nil)
 	if err != nil || !first.isNew {
 		t.Fatalf("new: %t, error %v, want a new identity", first.isNew, err)
 	}
 	if _, err := os.Stat(first.path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the file exists before save: %v", err)
 	}
-	if err := first.save(); err != nil {
+	if err := first.Save(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ulid.ParseStrict(first.get().RaftID); err != nil {
-		t.Errorf("the id %q: %v", first.get().RaftID, err)
+	if _, err := ulid.ParseStrict(first.record().RaftID); err != nil {
+		t.Errorf("the id %q: %v", first.record().RaftID, err)
 	}
-	if again := newIdentity(t, dir); again.isNew || !cmp.Equal(again.get(), first.get()) {
-		t.Errorf("created as %+v, read as %+v, want the same", first.get(), again.get())
+	if again := newIdentity(t, dir); again.isNew || !cmp.Equal(again.record(), first.record()) {
+		t.Errorf("created as %+v, read as %+v, want the same", first.record(), again.record())
 	}
-	if other := newIdentity(t, t.TempDir()); other.get().RaftID == first.get().RaftID {
+	if other := newIdentity(t, t.TempDir()); other.record().RaftID == first.record().RaftID {
 		t.Error("two data directories have the same id")
 	}
 }
@@ -54,27 +57,27 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	vote := bootstrapVote{ClusterID: "A", Servers: []Server{{RaftID: "1", Name: "n1", PeerAddr: "p1"}, {RaftID: "2"}}}
+	vote := bootstrapVote{ClusterID: "A", Voters: []peer.Member{{RaftID: "1", Name: "n1", PeerAddr: "p1"}, {RaftID: "2"}}}
 	if id.FormedCluster() {
 		t.Error("the node has formed a cluster before it has voted")
 	}
 	for _, restarted := range []bool{false, true} {
-		if err := id.vote(vote); err != nil || id.FormedCluster() == restarted {
+		if err := id.storeVote(vote); err != nil || id.FormedCluster() == restarted {
 			t.Errorf("restarted %t: error %v, formed the cluster: %t, want %t", restarted, err, id.FormedCluster(), !restarted)
 		}
 		for name, other := range map[string]bootstrapVote{
-			"another cluster": {ClusterID: "B", Servers: vote.Servers},
-			"other servers":   {ClusterID: "A", Servers: vote.Servers[:1]},
-			"another order":   {ClusterID: "A", Servers: []Server{vote.Servers[1], vote.Servers[0]}},
+			"another cluster": {ClusterID: "B", Voters: vote.Voters},
+			"other servers":   {ClusterID: "A", Voters: vote.Voters[:1]},
+			"another order":   {ClusterID: "A", Voters: []peer.Member{vote.Voters[1], vote.Voters[0]}},
 		} {
-			if err := id.vote(other); err == nil {
+			if err := id.storeVote(other); err == nil {
 				t.Errorf("restarted %t: the node also voted for %s", restarted, name)
 			}
 		}
-		if err := id.join("B"); err == nil {
+		if err := id.storeCluster("B"); err == nil {
 			t.Errorf("restarted %t: the node joined another cluster", restarted)
 		}
-		if got := id.get(); id.ClusterID() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
+		if got := id.record(); id.ClusterID() != "A" || got.ClusterID != "" || !got.Vote.equal(vote) {
 			t.Errorf("restarted %t: %+v, want only a vote for A", restarted, got)
 		}
 		id = newIdentity(t, dir)
@@ -85,18 +88,18 @@ func TestIdentityKeepsItsCluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	if err := id.join("A"); err != nil || id.FormedCluster() {
+	if err := id.storeCluster("A"); err != nil || id.FormedCluster() {
 		t.Fatalf("error %v, formed the cluster: %t, want false", err, id.FormedCluster())
 	}
 	for range 2 { // before and after a restart
-		if got := id.get(); got.ClusterID != "A" || got.Vote != nil {
+		if got := id.record(); got.ClusterID != "A" || got.Vote != nil {
 			t.Errorf("got %+v, want cluster A and no vote", got)
 		}
-		if err := errors.Join(id.join("A"), id.vote(bootstrapVote{ClusterID: "A"})); err != nil {
+		if err := errors.Join(id.storeCluster("A"), id.storeVote(bootstrapVote{ClusterID: "A"})); err != nil {
 			t.Errorf("the same cluster again: %v", err)
 		}
 		for name, err := range map[string]error{
-			"join": id.join("B"), "no id": id.join(""), "vote": id.vote(bootstrapVote{ClusterID: "B"}),
+			"join": id.storeCluster("B"), "no id": id.storeCluster(""), "vote": id.storeVote(bootstrapVote{ClusterID: "B"}),
 		} {
 			if err == nil {
 				t.Errorf("%s: the node left its cluster", name)
@@ -118,10 +121,10 @@ func TestInterruptedIdentityWriteIsIgnored(t *testing.T) {
 	if _, err := os.Stat(temporary); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the temporary file: %v, want ErrNotExist", err)
 	}
-	if err := again.join("A"); err != nil {
+	if err := again.storeCluster("A"); err != nil {
 		t.Error(err)
 	}
-	if got := newIdentity(t, dir).get(); got.ClusterID != "A" || got.RaftID != id.get().RaftID {
+	if got := newIdentity(t, dir).record(); got.ClusterID != "A" || got.RaftID != id.record().RaftID {
 		t.Errorf("got %+v, want cluster A and the same Raft id", got)
 	}
 }
@@ -130,20 +133,20 @@ func TestInterruptedIdentityWriteIsIgnored(t *testing.T) {
 func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	before := newIdentity(t, dir).get()
+	before := newIdentity(t, dir).record()
 	var failure error
-	id, err := openIdentity(dir, func(err error) { failure = err })
+	id, err := OpenIdentity(dir, nil, func(err error) { failure = err }, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(id.path+".new", 0o700); err != nil { // in place of the temporary file
 		t.Fatal(err)
 	}
-	if err := id.vote(bootstrapVote{ClusterID: "A"}); err == nil || failure == nil {
+	if err := id.storeVote(bootstrapVote{ClusterID: "A"}); err == nil || failure == nil {
 		t.Errorf("the vote returned %v, and the node got the error %v, want two errors", err, failure)
 	}
-	if !cmp.Equal(id.get(), before) {
-		t.Errorf("the identity is %+v, want %+v", id.get(), before)
+	if !cmp.Equal(id.record(), before) {
+		t.Errorf("the identity is %+v, want %+v", id.record(), before)
 	}
 }
 
@@ -170,7 +173,7 @@ func TestCorruptedIdentityFilePreventsTheStart(t *testing.T) {
 		if err := os.WriteFile(path, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := openIdentity(dir, nil)
+		_, err := OpenIdentity(dir, nil, nil, nil)
 		text := fmt.Sprint(err)
 		if !strings.Contains(text, c.message) || !strings.Contains(text, path) || strings.ContainsAny(text, "\n%") {
 			t.Errorf("%s: error %v, want one line with the path and %q", c.name, err, c.message)
@@ -185,7 +188,7 @@ func TestCorruptedIdentityFilePreventsTheStart(t *testing.T) {
 func TestFlippedBitInTheIdentityFileIsDetected(t *testing.T) {
 	t.Parallel()
 	want := identityRecord{RaftID: "01J0NODE", Vote: &bootstrapVote{
-		ClusterID: "01J0CLUSTER", Servers: []Server{{RaftID: "01J0NODE", Name: "n1", PeerAddr: "127.0.0.1:7301"}},
+		ClusterID: "01J0CLUSTER", Voters: []peer.Member{{RaftID: "01J0NODE", Name: "n1", PeerAddr: "127.0.0.1:7301"}},
 	}}
 	content, err := encodeIdentity(want)
 	if err != nil {
@@ -223,37 +226,49 @@ func TestNodeThatHasSeenAClusterOnlyVotesByForce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	if id.recordCluster("") || !id.recordCluster("A") || id.recordCluster("A") {
+	if id.storeSeen("") || !id.storeSeen("A") || id.storeSeen("A") {
 		t.Error("a cluster is news once")
 	}
 	for i := range 2 * maxSeenClusters {
-		id.recordCluster(fmt.Sprint(i))
+		id.storeSeen(fmt.Sprint(i))
 	}
 	id = newIdentity(t, dir)
-	if seenClusters := id.get().SeenClusters; len(seenClusters) != maxSeenClusters || seenClusters[0] != "A" {
+	if seenClusters := id.record().SeenClusters; len(seenClusters) != maxSeenClusters || seenClusters[0] != "A" {
 		t.Errorf("after a restart, the node has seen %v, want %d clusters, A first", seenClusters, maxSeenClusters)
 	}
 	vote := bootstrapVote{ClusterID: "B"}
-	if err := id.vote(vote); err == nil {
+	if err := id.storeVote(vote); err == nil {
 		t.Error("the node has voted to form a cluster beside another")
 	}
 	vote.Forced = true
-	if err := errors.Join(id.vote(vote), id.join("B")); err != nil {
+	if err := errors.Join(id.storeVote(vote), id.storeCluster("B")); err != nil {
 		t.Error(err)
 	}
-	if id.recordCluster("C") || len(id.get().SeenClusters) > 0 {
-		t.Errorf("a member has seen %v, want none", id.get().SeenClusters)
+	if id.storeSeen("C") || len(id.record().SeenClusters) > 0 {
+		t.Errorf("a member has seen %v, want none", id.record().SeenClusters)
 	}
 }
 
 // A voter gets entries as soon as the cluster has formed, which may be before it has stored its membership.
 func TestNodeNamesTheClusterThatItHasVotedFor(t *testing.T) {
 	t.Parallel()
-	id, err := openIdentity(t.TempDir(), func(error) {})
+	id, err := OpenIdentity(t.TempDir(), nil, func(error) {}, nil)
 	if err == nil {
-		err = id.vote(bootstrapVote{ClusterID: "A"})
+		err = id.storeVote(bootstrapVote{ClusterID: "A"})
 	}
-	if err != nil || id.ClusterID() != "A" || id.joinedCluster() != "" {
-		t.Errorf("the node names the cluster %q and has joined %q (%v), want A and none", id.ClusterID(), id.joinedCluster(), err)
+	if err != nil || id.ClusterID() != "A" || id.JoinedCluster() != "" {
+		t.Errorf("the node names the cluster %q and has joined %q (%v), want A and none", id.ClusterID(), id.JoinedCluster(), err)
 	}
+}
+
+func FuzzIdentity(f *testing.F) {
+	file, _ := encodeIdentity(identityRecord{RaftID: "r1", ClusterID: "c"})
+	f.Add(file)
+	f.Add([]byte(`{"raft_id": "r1", "vote": {"cluster_id": "c", "voters": [{"raft_id": "r2"}]}}`))
+	f.Fuzz(func(_ *testing.T, b []byte) {
+		_, _ = decodeIdentity(b)
+		sum, _ := checksumOf(b)
+		withChecksum, _ := json.Marshal(identityFile{Format: identityFormat, Checksum: sum, Node: b})
+		_, _ = decodeIdentity(withChecksum)
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"testing"
@@ -141,54 +140,12 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestStream(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		whole := bytes.Repeat([]byte("0123456789abcdef"), maxRequest/8)
-		failure := errors.New("failure")
-		n, _ := openTestPort(t, "A")
-		defer n.Close()
-		defer n.StopServing(t.Context())
-		n.HandleStream("whole", func(_ context.Context, request []byte, to io.Writer) error {
-			_, err := io.Copy(to, io.MultiReader(bytes.NewReader(request), bytes.NewReader(whole)))
-			return err
-		})
-		n.HandleStream("half", func(_ context.Context, _ []byte, to io.Writer) error {
-			_, err := to.Write(whole[:len(whole)/2])
-			return errors.Join(err, failure)
-		})
-		n.HandleStream("none", func(context.Context, []byte, io.Writer) error { return failure })
-		go n.Serve() //nolint:errcheck // ends with the port
-
-		read := func(name string) ([]byte, error) {
-			from, err := n.Stream(t.Context(), here, name, []byte("request: "))
-			if err != nil {
-				return nil, err
-			}
-			got, err := io.ReadAll(from)
-			return got, errors.Join(err, from.Close())
-		}
-		if got, err := read("whole"); err != nil || !bytes.Equal(got, append([]byte("request: "), whole...)) {
-			t.Errorf("%d of %d bytes, %v, want all of them", len(got), len(whole), err)
-		}
-		if got, err := read("half"); err == nil {
-			t.Errorf("an interrupted stream ended without an error after %d bytes", len(got))
-		}
-		if _, err := read("none"); err == nil || !bytes.Contains([]byte(err.Error()), []byte(failure.Error())) {
-			t.Errorf("a stream without data: %v, want %v", err, failure)
-		}
-		if _, err := read("unknown"); err == nil {
-			t.Error("an unknown stream has no error")
-		}
-	})
-}
-
 func TestCallLocalNeedsNoConnection(t *testing.T) {
 	t.Parallel()
 	p := openPortOn(t, unresponsiveNetwork{newPipeNetwork()}, "here:1", "A")
 	defer p.Close()
-	p.Handle("echo", JSONHandler(func(_ context.Context, text string) ([]byte, error) { return []byte(text), nil }))
-	if response, err := p.CallLocal(t.Context(), "echo", []byte(`"hello"`)); err != nil || string(response) != "hello" {
+	p.Handle("echo", func(_ context.Context, request []byte) ([]byte, error) { return request, nil })
+	if response, err := p.CallLocal(t.Context(), "echo", []byte("hello")); err != nil || string(response) != "hello" {
 		t.Errorf("the response is %q (%v), want hello", response, err)
 	}
 	if _, err := p.CallLocal(t.Context(), "unknown", nil); err == nil {
@@ -232,7 +189,7 @@ func TestCallReachesOnlyTheIntendedNode(t *testing.T) {
 		defer k.end(t)
 		for raftID, reached := range map[string]bool{"v": true, "": true, "previous": false} {
 			before := calls
-			_, err := k.caller.Call(t.Context(), Address{raftID, "here:1"}, "count", nil)
+			_, err := k.caller.Call(t.Context(), Address{RaftID: raftID, HostPort: "here:1"}, "count", nil)
 			if (err == nil) != reached || (calls > before) != reached {
 				t.Errorf("a call to %q: %v, want it handled: %t", raftID, err, reached)
 			}

@@ -5,31 +5,28 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/node"
 )
 
-func TestClusterEvents(t *testing.T) {
-	m := newLog(t).Join("n1", "")
-	events, err := m.Machine.EncodeEvents(nil,
-		store.ClusterEvent{Type: store.NodeStopped, Node: "n3", Version: "v1"},
-		store.ClusterEvent{Type: store.LeaderElected, Node: "n2", Cause: store.CauseLost, PreviousLeader: "n1"},
-		store.ClusterEvent{
-			Type: store.NodeStarted, Node: "n1", Cause: store.CauseAfterCrash, Version: "v2", PreviousVersion: "v1", LastSeen: time.Now(),
-		},
-	)
-	if err != nil {
-		t.Fatal(err)
+type adminWithEvents struct{ node.Admin }
+
+func (adminWithEvents) Events() []api.ClusterEvent {
+	now := time.Now()
+	return []api.ClusterEvent{
+		{Time: now, Type: api.EventStopped, Node: "n3", Version: "v1"},
+		{Time: now, Type: api.EventElected, Node: "n2", Term: 8, Cause: api.CauseLost, PreviousLeader: "n1"},
+		{Time: now, Type: api.EventStarted, Node: "n1", Cause: api.CauseAfterCrash, Version: "v2", PreviousVersion: "v1", LastSeen: now},
 	}
-	m.Machine.Apply(&raft.Log{Index: 1, Term: 8, Data: m.Machine.EncodeEntry(fsm.CommandVersion, "n2", [][]byte{events})})
+}
+
+func TestClusterEvents(t *testing.T) {
+	m := newLog(t).Join("n1", "", func(c *node.Config) { c.Admin = adminWithEvents{c.Admin} })
 	addr := serveNode(t, m).URL
 	r := run(t, addr, "cluster events --since 12h --limit 3").wantSuccess()
 	for _, want := range []string{
 		"1 election, 1 start of nodes, 1 after a crash\n",
-		"n1    started with version v2 instead of v1; it had crashed or was killed, and last ran at ",
+		"n1    started with version v2 instead of v1; it had announced no stop, and last responded at ",
 		"n2    became the leader in term 8: the leader n1 was lost\n",
 		"n3    stopped; version v1\n",
 	} {
@@ -44,9 +41,9 @@ func TestClusterEvents(t *testing.T) {
 func TestDescribeEvent(t *testing.T) {
 	at := time.Date(2026, 9, 21, 2, 50, 31, 0, time.Local)
 	for want, event := range map[string]api.ClusterEvent{
-		"lost its vote":                    {Type: "lost_vote"},
-		"has not responded to this leader": {Type: "node_unreachable"},
-		"v1 at 2026-09-21 02:50:31":        {Type: "node_started", Version: "v1", StartedAt: at, Time: at.Add(time.Hour)},
+		"lost its vote":                         {Type: "lost_vote"},
+		"is unreachable: refused":               {Type: "node_unreachable", Reason: "refused"},
+		"last responded at 2026-09-21 02:50:31": {Type: "node_unreachable", LastSeen: at},
 	} {
 		if got := describeEvent(event); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)

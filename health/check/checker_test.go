@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -249,7 +250,7 @@ func (n *testNode) peers() (peers []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, other := range n.nodes {
-		if id != n.id && (other.failedAt.IsZero() || time.Since(other.failedAt) < gossipDelay) {
+		if id != n.id && !n.cutOff && !other.cutOff && (other.failedAt.IsZero() || time.Since(other.failedAt) < gossipDelay) {
 			peers = append(peers, id)
 		}
 	}
@@ -264,10 +265,10 @@ func (n *testNode) Call(ctx context.Context, id, name string, request []byte) ([
 	if unreachable {
 		return nil, errors.New("unreachable")
 	}
-	return map[string]func(context.Context, []byte) ([]byte, error){
-		CallPing:    func(context.Context, []byte) ([]byte, error) { return nil, nil },
-		CallConfirm: other.checker.HandleConfirm, CallReport: other.evaluator.HandleReport,
-	}[name](ctx, request)
+	handlers := testutil.Handlers{}
+	CallConfirm.Handle(handlers, other.checker.HandleConfirm)
+	CallReport.Handle(handlers, other.evaluator.HandleReport)
+	return handlers[name](ctx, request)
 }
 
 func (n *testNode) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -74,9 +75,11 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 
 type proberFunc func(t probe.Target) probe.Result
 
-func confirmRequest(method string) []byte {
-	return []byte(`{"Address": "10.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "` + method + `",
+func confirmRequest(method string) (target probe.Target) {
+	request := []byte(`{"Address": "10.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "` + method + `",
 		"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`)
+	_ = json.Unmarshal(request, &target)
+	return target
 }
 
 func TestConfirmationOfAnInvalidCheckIsRefused(t *testing.T) {

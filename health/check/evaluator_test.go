@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -160,20 +159,14 @@ func TestReportIsProposedInTheTermOfTheLeader(t *testing.T) {
 		e.apply(ops...)
 		return []operation.Result{{Changed: true}}, nil
 	}
-	request, err := json.Marshal([]Result{e.result("i0", registry.Unhealthy, false)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	request := []Result{e.result("i0", registry.Unhealthy, false)}
 	if _, err := e.HandleReport(t.Context(), request); !errors.Is(err, notLeader) {
 		t.Errorf("a follower returns the error %v; want %v", err, notLeader)
 	}
 	term = 7
-	_, err = e.HandleReport(t.Context(), request)
+	_, err := e.HandleReport(t.Context(), request)
 	if status := e.instance("i0").Status; err != nil || status != registry.Unhealthy || e.Changes() != 1 {
 		t.Errorf("%s, %d changes, %v; want unhealthy and 1 change", status, e.Changes(), err)
-	}
-	if _, err := e.HandleReport(t.Context(), []byte("{")); err == nil {
-		t.Error("an invalid report is accepted")
 	}
 }
 
@@ -205,7 +198,7 @@ func TestReportWithTooManyResultsIsRefused(t *testing.T) {
 	e := NewEvaluator(EvaluatorConfig{
 		Term: func() (uint64, error) { return 1, nil }, State: catalog.NewState,
 	})
-	request, _ := json.Marshal(make([]Result, maxBatch+1))
+	request := make([]Result, maxBatch+1)
 	if _, err := e.HandleReport(t.Context(), request); err == nil {
 		t.Errorf("a report with %d results is accepted, want an error", maxBatch+1)
 	}
@@ -223,7 +216,7 @@ func TestReportsWaitForTheCommitOfAnEarlierOne(t *testing.T) {
 			e.apply(ops...)
 			return []operation.Result{{Changed: true}}, nil
 		}
-		request, _ := json.Marshal([]Result{e.result("i0", registry.Unhealthy, false)})
+		request := []Result{e.result("i0", registry.Unhealthy, false)}
 		go func() { _, _ = e.HandleReport(t.Context(), request) }()
 		synctest.Wait()
 

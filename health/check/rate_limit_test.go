@@ -1,7 +1,6 @@
 package check
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"testing"
@@ -114,12 +113,11 @@ func TestIdleAddressesAreForgotten(t *testing.T) {
 func TestConfirmationsAreLimited(t *testing.T) {
 	runCluster(t, 1, func(c *testCluster) {
 		registered := (&registry.Instance{Checks: []registry.Check{tcpCheck()}}).Normalize()
-		request, _ := json.Marshal(probe.Target{Address: busyAddress, Port: 80, Check: registered.Checks[0]})
+		request := probe.Target{Address: busyAddress, Port: 80, Check: registered.Checks[0]}
 		outcomes := map[probe.Outcome]int{}
 		for range 1000 { // Each that runs takes 1 ms.
-			var result confirmation
-			response, _ := c.nodes["n1"].checker.HandleConfirm(c.Context(), request)
-			if err := json.Unmarshal(response, &result); err != nil {
+			result, err := c.nodes["n1"].checker.HandleConfirm(c.Context(), request)
+			if err != nil {
 				c.Fatal(err)
 			}
 			outcomes[result.Result.Outcome]++

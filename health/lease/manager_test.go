@@ -1,10 +1,8 @@
 package lease
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"strconv"
 	"sync"
@@ -16,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -249,19 +248,9 @@ func (n *testNode) Call(ctx context.Context, id, name string, request []byte) ([
 	if err != nil {
 		return nil, err
 	}
-	if name == CallPing {
-		return to.manager.HandlePing(ctx, request)
-	}
-	return to.manager.HandleRenew(ctx, request)
-}
-
-func (n *testNode) Stream(ctx context.Context, id, _ string, request []byte) (io.ReadCloser, error) {
-	to, err := n.reach(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	var response bytes.Buffer
-	return io.NopCloser(&response), to.manager.HandleTransfer(ctx, request, &response)
+	handlers := testutil.Handlers{}
+	to.manager.HandleCalls(handlers)
+	return handlers[name](ctx, request)
 }
 
 // reach waits until both nodes can be reached.

@@ -7,16 +7,15 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store"
 )
 
 func TestBothAPIsShowTheHealthOfAHost(t *testing.T) {
@@ -227,19 +226,37 @@ func TestConcurrentWritesKeepAHostWhole(t *testing.T) {
 	}, func(c *node.Config) { c.Log = slowLog{c.Log} })
 }
 
+// losingAdmin shows n2 as unreachable after it was lost.
+type losingAdmin struct {
+	node.Admin
+	lost *atomic.Bool
+}
+
+func (a losingAdmin) Members() []api.Node {
+	members := a.Admin.Members()
+	if a.lost.Load() {
+		members[1].Health = api.NodeUnreachable
+	}
+	return members
+}
+
+// No log entry marks the loss, so the index moves with the next write.
 func TestLossOfANodeWakesQueriesForTheMembers(t *testing.T) {
+	var lost atomic.Bool
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web"}`)
 		query := a.block("health/service/consul?stale")
-		machine := c.members[0].Machine // A log in memory records no events by itself.
-		event, err := machine.EncodeEvents(nil, store.ClusterEvent{Type: store.NodeUnreachable, RaftID: "n2", Node: "n2"})
-		if err != nil {
-			t.Fatal(err)
+		lost.Store(true)
+		if sleep(time.Second); len(query.response) == 0 {
+			t.Error("the query still waits, want a response")
 		}
-		machine.ApplyBatch([]*raft.Log{{Index: machine.Applied() + 1, Term: 1, Data: machine.EncodeEntry(1, "n1", [][]byte{event})}})
-		query.wantWoken("n3")
 		a.wantValues("health/service/consul", "Node.Node", "n1 n3")
-	})
+		query = a.block("health/service/consul?stale")
+		a.register(`{"Name": "db"}`)
+		sleep(time.Second)
+		query.wantWoken("n3")
+	}, func(c *node.Config) { c.Admin = losingAdmin{c.Admin, &lost} })
 }
 
 func TestResponseCountsWhileItGrows(t *testing.T) {

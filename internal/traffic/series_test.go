@@ -1,11 +1,9 @@
 package traffic
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"sync"
@@ -16,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -69,12 +68,13 @@ type twoNodes struct {
 	other *Monitor
 }
 
-func (c twoNodes) Stream(ctx context.Context, _, _ string, request []byte) (io.ReadCloser, error) {
+func (c twoNodes) Call(ctx context.Context, _, name string, request []byte) ([]byte, error) {
 	if c.other == nil {
 		return nil, errors.New("unknown call")
 	}
-	var response bytes.Buffer
-	return io.NopCloser(&response), c.other.HandleSeries(ctx, request, &response)
+	handlers := testutil.Handlers{}
+	c.other.HandleCalls(handlers)
+	return handlers[name](ctx, request)
 }
 
 func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {

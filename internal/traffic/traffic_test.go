@@ -3,7 +3,6 @@ package traffic
 import (
 	"context"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"sync"
@@ -102,7 +101,7 @@ func (unresponsiveCluster) NodeNames() map[string]string {
 	return map[string]string{"r1": "n1", "r2": "n2"}
 }
 
-func (unresponsiveCluster) Stream(ctx context.Context, _, _ string, _ []byte) (io.ReadCloser, error) {
+func (unresponsiveCluster) Call(ctx context.Context, _, _ string, _ []byte) ([]byte, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -42,12 +43,14 @@ func (member) NodeNames() map[string]string {
 
 func (m member) FormedCluster() bool { return m.founders[m.id] }
 
-func (m member) Call(ctx context.Context, id, _ string, request []byte) ([]byte, error) {
+func (m member) Call(ctx context.Context, id, name string, request []byte) ([]byte, error) {
 	m.set(func() { m.calls[id]++ })
 	if err := m.travel(ctx, id); err != nil {
 		return nil, err
 	}
-	response, err := m.drainers[id].HandleProgress(ctx, request)
+	handlers := testutil.Handlers{}
+	m.drainers[id].HandleCalls(handlers)
+	response, err := handlers[name](ctx, request)
 	if err != nil {
 		return nil, err
 	}

@@ -199,7 +199,7 @@ func requireParts(t interface{ Fatalf(string, ...any) }, got, want store.State) 
 	parts := func(s store.State) []any {
 		return []any{
 			s.Hash(), s.Restore(), recordKeys(s.Idempotency()), s.Idempotency().Next(),
-			history(s.History()), s.History().Next(), s.Events().All(),
+			history(s.History()), s.History().Next(),
 		}
 	}
 	if diff := cmp.Diff(parts(want), parts(got), cmp.AllowUnexported(store.RestoreStaging{})); diff != "" {

@@ -39,16 +39,14 @@ func put(bucket *bbolt.Bucket, key, value []byte) error {
 	return bucket.Put(key, codec.AppendChecksummed(nil, value))
 }
 
-// with returns the state at the next index with other parts, and with another event of the cluster.
+// with returns the state at the next index with other parts.
 func with(s store.State, restore store.RestoreStaging, idempotency store.IdempotencyRecords, transitions history.History) store.State {
-	events := s.Events().Add(store.ClusterEvent{Type: store.NodeStarted, Index: s.Index + 1, RaftID: "r1"})
 	txn := s.Registry.Txn()
 	txn.SetIndex(s.Index + 1)
 	next := stateOf(txn.Commit())
 	store.Set(&next, restore)
 	store.Set(&next, idempotency)
 	store.Set(&next, transitions)
-	store.Set(&next, events)
 	return next
 }
 

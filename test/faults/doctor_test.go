@@ -95,7 +95,7 @@ func TestDoctorFindsLagAndFullDisk(t *testing.T) {
 	if err := os.WriteFile(ballast, make([]byte, free-20<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	waitForDoctor(t, c.Nodes[0], "disk_space n3") // From here on, n3 is a follower.
+	waitForDoctor(t, c.Nodes[0], "health n3", "disk_space n3") // From here on, n3 is a follower.
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func TestRootWithoutCapabilities(t *testing.T) {
 			t.Fatal(err)
 		}
 		if strings.HasPrefix(name, "link") {
-			if err := os.Symlink("elsewhere", filepath.Join(dir, "run.json.new")); err != nil {
+			if err := os.Symlink("elsewhere", filepath.Join(dir, "node.json.new")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -1,8 +1,6 @@
 package integration
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -27,19 +25,6 @@ func heartbeat(t testing.TB, node string, heartbeats ...api.Heartbeat) api.Heart
 	return mustCall(t, node, apiclient.SendHeartbeats(5*time.Second, heartbeats...)).Body
 }
 
-// waitForStartEvent waits until the log has the start of a node. The leader may record it after the node is ready.
-func waitForStartEvent(t *testing.T, node *testcluster.Process) {
-	t.Helper()
-	started := func(e api.ClusterEvent) bool { return e.Type == "node_started" && e.Node == node.Name }
-	waitFor(t, func(ctx context.Context) error {
-		response, err := call(ctx, node.HTTP, apiclient.GetClusterEvents("", "", 0))
-		if err == nil && !slices.ContainsFunc(response.Body.Events, started) {
-			err = fmt.Errorf("got the events %+v, want the start of %s", response.Body.Events, node.Name)
-		}
-		return err
-	})
-}
-
 func TestLeases(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3, testcluster.StableLeader)
 	requireExpiry := func(t *testing.T, id string, last time.Time, ttl time.Duration) {
@@ -52,9 +37,6 @@ func TestLeases(t *testing.T) {
 
 	t.Run("heartbeats through any node", func(t *testing.T) {
 		const ttl = 2 * time.Second
-		for _, p := range c.Nodes {
-			waitForStartEvent(t, p) // These events change the index too.
-		}
 		index := mustCall(t, c.Leader().HTTP, apiclient.Register(leased("a", ttl))).Index
 		waitForStatus(t, c.Nodes, "leased", "a", registry.Healthy)
 		var last time.Time

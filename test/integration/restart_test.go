@@ -91,8 +91,8 @@ func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 			return nil
 		})
 	}
-	await(leader, killed, "node_started first_start")
-	await(leader, stopped, "node_started first_start")
+	await(leader, killed, "node_started")
+	await(leader, stopped, "node_started")
 
 	killed.Kill()
 	await(stopped, killed, "node_unreachable")

@@ -18,17 +18,17 @@ func simulationFinds(failure string) productTest {
 	}
 }
 
-func consensusTest(name string) productTest {
+func workaroundTest(name string) productTest {
 	return productTest{dir: "cluster/consensus/workaround", name: name}
 }
 
-func inConsensus(file, old, replacement string) patch.SourceChange {
+func inWorkaround(file, old, replacement string) patch.SourceChange {
 	return patch.SourceChange{File: "cluster/consensus/workaround/" + file, Old: old, New: replacement}
 }
 
 var raftHandlesHeartbeats = []patch.SourceChange{
-	inConsensus("heartbeats.go", "func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}", ""),
-	inConsensus("transport.go", "t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)", ""),
+	inWorkaround("heartbeats.go", "func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}", ""),
+	inWorkaround("transport.go", "t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)", ""),
 }
 
 // raftMutants each take out one workaround for a fault of hashicorp/raft.
@@ -39,7 +39,7 @@ var raftMutants = []mutant{
 		changes: append([]patch.SourceChange{
 			{File: "test/simulation/invariants_test.go", Old: "if term < previous {", New: "if false {"},
 		}, raftHandlesHeartbeats...),
-		tests: []productTest{consensusTest("TestLateVoteMakesNoSecondLeader"), simulationFinds("two leaders in term")},
+		tests: []productTest{workaroundTest("TestLateVoteMakesNoSecondLeader"), simulationFinds("two leaders in term")},
 	},
 	{
 		name: "m17", bug: "heartbeats change the term beside Raft's main loop, so that a node stores an old term",
@@ -48,80 +48,80 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m18", bug: "a leader whose disk hangs stays the leader",
-		changes: []patch.SourceChange{{File: "cluster/member.go", Old: " m.failIfStalled,", New: " "}},
+		changes: []patch.SourceChange{{File: "cluster/member.go", Old: "ctx, m.failStalled", New: "ctx, func(error) {}"}},
 		tests:   []productTest{simulationFinds("a healthy majority takes no writes")},
 	},
 	{
 		name: "m19", bug: "uncommitted entries stay in the log below a snapshot from the leader",
-		changes: []patch.SourceChange{inConsensus("installed_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil")},
-		tests:   []productTest{consensusTest("TestSnapshotReplacesUncommittedEntries"), simulationFinds("never committed")},
+		changes: []patch.SourceChange{inWorkaround("installed_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil")},
+		tests:   []productTest{workaroundTest("TestSnapshotReplacesUncommittedEntries"), simulationFinds("never committed")},
 	},
 	{
 		name: "m20", bug: "a follower refuses entries that follow its snapshot",
-		changes: []patch.SourceChange{inConsensus("transport.go", "skipCommitted(request, t.raft.AppliedIndex())", "")},
-		tests:   []productTest{consensusTest("TestEntriesAfterASnapshotCanBeSentAgain"), simulationFinds("")},
+		changes: []patch.SourceChange{inWorkaround("transport.go", "skipCommitted(request, t.raft.AppliedIndex())", "")},
+		tests:   []productTest{workaroundTest("TestEntriesAfterASnapshotCanBeSentAgain"), simulationFinds("")},
 	},
 	{
 		name: "m21", bug: "a late snapshot replaces a newer state",
-		changes: []patch.SourceChange{inConsensus("incoming_snapshot.go", "if t.tryCommit(request) {", "if false {")},
-		tests:   []productTest{consensusTest("TestLateSnapshotDoesNotReplaceANewerState")},
+		changes: []patch.SourceChange{inWorkaround("incoming_snapshot.go", "if t.tryCommit(request) {", "if false {")},
+		tests:   []productTest{workaroundTest("TestLateSnapshotDoesNotReplaceANewerState")},
 	},
 	{
 		name: "m22", bug: "the leadership is transferred by hashicorp/raft, which blocks a later leadership after two failures",
 		changes: []patch.SourceChange{{
-			File: "cluster/transfer.go",
-			Old:  "t.raft.transport.TransferLeadership(ctx, t.directory.rpcHeader(), s)",
-			New:  "t.raft.await(ctx, t.raft.LeadershipTransferToServer(s.ID, s.Address))",
+			File: "cluster/consensus/transfer.go",
+			Old:  "n.transport.TransferLeadership(ctx, n.rpcHeader(), s)",
+			New:  "n.await(ctx, n.raft.LeadershipTransferToServer(s.ID, s.Address))",
 		}},
-		tests: []productTest{{dir: "cluster", name: "TestFailedTransfersDoNotBlockALaterLeadership"}},
+		tests: []productTest{{dir: "cluster/consensus", name: "TestFailedTransfersDoNotBlockALaterLeadership"}},
 	},
 	{
 		name: "m23", bug: "Raft's main loop reads a snapshot from the network",
-		changes: []patch.SourceChange{inConsensus("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn", "")},
-		tests:   []productTest{consensusTest("TestNodeVotesWhileItReceivesASnapshot")},
+		changes: []patch.SourceChange{inWorkaround("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn", "")},
+		tests:   []productTest{workaroundTest("TestNodeVotesWhileItReceivesASnapshot")},
 	},
 	{
 		name: "m24", bug: "the pause before the next entries for a node grows to 10 s",
-		changes: []patch.SourceChange{inConsensus("retry.go", "return t.retry(id, address, request, response)",
+		changes: []patch.SourceChange{inWorkaround("retry.go", "return t.retry(id, address, request, response)",
 			"return t.NetworkTransport.AppendEntries(id, address, request, response)")},
-		tests: []productTest{consensusTest("TestNodeThatReturnsCatchesUpAtOnce")},
+		tests: []productTest{workaroundTest("TestNodeThatReturnsCatchesUpAtOnce")},
 	},
 	{
 		name: "m25", bug: "the pause before the next snapshot for a node grows to 10 s",
-		changes: []patch.SourceChange{inConsensus("retry.go", "if err != nil {", "if false {")},
-		tests:   []productTest{consensusTest("TestNodeThatReturnsCatchesUpAtOnce")},
+		changes: []patch.SourceChange{inWorkaround("retry.go", "if err != nil {", "if false {")},
+		tests:   []productTest{workaroundTest("TestNodeThatReturnsCatchesUpAtOnce")},
 	},
 	{
 		name: "m26", bug: "a request has 10 s, whatever its size",
-		changes: []patch.SourceChange{inConsensus("deadlines.go", "c.written += len(b)", "")},
-		tests:   []productTest{consensusTest("TestLargeRequestPassesASlowLink")},
+		changes: []patch.SourceChange{inWorkaround("deadlines.go", "c.written += len(b)", "")},
+		tests:   []productTest{workaroundTest("TestLargeRequestPassesASlowLink")},
 	},
 	{
 		name: "m27", bug: "the leader steps down before a follower has given up on it",
-		changes: []patch.SourceChange{inConsensus("timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
-		tests:   []productTest{{dir: "cluster", name: "TestShortPauseCausesNoElection"}},
+		changes: []patch.SourceChange{inWorkaround("timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
+		tests:   []productTest{{dir: "cluster/consensus", name: "TestShortPauseCausesNoElection"}},
 	},
 	{
 		name: "m28", bug: "a voter with an old configuration refuses its vote to new voters",
-		changes: []patch.SourceChange{inConsensus("votes.go", "if voter >= 0 &&", "if false &&")},
+		changes: []patch.SourceChange{inWorkaround("votes.go", "if voter >= 0 &&", "if false &&")},
 		tests: []productTest{
-			consensusTest("TestVoterWithAnOldConfigurationVotesForANewVoter"),
-			{dir: "cluster", name: "TestMajorityElectsALeaderThatOneOfThemDoesNotKnow"},
+			workaroundTest("TestVoterWithAnOldConfigurationVotesForANewVoter"),
+			{dir: "cluster/consensus", name: "TestMajorityElectsALeaderThatOneOfThemDoesNotKnow"},
 		},
 	},
 	{
 		name: "m29", bug: "a follower applies entries after the last one that the leader has confirmed",
-		changes: []patch.SourceChange{inConsensus("transport.go", "limitCommitIndex(request)", "")},
-		tests:   []productTest{consensusTest("TestFollowerAppliesOnlyEntriesThatTheLeaderHasConfirmed")},
+		changes: []patch.SourceChange{inWorkaround("transport.go", "limitCommitIndex(request)", "")},
+		tests:   []productTest{workaroundTest("TestFollowerAppliesOnlyEntriesThatTheLeaderHasConfirmed")},
 	},
 	{
 		name: "m30", bug: "a node's own snapshot makes it forget a newer one from the leader",
-		changes: []patch.SourceChange{inConsensus("installed_snapshot.go", "m.restores.Add(1)", "")},
-		tests:   []productTest{consensusTest("TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader")},
+		changes: []patch.SourceChange{inWorkaround("installed_snapshot.go", "m.restores.Add(1)", "")},
+		tests:   []productTest{workaroundTest("TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader")},
 	},
 	{
 		name: "m31", bug: "a former leader sends entries that it has read after the next leader has changed its log",
-		changes: []patch.SourceChange{inConsensus("retry.go", "if !t.leads(request.Term) {", "if false {")},
-		tests:   []productTest{consensusTest("TestFormerLeaderSendsNoEntries")},
+		changes: []patch.SourceChange{inWorkaround("retry.go", "if !t.leads(request.Term) {", "if false {")},
+		tests:   []productTest{workaroundTest("TestFormerLeaderSendsNoEntries")},
 	},
 }

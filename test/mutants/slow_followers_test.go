@@ -13,7 +13,9 @@ import (
 // slowFollowers makes followers apply entries 50 to 250 ms after the leader has appended them. That is not a bug: it also
 // happens on a busy machine, but too rarely to find the tests that can't handle it.
 var slowFollowers = []patch.SourceChange{
-	{File: "cluster/member.go", Old: "StateMachine: m.config.Machine,", New: "StateMachine: slowMachine{m.config.Machine, m},"},
+	{File: "cluster/member.go",
+		Old: "m.Node = consensus.New(", New: "c.Raft.Machine = slowMachine{c.Raft.Machine, m}; m.Node = consensus.New(",
+	},
 	{File: "cluster/slow_machine.go", New: `package cluster
 
 import (
@@ -21,10 +23,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/cluster/consensus"
 )
 
 type slowMachine struct {
-	StateMachine
+	consensus.StateMachine
 	member *Member
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -22,27 +23,26 @@ type testVoters struct {
 	cut     string    // two nodes that can't reach each other
 	hanging string    // the others whose disks hang
 	until   time.Time // then they work again
+
+	handlers map[string]peer.Handler
 }
 
-func (v testVoters) RaftID() string   { return v.self }
-func (v testVoters) Voters() []string { return strings.Split(v.voters, "") }
+func (v testVoters) Handle(name string, h peer.Handler) { v.handlers[name] = h }
+func (v testVoters) Voters() []string                   { return strings.Split(v.voters, "") }
 
 func (v testVoters) Call(ctx context.Context, id, name string, request []byte) ([]byte, error) {
 	if v.cut == v.self+id || v.cut == id+v.self {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	v.self = id
-	receiver := &StallGuard{Cluster: v, Disk: diskstall.NewMonitor(1, slog.New(slog.DiscardHandler)), Sync: func() error {
+	v.self, v.handlers = id, map[string]peer.Handler{}
+	NewStallGuard(id, v, diskstall.NewMonitor(1, slog.New(slog.DiscardHandler)), func() error {
 		if strings.Contains(v.hanging, id) {
 			concurrent.Sleep(ctx, time.Until(v.until))
 		}
 		return ctx.Err()
-	}}
-	if name == CallSync {
-		return receiver.HandleSync(ctx, request)
-	}
-	return peer.JSONHandler(receiver.HandleSyncMajority)(ctx, request)
+	})
+	return v.handlers[name](ctx, request)
 }
 
 func TestStalledNodeEndsOnlyIfTheOthersCanContinue(t *testing.T) {
@@ -69,7 +69,8 @@ func TestStalledNodeEndsOnlyIfTheOthersCanContinue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				disk := diskstall.NewMonitor(max(test.multiplier, 1), slog.New(slog.DiscardHandler))
-				guard := &StallGuard{Disk: disk, Cluster: testVoters{"a", test.voters, test.cut, test.hanging, time.Now().Add(test.others)}}
+				voters := testVoters{"a", test.voters, test.cut, test.hanging, time.Now().Add(test.others), map[string]peer.Handler{}}
+				guard := NewStallGuard("a", voters, disk, nil)
 				defer time.AfterFunc(test.own, disk.Begin("raft.db", 0)).Stop()
 				ctx, cancel := context.WithTimeout(t.Context(), never/2)
 				defer cancel()
@@ -88,11 +89,11 @@ func TestStalledNodeEndsOnlyIfTheOthersCanContinue(t *testing.T) {
 func TestNodeConfirmsItsDiskOnlyAfterASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, syncs := make(chan error), 0
-		guard := &StallGuard{Sync: func() error { syncs++; return <-disk }}
+		guard := &StallGuard{sync: func() error { syncs++; return <-disk }}
 		ask := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := guard.HandleSync(ctx, nil)
+			_, err := guard.handleSync(ctx, rpc.None{})
 			return err
 		}
 		if errs := []error{ask(), ask()}; slices.Contains(errs, nil) {

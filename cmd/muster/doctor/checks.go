@@ -205,8 +205,9 @@ func (s *survey) checkReplication() (f findings) {
 		return skip("the cluster has no leader")
 	}
 	for _, n := range s.nodes {
-		if n.Health == api.NodeCatchingUp {
-			f.add(Failed, n.ID, fmt.Sprintf("%s lags: it has applied index %d of %d", n.ID, n.AppliedIndex, s.cluster.CommitIndex),
+		if n.Health == api.NodeCatchingUp || n.Health == api.NodeUnreachable && n.running() {
+			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
+			f.add(Failed, n.ID, fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d", n.ID, applied, s.cluster.CommitIndex),
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
 		}
 	}

@@ -1,23 +1,29 @@
 package doctor
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
 // healthySurvey has three nodes, of which n1 is the leader. The clock of this machine is wrong.
 func healthySurvey() *survey {
-	s := &survey{cluster: api.Cluster{ID: "c", CommitIndex: 9, Writes: api.Writes{Available: true}}}
+	client, _ := apiclient.NewWith(apiclient.Options{Addresses: []string{"http://127.0.0.1:1"}})
+	s := &survey{client: client, cluster: api.Cluster{ID: "c", Leader: "n1", FailureTolerance: 1, Writes: api.Writes{Available: true}}}
+	nextYear := time.Now().AddDate(1, 0, 0)
 	for i, state := range []string{"leader", "follower", "follower"} {
 		id := fmt.Sprintf("n%d", i+1)
+		tls := &auth.Status{ExpiresAt: nextYear, CAExpiresAt: nextYear, GossipKeys: []string{"a"}}
 		s.nodes = append(s.nodes, &node{
-			Node:        api.Node{ID: id, RaftID: id, Role: "voter", State: state},
+			Node:        api.Node{ID: id, RaftID: id, Role: "voter", State: state, Health: api.NodeHealthy, TLS: tls},
 			self:        api.Self{State: state, AppliedIndex: 9, Version: "v1"},
 			clockOffset: time.Hour,
 			diagnosis: api.Diagnosis{
@@ -25,13 +31,18 @@ func healthySurvey() *survey {
 			},
 		})
 	}
+	s.cluster.Nodes = []api.Node{s.nodes[0].Node}
 	return s
 }
 
 func TestChecks(t *testing.T) {
 	refused := errors.New("refused")
+	setHealth := func(s *survey, i int, health string) { s.nodes[i].Health, s.cluster.FailureTolerance = health, 0 }
+	loseLeader := func(s *survey) { s.cluster.Leader, s.cluster.Writes.Available = "", false }
+	soon := time.Now().Add(time.Hour)
 	kill := func(s *survey, dead ...int) {
 		for _, i := range dead {
+			setHealth(s, i, api.NodeUnreachable)
 			s.nodes[i].err, s.nodes[i].State, s.nodes[i].self = refused, "unknown", api.Self{}
 			for _, n := range s.nodes {
 				n.diagnosis.Links[i].PeerError, n.diagnosis.Links[i].GossipTCPError = "refused", "refused"
@@ -46,11 +57,11 @@ func TestChecks(t *testing.T) {
 		"one node":  {func(s *survey) { s.nodes = s.nodes[:1] }, "warning quorum"},
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
 		"no quorum": {
-			func(s *survey) { kill(s, 0, 1) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication",
+			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens",
 		},
-		"no leader":        {func(s *survey) { s.nodes[0].self.State = "candidate" }, "failed quorum, skipped replication"},
-		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum"},
+		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens"},
+		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens"},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
 			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
@@ -60,11 +71,14 @@ func TestChecks(t *testing.T) {
 			func(s *survey) { s.seeds = []seed{{address: "a:1", self: api.Self{ID: "x", RaftID: "x"}}} },
 			"failed reachability x",
 		},
-		"lag":          {func(s *survey) { s.nodes[1].self.AppliedIndex = 8 }, "warning quorum, failed replication n2"},
+		"lag":          {func(s *survey) { setHealth(s, 1, api.NodeCatchingUp) }, "warning quorum, failed replication n2"},
 		"two versions": {func(s *survey) { s.nodes[1].self.Version = "v2" }, "failed version"},
 		"closed peer port": {
-			func(s *survey) { s.nodes[0].diagnosis.Links[1].PeerError = "refused" },
-			"warning quorum, failed peer_port n2",
+			func(s *survey) {
+				s.nodes[0].diagnosis.Links[1].PeerError = "refused"
+				setHealth(s, 1, api.NodeUnhealthy)
+			},
+			"warning quorum, failed health n2, failed peer_port n2",
 		},
 		"closed UDP port": {func(s *survey) {
 			for i := range 2 {
@@ -72,6 +86,20 @@ func TestChecks(t *testing.T) {
 				s.nodes[2].diagnosis.Links[i].GossipUDPError = "no response"
 			}
 		}, "failed gossip_port n3"},
+		"TLS: expired certificate": {func(s *survey) {
+			n, err := s.nodes[1], &tls.CertificateVerificationError{Err: refused}
+			n.TLS.ExpiresAt, n.err, n.directErr, n.State = time.Now().Add(-time.Hour), err, err, api.StateUnknown
+			setHealth(s, 1, api.NodeUnhealthy)
+			s.nodes[0].diagnosis.Links[1].PeerError, s.nodes[0].diagnosis.Links[1].GossipTCPError = "TLS: expired", "TLS: expired"
+		}, "failed reachability n2, warning quorum, failed health n2, failed peer_port n2, failed gossip_port n2, failed certificates n2"},
+		"TLS: refused renewal": {func(s *survey) { s.nodes[1].TLS.ReloadError = "tls.key" }, "failed certificates n2"},
+		"TLS: other gossip key": {func(s *survey) {
+			s.nodes[1].TLS.GossipKeys, s.nodes[0].diagnosis.Links[1].GossipUDPError = []string{"b", "a"}, "no response"
+		}, "failed gossip_port"},
+		"rotation of the gossip key": {func(s *survey) { s.nodes[1].TLS.GossipKeys = []string{"a", "b"} }, ""},
+		"token expires":              {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}} }, "warning tokens"},
+		"token was rotated":          {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, ""},
+
 		"wrong clock":      {func(s *survey) { s.nodes[0].clockOffset -= 2 * time.Second }, "failed clock n1"},
 		"imprecise clock":  {func(s *survey) { s.nodes[0].clockOffset, s.nodes[0].clockError = 0, time.Hour }, ""},
 		"full disk":        {func(s *survey) { s.nodes[0].diagnosis.DiskFull = true }, "failed disk_space n1"},
@@ -90,6 +118,9 @@ func TestChecks(t *testing.T) {
 			for _, r := range report.Results {
 				if r.Status != OK {
 					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Status, r.Check, r.Node)))
+				}
+				if strings.HasPrefix(name, "TLS") && (strings.Contains(r.Advice, "firewall") || strings.Contains(r.Advice, "Allow")) {
+					t.Errorf("wrong advice: %+v, want nothing about firewalls", r)
 				}
 				if (r.Status == Failed || r.Status == Warning) == (r.Advice == "") {
 					t.Errorf("wrong advice: %+v, want advice exactly for failures and warnings", r)

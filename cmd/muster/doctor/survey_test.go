@@ -29,7 +29,7 @@ func TestLeaderDoesNotRespondForFailedNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.ask(t.Context(), client, n.HTTP, "", 0); err != nil || n.diagnosisErr == nil {
+	if err := n.ask(t.Context(), client, n.HTTP, ""); err != nil || n.diagnosisErr == nil {
 		t.Errorf("got the errors %v and %v, want only one of the diagnosis", err, n.diagnosisErr)
 	}
 }

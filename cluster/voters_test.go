@@ -1,4 +1,4 @@
-package membership
+package cluster
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -29,7 +30,7 @@ func TestReadReplicaIsNeverPromoted(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
-		replica := c.add("copy", func(c *Config) { c.NonVoter = true }).start().waitForCluster()
+		replica := c.add("copy", func(c *Config) { c.Self.NonVoter = true }).start().waitForCluster()
 		c.add("n2").start().waitForCluster()
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter", "copy:nonvoter")
 		if err := replica.machine.WaitForIndex(testContext(t), c.leader().commit("hello")); err != nil {
@@ -48,7 +49,7 @@ func TestReadReplicaIsNeverPromoted(t *testing.T) {
 // mostVoters returns the highest number of voters in the configurations in the log.
 func (n *testNode) mostVoters() (most int) {
 	n.t.Helper()
-	log := n.raft.storage.Log()
+	log := n.Member.config.Storage.Log()
 	first, err1 := log.FirstIndex()
 	last, err2 := log.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {
@@ -94,37 +95,52 @@ func TestNewNodeTakesTheVoteOfADeadOneUntilItReturns(t *testing.T) {
 	})
 }
 
-// sinceResponse returns the time since this leader got a response from another node.
-func (n *testNode) sinceResponse(other *testNode) time.Duration {
-	n.contactTracker.mu.Lock()
-	defer n.contactTracker.mu.Unlock()
-	since := n.contactTracker.since
-	if last, ok := n.contactTracker.statuses[raft.ServerID(other.RaftID())]; ok {
-		since = last.at
-	}
-	return time.Since(since)
-}
-
-func TestNodeThatGossipReachesKeepsItsVote(t *testing.T) {
+// Gossip still reaches the node, which does not help Raft.
+func TestVoterWithABlockedPeerPortIsReplaced(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(4, func(c *Config) { c.DeadAfter = 3 * checkInterval })
-		cut := c.others(c.leader())[0]
-		others := c.others(cut)
-		for _, n := range others {
-			w.disconnect(n.config.Name, cut.config.Name)
+		c := w.startCluster(3)
+		cut, added := c.others(c.leader())[0], c.add("n4")
+		for _, n := range c.others(cut) {
+			w.Disconnect(n.config.Self.Name, cut.config.Self.Name)
 		}
-		testutil.Eventually(t, testTimeout, func() error {
-			if elapsed := c.leaderOf(others...).sinceResponse(cut); elapsed < 2*cut.config.DeadAfter {
-				return fmt.Errorf("the node has been disconnected for %s", elapsed)
-			}
-			return nil
-		})
-		if len(c.leaderOf(others...).raft.voters()) != 4 {
-			t.Fatal("the node has lost its vote")
+		added.start()
+		c.waitForServers(c.others(cut), c.serversWith(cut)...)
+		if !c.leaderOf(c.others(cut)...).Gossip.Lists(cut.RaftID()) {
+			t.Error("gossip has lost the node, so the test proves nothing")
 		}
-		cut.stop()
-		c.waitForServers(others, c.serversWith(cut)...)
+	})
+}
+
+func TestNodeThatCannotConnectToAVoterGetsNoVote(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		w.Block(c.others(c.leader())[0].config.Self.Name, "n4")
+		added := c.add("n4").start()
+		time.Sleep(time.Minute)
+		c.waitForServers(c.nodes, c.serversWith(added)...)
+		w.Reconnect()
+		c.waitForServers(c.nodes, c.serversWith()...)
+	})
+}
+
+// The next leader has not reached one voter for a long time, but the previous leader has.
+func TestTimeWithoutAResponseCountsFromTheElection(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(5, func(c *Config) { c.Membership.DeadAfter = 20 * time.Second })
+		next, other := c.others(c.leader())[0], c.others(c.leader())[1]
+		w.Block(next.config.Self.Name, other.config.Self.Name)
+		time.Sleep(time.Minute)
+		if _, err := next.TransferLeadership(testContext(t), next.RaftID()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(15 * time.Second)
+		if got := len(next.Voters()); got != 5 {
+			t.Errorf("there are %d voters 15 s after the election, want 5", got)
+		}
+		c.waitForServers(c.others(other), c.serversWith(other)...)
 	})
 }
 
@@ -132,7 +148,7 @@ func TestNodeThatGossipReachesKeepsItsVote(t *testing.T) {
 func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(5, func(c *Config) { c.DeadAfter = 3 * checkInterval })
+		c := w.startCluster(5, func(c *Config) { c.Membership.DeadAfter = 3 * peer.StatusInterval })
 		dead := c.others(c.leader())[:3]
 		rest := slices.DeleteFunc(slices.Clone(c.nodes), func(n *testNode) bool { return slices.Contains(dead, n) })
 		dead[0].stop()
@@ -140,7 +156,7 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 		c.waitForServers(rest, c.serversWith(dead[:2]...)...)
 		dead[2].stop()
 		testutil.Eventually(t, testTimeout, func() error {
-			if elapsed := c.leaderOf(rest...).sinceResponse(dead[2]); elapsed < 2*dead[2].config.DeadAfter {
+			if elapsed := c.leaderOf(rest...).Get(dead[2].RaftID()).FailingFor; elapsed < 2*dead[2].config.Membership.DeadAfter {
 				return fmt.Errorf("the node has been dead for %s", elapsed)
 			}
 			return nil
@@ -149,7 +165,7 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 		c.commitOn(rest, "two of three")
 
 		removed := dead[0]
-		if _, err := rest[0].RemoveNode(testContext(t), removed.config.Name, false, ""); err != nil {
+		if _, err := rest[0].RemoveNode(testContext(t), removed.config.Self.Name, false, ""); err != nil {
 			t.Fatal(err)
 		}
 		old := c.leaderOf(rest...)
@@ -169,34 +185,20 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 	})
 }
 
-func TestAutopilotCanOnlyPromoteServers(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(1)
-		leader := c.leader()
-		r := autopilotRaft{leader.raft.Raft, t.Context(), leader.membership}
-		if r.RemoveServer(raft.ServerID(leader.RaftID()), 0, 0).Error() == nil {
-			t.Error("autopilot can remove a server")
-		}
-		if r.AddVoter("gone", "n9/gone@127.0.0.1:1", 0, 0).Error() == nil || len(leader.raft.servers()) != 1 {
-			t.Error("autopilot can add a server")
-		}
-	})
-}
-
 // The cluster is idle, so the snapshot is all that the node gets.
 func TestNodeThatHasOnlyASnapshotIsPromoted(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(1, func(c *Config) { c.TuneRaft = func(r *raft.Config) { r.TrailingLogs = 0 } })
+		c := w.startCluster(1, func(c *Config) {
+			c.Raft.SnapshotThreshold, c.Raft.TuneRaft = 1, func(r *raft.Config) { r.TrailingLogs = 0 }
+		})
 		leader, n := c.leader(), c.add("n2")
-		w.block("n1", "n2")
+		w.Block("n1", "n2")
 		n.start().waitForCluster()
 		c.commitOn([]*testNode{leader}, "last")
-		if err := leader.raft.Snapshot().Error(); err != nil {
-			t.Fatal(err)
-		}
-		w.reconnect()
+		time.Sleep(3 * time.Second) // The leader takes a snapshot.
+		w.Reconnect()
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
+		n.logs.WaitFor(t, "Installed remote snapshot")
 	})
 }

@@ -1,4 +1,4 @@
-package peer
+package cluster
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -17,7 +18,7 @@ import (
 func (n *testNode) copyNode() *testNode {
 	n.t.Helper()
 	n.stop()
-	copied := n.network.newNode(n.config.Name)
+	copied := n.network.newNode(n.config.Self.Name)
 	if err := os.CopyFS(copied.config.DataDir, os.DirFS(n.config.DataDir)); err != nil {
 		n.t.Fatal(err)
 	}
@@ -37,7 +38,7 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				copies := []*testNode{c.nodes[0].copyNode(), c.nodes[1].copyNode()}
 				c.commit("after")
 				for _, n := range copies {
-					n.config.Join = []string{copies[0].host + ":7302"}
+					n.config.Gossip.Join = []string{copies[0].host + ":7302"}
 					if joinOriginal {
 						joining(c.nodes...)(&n.config)
 					}
@@ -46,7 +47,7 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				for _, n := range copies {
 					testutil.Eventually(t, testTimeout, func() error {
 						if err := n.Removed(); err == nil || !strings.Contains(err.Error(), "uses a copy of the data directory") {
-							return fmt.Errorf("the copy of %s says %w, want that it is a copy", n.config.Name, err)
+							return fmt.Errorf("the copy of %s says %w, want that it is a copy", n.config.Self.Name, err)
 						}
 						return nil
 					})
@@ -61,16 +62,16 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				index := c.commit("last")
 				for _, n := range c.nodes {
 					if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
-						t.Errorf("%s gets no more entries: %v", n.config.Name, err)
+						t.Errorf("%s gets no more entries: %v", n.config.Self.Name, err)
 					}
 				}
 				for _, n := range copies {
-					if leader, _ := n.Leader(); leader != "" || slices.Contains(n.machine.Entries(), "after") {
+					if leader, _ := n.Leader(); leader != "" || slices.Contains(n.commands(), "after") {
 						t.Errorf("the copy of %s follows %q and has %v, want no leader and no new entry",
-							n.config.Name, leader, n.machine.Entries())
+							n.config.Self.Name, leader, n.commands())
 					}
-					if got, _ := c.nodes[2].gossip.node(n.RaftID()); got.PeerAddr == n.PeerAddr() {
-						t.Errorf("gossip has %s at the address of its copy", n.config.Name)
+					if got, _ := c.nodes[2].Gossip.Node(n.RaftID()); got.PeerAddr == n.PeerAddr() {
+						t.Errorf("gossip has %s at the address of its copy", n.config.Self.Name)
 					}
 				}
 			})
@@ -85,17 +86,17 @@ func TestMemberIsAdmittedAtANewAddress(t *testing.T) {
 		c := w.startCluster(3)
 		moved := c.others(c.leader())[0]
 		moved.stop()
-		listener, err := w.memory.NewTransport(moved.host).Listen(t.Context(), moved.PeerAddr())
+		listener, err := w.NewTransport(moved.host).Listen(t.Context(), moved.PeerAddr())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer listener.Close()
-		moved.config.Join = nil
+		moved.config.Gossip.Join = nil
 		moved.move().start()
 		if err := moved.machine.WaitForIndex(testContext(t), c.commit("after")); err != nil {
 			t.Fatal(err)
 		}
-		waitForAlive(t, []*gossip{c.nodes[0].gossip, c.nodes[1].gossip, c.nodes[2].gossip}, 3, 3, 3)
+		waitForAlive(t, []*gossip.Gossip{c.nodes[0].Gossip, c.nodes[1].Gossip, c.nodes[2].Gossip}, 3, 3, 3)
 	})
 }
 
@@ -104,14 +105,18 @@ func TestSenderThatIsNoMemberIsRefusedWhileThereIsALeader(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(2)
-		n, other := c.leader(), w.newNode("other", func(c *Config) { c.BootstrapExpect = 0 }).start()
-		if _, err := other.port.Call(testContext(t), n.self.receiver(), callTerm, nil); !errors.Is(err, peer.ErrRefused) {
+		n, other := c.leader(), w.newNode("other", func(c *Config) { c.Self.BootstrapExpect = 0 }).start()
+		if err := other.callAt(n.Self()); !errors.Is(err, peer.ErrRefused) {
 			t.Errorf("a call: %v, want ErrRefused", err)
 		}
-		if err := n.admission.admit(t.Context(), other.port.Self(), ""); err == nil {
+		member := w.newNode("member").open() // It names the right cluster, as a Raft connection must.
+		if err := member.receive("bootstrap/vote", voteFor(n.ClusterID(), member.Self())); err != nil {
+			t.Fatal(err)
+		}
+		if member.connectRaft(n.Self()) == nil {
 			t.Error("a Raft connection is admitted, want a refusal")
 		}
 		c.others(n)[0].stop()
-		testutil.Eventually(t, testTimeout, func() error { return n.admission.admit(t.Context(), other.port.Self(), "") })
+		testutil.Eventually(t, testTimeout, func() error { return member.connectRaft(n.Self()) })
 	})
 }

@@ -1,4 +1,4 @@
-package membership
+package cluster
 
 import (
 	"errors"
@@ -7,9 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/raft"
-
+	"github.com/musterhq/muster/cluster/gossip"
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -27,8 +26,8 @@ func (n *testNode) withoutDisk(change func(*Config)) *testNode {
 func (n *testNode) waitForReason(text string) {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
-		if got := n.clusterSearch.waitsFor(); !strings.Contains(got, text) {
-			return fmt.Errorf("%s says %s", n.config.Name, got)
+		if got := n.WaitsFor(); !strings.Contains(got, text) {
+			return fmt.Errorf("%s says %s", n.config.Self.Name, got)
 		}
 		return nil
 	})
@@ -54,16 +53,16 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.stop()
 		}
 		firstFlags := func(c *Config) {
-			c.BootstrapExpect, c.BootstrapDelay, c.Join = 3, 5*time.Second, nil
+			c.Self.BootstrapExpect, c.Membership.BootstrapDelay, c.Gossip.Join = 3, 5*time.Second, nil
 			for _, n := range lost {
-				c.Join = append(c.Join, n.GossipAddr())
+				c.Gossip.Join = append(c.Gossip.Join, n.GossipAddr())
 			}
 		}
 		for _, n := range lost {
 			n.withoutDisk(firstFlags)
 		}
 		for _, n := range lost {
-			n.logs.waitFor(t, "this node has seen a cluster")
+			n.logs.WaitFor(t, "this node has seen a cluster")
 		}
 
 		// The operator stops the last nodes that have the data. The others know that without gossip, even after a restart.
@@ -72,22 +71,22 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 		}
 		for _, n := range lost {
 			n.stop()
-			n.config.BootstrapDelay = 0
+			n.config.Membership.BootstrapDelay = 0
 			n.start()
 		}
 		for _, n := range lost {
 			n.waitForReason("muster cluster init --force")
 			testutil.Eventually(t, testTimeout, func() error {
-				if met := len(n.gossip.aliveNodes()); met != 3 {
-					return fmt.Errorf("%s has met %d nodes", n.config.Name, met)
+				if met := len(n.Gossip.Nodes()); met != 3 {
+					return fmt.Errorf("%s has met %d nodes", n.config.Self.Name, met)
 				}
 				return nil
 			})
 			if _, err := n.InitCluster(testContext(t), false); !errors.Is(err, fault.ErrConflict) {
-				t.Errorf("%s forms a cluster: %v, want ErrConflict", n.config.Name, err)
+				t.Errorf("%s forms a cluster: %v, want ErrConflict", n.config.Self.Name, err)
 			}
-			if id := n.identity.ClusterID(); id != "" {
-				t.Errorf("%s is in cluster %s, want none", n.config.Name, id)
+			if id := n.ClusterID(); id != "" {
+				t.Errorf("%s is in cluster %s, want none", n.config.Self.Name, id)
 			}
 		}
 
@@ -100,10 +99,10 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 		lost[0].start()
 		for _, n := range c.nodes {
 			if id := n.waitForCluster().ClusterID(); id != recovered {
-				t.Errorf("%s is in cluster %s, want %s", n.config.Name, id, recovered)
+				t.Errorf("%s is in cluster %s, want %s", n.config.Self.Name, id, recovered)
 			}
 			if err := n.machine.WaitForIndex(testContext(t), index); err != nil {
-				t.Errorf("%s does not have the data: %v", n.config.Name, err)
+				t.Errorf("%s does not have the data: %v", n.config.Self.Name, err)
 			}
 		}
 	})
@@ -119,7 +118,7 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 		old.nodes = old.nodes[1:]
 		c := &testCluster{t: t, network: w}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			n := c.add(name, func(c *Config) { c.BootstrapExpect, c.BootstrapDelay = 3, 15*time.Second })
+			n := c.add(name, func(c *Config) { c.Self.BootstrapExpect, c.Membership.BootstrapDelay = 3, 15*time.Second })
 			if name == "n1" {
 				n.host = lost.host
 			}
@@ -128,17 +127,17 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 		time.Sleep(40 * time.Second)
 		for _, n := range c.nodes {
 			if id := n.ClusterID(); id != "" {
-				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Name, id)
+				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Self.Name, id)
 			}
 			n.waitForReason("has seen cluster " + lost.ClusterID())
 		}
-		waitForAlive(t, []*gossip{old.nodes[0].gossip, old.nodes[1].gossip}, 2, 2)
+		waitForAlive(t, []*gossip.Gossip{old.nodes[0].Gossip, old.nodes[1].Gossip}, 2, 2)
 
 		if _, err := c.nodes[0].InitCluster(testContext(t), true); err != nil {
 			t.Fatal(err)
 		}
-		if c.leader().ClusterID() == old.leader().ClusterID() || len(old.leader().raft.servers()) != 3 {
-			t.Errorf("the old cluster has the servers %v, want its own three", old.leader().raft.servers())
+		if c.leader().ClusterID() == old.leader().ClusterID() || len(old.leader().Members()) != 3 {
+			t.Errorf("the old cluster has the servers %v, want its own three", old.leader().Members())
 		}
 	})
 }
@@ -150,10 +149,10 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c := w.startCluster(1)
 		c.add("n2").start()
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
-		first := c.nodes[0].withoutDisk(func(c *Config) { c.BootstrapDelay = 5 * time.Second })
-		first.logs.waitFor(t, "this node has seen a cluster")
+		first := c.nodes[0].withoutDisk(func(c *Config) { c.Membership.BootstrapDelay = 5 * time.Second })
+		first.logs.WaitFor(t, "this node has seen a cluster")
 		first.waitForReason("A node of it runs on " + c.nodes[1].host)
-		if id := first.identity.ClusterID(); id != "" {
+		if id := first.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}
 	})
@@ -169,43 +168,38 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			t.Fatalf("both clusters have the id %s", ids[0])
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			if a.gossip.localMeta().ClusterID == "" || b.gossip.localMeta().ClusterID == "" {
+			if a.Gossip.Self().ClusterID == "" || b.Gossip.Self().ClusterID == "" {
 				return errors.New("gossip does not have the cluster ids yet")
 			}
 			return nil
 		})
-		if err := b.gossip.join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), errNotMember.Error()) {
-			t.Errorf("gossip with the other cluster: %v, want %v", err, errNotMember)
+		if err := b.Gossip.Join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), "not a member of this cluster") {
+			t.Errorf("gossip with the other cluster: %v, want a refusal", err)
 		}
 		for _, n := range []*testNode{a, b} {
-			n.logs.waitFor(t, "gossip has found a node of another cluster")
-			if met := n.gossip.aliveNodes(); len(met) != 1 {
-				t.Errorf("gossip of %s knows %v, want only itself", n.config.Name, met)
+			n.logs.WaitFor(t, "gossip has found a node of another cluster")
+			if met := n.Gossip.Nodes(); len(met) != 1 {
+				t.Errorf("gossip of %s knows %v, want only itself", n.config.Self.Name, met)
 			}
 		}
 
-		at := Server{RaftID: b.RaftID(), Name: "b", PeerAddr: b.PeerAddr()}
-		_, err := a.port.Call(testContext(t), at.receiver(), callTerm, nil)
+		at := peer.Member{RaftID: b.RaftID(), Name: "b", PeerAddr: b.PeerAddr()}
+		err := a.callAt(at)
 		if err == nil || !strings.Contains(err.Error(), "belongs to cluster "+ids[1]) {
 			t.Errorf("a call from the other cluster: %v, want a refusal that names the cluster", err)
 		}
-		request := a.notifier.request(raft.Log{Index: 1, Term: a.Term() + 100})
-		var response raft.AppendEntriesResponse
-		if a.raft.transport.NetworkTransport.AppendEntries(raft.ServerID(b.RaftID()), at.address(), request, &response) == nil {
-			t.Error("the other cluster accepted a Raft message")
-		}
-		if b.Term() > 50 {
-			t.Errorf("the other cluster has changed the term to %d", b.Term())
+		if a.connectRaft(at) == nil {
+			t.Error("the other cluster accepted a Raft connection")
 		}
 
 		late := w.newNode("late", joining(a, b)).start()
-		late.logs.waitFor(t, "names nodes of two clusters")
+		late.logs.WaitFor(t, "names nodes of two clusters")
 		for i, n := range []*testNode{a, b} {
-			if n.ClusterID() != ids[i] || len(n.raft.servers()) != 1 {
-				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Name, n.ClusterID(), ids[i], n.raft.servers())
+			if n.ClusterID() != ids[i] || len(n.Members()) != 1 {
+				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Self.Name, n.ClusterID(), ids[i], n.Members())
 			}
 		}
-		if late.joinedCluster() != "" {
+		if late.JoinedCluster() != "" {
 			t.Errorf("a new node joined cluster %s", late.ClusterID())
 		}
 	})
@@ -214,49 +208,33 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 func TestGossipForgetsNodesOfOtherClusters(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		var nodes []*gossip
+		var nodes []*gossip.Gossip
 		for range 3 {
-			m, _ := w.newGossipOnly()
-			g := m.gossip
+			g := w.newGossipOnly().Gossip
 			if len(nodes) > 0 {
-				if err := g.join(nodes[0].GossipAddr()); err != nil {
+				if err := g.Join(nodes[0].Self().GossipAddr); err != nil {
 					t.Fatal(err)
 				}
 			}
 			nodes = append(nodes, g)
 		}
 		waitForAlive(t, nodes, 3, 3, 3)
-		nodes[0].updateMeta(func(m *nodeMeta) { m.ClusterID = "first" })
-		nodes[1].updateMeta(func(m *nodeMeta) { m.ClusterID = "second" })
+		nodes[0].SetCluster("first")
+		nodes[1].SetCluster("second")
 		waitForAlive(t, nodes, 2, 2, 3) // The third has no cluster yet.
-		nodes[2].updateMeta(func(m *nodeMeta) { m.ClusterID = "first" })
+		nodes[2].SetCluster("first")
 		waitForAlive(t, nodes, 2, 1, 2)
 	})
 }
 
-func waitForAlive(t *testing.T, of []*gossip, want ...int) {
+func waitForAlive(t *testing.T, of []*gossip.Gossip, want ...int) {
 	t.Helper()
 	for i, g := range of {
 		testutil.Eventually(t, testTimeout, func() error {
-			if got := g.aliveNodes(); len(got) != want[i] {
-				return fmt.Errorf("%s knows %v, want %d nodes", g.local.Name, got, want[i])
+			if got := g.Nodes(); len(got) != want[i] {
+				return fmt.Errorf("%s knows %v, want %d nodes", g.Self().Name, got, want[i])
 			}
 			return nil
 		})
 	}
-}
-
-// After 'muster recover', the old nodes still spread that this node is a member of their cluster.
-func TestNodeDoesNotForgetItselfBecauseOfItsFormerCluster(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(t *testing.T, w *testNetwork) {
-		n := w.startCluster(1).leader()
-		former := &memberlist.Node{Name: n.RaftID(), Meta: []byte(`{"c":"FORMER"}`)}
-		if err := (memberFilter{n.gossip}).NotifyAlive(former); !errors.Is(err, errNotMember) {
-			t.Errorf("the old metadata got the error %v, want errNotMember", err)
-		}
-		if self := n.Nodes(t.Context())[0]; self.GossipState != "alive" || self.HTTP == "" {
-			t.Errorf("the node shows itself as %q at %q, want alive with an address", self.GossipState, self.HTTP)
-		}
-	})
 }

@@ -1,4 +1,4 @@
-package membership
+package cluster
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 func TestVoteErrorOfReplicasAndOfNodesThatLostTheirVote(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(4, func(c *Config) { c.DeadAfter = 5 * time.Second })
+		c := w.startCluster(4, func(c *Config) { c.Membership.DeadAfter = 5 * time.Second })
 		away := c.others(c.leader())[0]
 		testutil.Eventually(t, testTimeout, away.VoteError)
 		away.stop()
@@ -26,7 +26,7 @@ func TestVoteErrorOfReplicasAndOfNodesThatLostTheirVote(t *testing.T) {
 		if got := len(c.leader().Voters()); got != 4 {
 			t.Errorf("the node has no error with %d voters, want 4", got)
 		}
-		if err := c.add("replica", func(c *Config) { c.NonVoter = true }).start().VoteError(); err != nil {
+		if err := c.add("replica", func(c *Config) { c.Self.NonVoter = true }).start().VoteError(); err != nil {
 			t.Errorf("a read replica: %v, want no error", err)
 		}
 	})

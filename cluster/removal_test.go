@@ -1,4 +1,4 @@
-package membership
+package cluster
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -17,12 +18,12 @@ func TestRemoveFollower(t *testing.T) {
 		c := w.startCluster(3)
 		leader := c.leader()
 		gone, other := c.others(leader)[0], c.others(leader)[1]
-		removed, err := other.RemoveNode(testContext(t), gone.config.Name, false, "")
+		removed, err := other.RemoveNode(testContext(t), gone.config.Self.Name, false, "")
 		if err != nil || removed.RaftID != gone.RaftID() {
 			t.Fatalf("removed %+v, error %v, want %s", removed, err, gone.RaftID())
 		}
-		c.waitForServers([]*testNode{leader, other}, leader.config.Name+":voter", other.config.Name+":voter")
-		if _, err := other.RemoveNode(testContext(t), gone.config.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
+		c.waitForServers([]*testNode{leader, other}, leader.config.Self.Name+":voter", other.config.Self.Name+":voter")
+		if _, err := other.RemoveNode(testContext(t), gone.config.Self.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
 			t.Errorf("a second time: %v, want ErrNodeNotFound", err)
 		}
 		term := leader.Term()
@@ -46,10 +47,10 @@ func TestRemoveLeader(t *testing.T) {
 		c := w.startCluster(3)
 		old := c.leader()
 		others := c.others(old)
-		if _, err := others[0].RemoveNode(testContext(t), old.config.Name, false, ""); err != nil {
+		if _, err := others[0].RemoveNode(testContext(t), old.config.Self.Name, false, ""); err != nil {
 			t.Fatal(err)
 		}
-		c.waitForServers(others, others[0].config.Name+":voter", others[1].config.Name+":voter")
+		c.waitForServers(others, others[0].config.Self.Name+":voter", others[1].config.Self.Name+":voter")
 		c.leaderOf(others...).commit("without it")
 		old.waitForRemoval()
 	})
@@ -60,10 +61,10 @@ func TestRemoveLeader(t *testing.T) {
 func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(3, func(c *Config) { c.addressSettling = time.Hour })
+		c := w.startCluster(3, func(c *Config) { c.Membership.AddressSettling = time.Hour })
 		leader := c.leader()
 		a, b := c.others(leader)[0], c.others(leader)[1]
-		aName, bName := b.config.Name, a.config.Name
+		aName, bName := b.config.Self.Name, a.config.Self.Name
 		for _, ambiguous := range []string{aName, b.RaftID()} {
 			a.restartAs(ambiguous)
 			_, removal := leader.RemoveNode(testContext(t), ambiguous, false, "")
@@ -74,8 +75,8 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 					t.Errorf("%q, which stands for two nodes: %v, want a conflict that names both", ambiguous, err)
 				}
 			}
-			testutil.Eventually(t, testTimeout, func() error { // Gossip spreads the new name.
-				refusal := fmt.Sprint(leader.membership.checkJoin(Server{RaftID: "new", Name: ambiguous}))
+			testutil.Eventually(t, testTimeout, func() error {
+				refusal := fmt.Sprint(leader.receive("join", peer.Member{RaftID: "new", Name: ambiguous}))
 				if !strings.Contains(refusal, "has the name") {
 					return fmt.Errorf("a new node with the name %q gets the response %q", ambiguous, refusal)
 				}
@@ -105,12 +106,12 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 		dead, live := c.others(leader)[0], c.others(leader)[1]
 		dead.stop()
 		for _, n := range []*testNode{live, leader} {
-			_, err := live.RemoveNode(testContext(t), n.config.Name, false, "")
+			_, err := live.RemoveNode(testContext(t), n.config.Self.Name, false, "")
 			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "lose its quorum") {
-				t.Errorf("%s was removed: %v, want a conflict about the quorum", n.config.Name, err)
+				t.Errorf("%s was removed: %v, want a conflict about the quorum", n.config.Self.Name, err)
 			}
 		}
-		if _, err := live.RemoveNode(testContext(t), dead.config.Name, false, ""); err != nil {
+		if _, err := live.RemoveNode(testContext(t), dead.config.Self.Name, false, ""); err != nil {
 			t.Errorf("the dead node can't be removed: %v", err)
 		}
 		leader.commit("two are left")
@@ -128,12 +129,11 @@ func TestConcurrentRemovalsKeepTheQuorum(t *testing.T) {
 		results := make(chan error)
 		for _, n := range others[:2] {
 			go func() {
-				_, err := leader.membership.handleRemove(testContext(t), removeRequest{RaftID: n.RaftID()})
-				results <- err
+				results <- leader.Remove(testContext(t), n.RaftID(), false, "")
 			}()
 		}
-		if err := errors.Join(<-results, <-results); !errors.Is(err, fault.ErrConflict) || len(leader.raft.voters()) != 3 {
-			t.Fatalf("%d voters are left, want 3 and a conflict: %v", len(leader.raft.voters()), err)
+		if err := errors.Join(<-results, <-results); !errors.Is(err, fault.ErrConflict) || len(leader.Voters()) != 3 {
+			t.Fatalf("%d voters are left, want 3 and a conflict: %v", len(leader.Voters()), err)
 		}
 		leader.commit("two of three voters run")
 	})
@@ -144,7 +144,7 @@ func (n *testNode) waitForRemoval() {
 	n.t.Helper()
 	testutil.Eventually(n.t, testTimeout, func() error {
 		if n.Removed() == nil {
-			return fmt.Errorf("%s does not know that it was removed", n.config.Name)
+			return fmt.Errorf("%s does not know that it was removed", n.config.Self.Name)
 		}
 		return nil
 	})

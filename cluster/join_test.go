@@ -1,14 +1,12 @@
-package membership
+package cluster
 
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -21,9 +19,8 @@ func TestNodeJoinsAsANonvoter(t *testing.T) {
 		if n.ClusterID() != leader.ClusterID() {
 			t.Errorf("the node is in cluster %s, the leader in %s, want the same", n.ClusterID(), leader.ClusterID())
 		}
-		server := slices.IndexFunc(leader.raft.servers(), func(s raft.Server) bool { return string(s.ID) == n.RaftID() })
-		if server < 0 || leader.raft.servers()[server].Suffrage != raft.Nonvoter {
-			t.Errorf("the servers are %v, want the node as a nonvoter", leader.raft.servers())
+		if m, ok := peer.FindMember(leader.Members(), n.RaftID()); !ok || m.Voter {
+			t.Errorf("the servers are %v, want the node as a nonvoter", leader.Members())
 		}
 		if err := n.machine.WaitForIndex(testContext(t), c.commit("hello")); err != nil {
 			t.Errorf("the node does not follow the log: %v", err)
@@ -41,12 +38,12 @@ func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		twin := c.add("n1").start()
-		twin.logs.waitFor(t, "the cluster refuses this node")
-		if len(twin.logs.lines("--node-id")) == 0 {
+		twin.logs.WaitFor(t, "the cluster refuses this node")
+		if len(twin.logs.Lines("--node-id")) == 0 {
 			t.Error("the message names no flag")
 		}
-		if twin.ClusterID() != "" || len(c.nodes[0].raft.servers()) != 1 {
-			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(), c.nodes[0].raft.servers())
+		if twin.ClusterID() != "" || len(c.nodes[0].Members()) != 1 {
+			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(), c.nodes[0].Members())
 		}
 	})
 }
@@ -65,7 +62,7 @@ func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
 			}
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			refused := len(twins[0].logs.lines("refuses this node")) + len(twins[1].logs.lines("refuses this node"))
+			refused := len(twins[0].logs.Lines("refuses this node")) + len(twins[1].logs.Lines("refuses this node"))
 			if refused == 0 {
 				return errors.New("no node was refused")
 			}
@@ -77,8 +74,8 @@ func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
 			}
 			return nil
 		})
-		if len(c.nodes[0].raft.servers()) != 2 {
-			t.Errorf("servers %v, want 2", c.nodes[0].raft.servers())
+		if len(c.nodes[0].Members()) != 2 {
+			t.Errorf("servers %v, want 2", c.nodes[0].Members())
 		}
 	})
 }
@@ -88,8 +85,8 @@ func TestJoinWithAnOldCommandVersionIsRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1, supporting(5))
 		late := c.add("n2", supporting(4)).start()
-		late.logs.waitFor(t, "start a newer muster")
-		if late.joinedCluster() != "" {
+		late.logs.WaitFor(t, "start a newer muster")
+		if late.JoinedCluster() != "" {
 			t.Error("the node has joined")
 		}
 	})
@@ -99,14 +96,15 @@ func TestJoinWithTextsThatCannotBeStoredIsRejected(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		leader, long := w.startCluster(1).leader(), strings.Repeat("a", 2000)
-		for _, s := range []Server{
+		for _, s := range []peer.Member{
 			{RaftID: "r2", Name: long, PeerAddr: "127.0.0.9:1"},
 			{RaftID: "r2", Name: "n2", PeerAddr: long + ":1"},
 			{RaftID: "r2/7", Name: "n2", PeerAddr: "127.0.0.9:1"},
+			{RaftID: "r2"}, {RaftID: "r2", Name: "a/b"}, {RaftID: "r2", Name: "a@b"},
 		} {
 			s.CommandVersion = 1
-			if _, err := leader.membership.handleJoin(testContext(t), s); err == nil || !strings.Contains(err.Error(), "too long") {
-				t.Errorf("%.40s joins with the error %v, want one about its strings", s, err)
+			if err := leader.receive("join", s); err == nil || !strings.Contains(err.Error(), "too long") {
+				t.Errorf("%.40s joins with the error %v, want one about its strings", s.RaftAddress(), err)
 			}
 		}
 	})

@@ -1,19 +1,28 @@
-package membership
+package cluster
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/oklog/ulid/v2"
+
+	"github.com/musterhq/muster/cluster/membership"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
 // recoverNode recovers a stopped node, and returns the id of the new cluster.
 func (n *testNode) recoverNode() (clusterID string) {
 	n.t.Helper()
 	time.Sleep(time.Millisecond) // The name of a snapshot has the time.
-	r, err := OpenRecovery(n.config.DataDir, n.logs.log())
+	r, err := membership.OpenRecovery(n.config.DataDir, n.logs.Logger())
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -22,7 +31,7 @@ func (n *testNode) recoverNode() (clusterID string) {
 			n.t.Error(err)
 		}
 	}()
-	clusterID, err = r.Recover(0, func(string) raft.FSM { return newTestMachine() })
+	clusterID, err = r.Recover(0, func(string) raft.FSM { return clustertest.NewMachine() })
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -48,14 +57,14 @@ func TestRecoverOneNodeOfThree(t *testing.T) {
 		}
 		left.start()
 		c.nodes = []*testNode{left}
-		c.waitForServers(c.nodes, left.config.Name+":voter")
+		c.waitForServers(c.nodes, left.config.Self.Name+":voter")
 		c.leader().commit("after")
-		if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+		if got := left.commands(); !slices.Equal(got, []string{"before", "after"}) {
 			t.Errorf("the recovered node has %v, want [before after]", got)
 		}
 		added := c.add("new").start().waitForCluster()
-		c.waitForServers(c.nodes, left.config.Name+":voter", "new:voter")
-		if got := added.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+		c.waitForServers(c.nodes, left.config.Self.Name+":voter", "new:voter")
+		if got := added.commands(); !slices.Equal(got, []string{"before", "after"}) {
 			t.Errorf("the new node has %v, want [before after]", got)
 		}
 	})
@@ -65,25 +74,27 @@ func TestRecoverOneNodeOfThree(t *testing.T) {
 func TestRecoverANodeThatHasStoredOnlyItsVote(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		c := w.startCluster(1)
-		left := c.leader()
-		old := left.ClusterID()
-		left.commit("before")
-		left.stop()
-		if err := left.identity.change(func(rec *identityRecord) error {
-			rec.ClusterID, rec.Vote = "", &bootstrapVote{ClusterID: old, Servers: []Server{left.directory.self}}
-			return nil
-		}); err != nil {
+		left, old := w.newNode("n1").open(), ulid.Make().String()
+		if err := left.receive("bootstrap/vote", voteFor(old, left.Self())); err != nil {
 			t.Fatal(err)
 		}
-		left.recoverNode()
+		path := filepath.Join(left.config.DataDir, "node.json")
+		onlyVoted, err := os.ReadFile(path)
+		if err := errors.Join(err, left.Start()); err != nil {
+			t.Fatal(err)
+		}
+		c := &testCluster{t: t, network: w, nodes: []*testNode{left}}
+		c.commit("before")
+		left.stop()
+		testutil.WriteFile(t, path, string(onlyVoted))
+		recovered := left.recoverNode()
 		left.start()
 		c.leader().commit("after")
-		if got := left.machine.Entries(); !slices.Equal(got, []string{"before", "after"}) {
+		if got := left.commands(); !slices.Equal(got, []string{"before", "after"}) {
 			t.Errorf("the recovered node has %v, want [before after]", got)
 		}
-		if got := left.identity.get().RecoveredFrom; got != old {
-			t.Errorf("the cluster was recovered from %q, want %s", got, old)
+		if !api.IsRecoveredFrom(recovered, old) {
+			t.Errorf("cluster %s was not recovered from %s", recovered, old)
 		}
 	})
 }
@@ -94,7 +105,7 @@ func TestRecoverARemovedNode(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3)
 		left := c.others(c.leader())[0]
-		name := left.config.Name
+		name := left.config.Self.Name
 		if _, err := c.leader().RemoveNode(testContext(t), name, false, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -114,13 +125,13 @@ func TestRecoveryNeedsANodeOfACluster(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		const message = "no node of a cluster"
-		_, err := OpenRecovery(t.TempDir(), new(logRecorder).log())
+		_, err := membership.OpenRecovery(t.TempDir(), new(clustertest.Logs).Logger())
 		if err == nil || !strings.Contains(err.Error(), message) {
 			t.Errorf("an empty directory: %v, want %q", err, message)
 		}
-		n := w.newNode("n1", func(c *Config) { c.BootstrapExpect = 3 }).start()
+		n := w.newNode("n1", func(c *Config) { c.Self.BootstrapExpect = 3 }).start()
 		n.stop()
-		if _, err := OpenRecovery(n.config.DataDir, n.logs.log()); err == nil || !strings.Contains(err.Error(), message) {
+		if _, err := membership.OpenRecovery(n.config.DataDir, n.logs.Logger()); err == nil || !strings.Contains(err.Error(), message) {
 			t.Errorf("a node that never had a cluster: %v, want %q", err, message)
 		}
 	})
