@@ -6,6 +6,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -93,7 +94,8 @@ type CA struct {
 	dir         string
 	cluster     string
 	certificate *x509.Certificate
-	key         crypto.Signer
+	key         crypto.PrivateKey
+	trusted     []byte // the certificates in ca.crt, without other blocks such as a key
 }
 
 // Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name must be
@@ -147,17 +149,26 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := readKey(keyPath)
+	key, err := os.ReadFile(keyPath)
 	if err != nil {
 		return nil, err
 	}
-	n := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
-	if n < 0 {
-		return nil, fmt.Errorf("%s is not the key of a CA in %s", keyPath, certificatePath)
+	ca := &CA{dir: dir}
+	for _, c := range certificates {
+		encoded := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
+		ca.trusted = append(ca.trusted, encoded...)
+		// A renewed CA has several certificates with the same key.
+		pair, err := tls.X509KeyPair(encoded, withoutBOM(key))
+		if err == nil && (ca.certificate == nil || c.NotAfter.After(ca.certificate.NotAfter)) {
+			ca.certificate, ca.key = c, pair.PrivateKey
+		}
 	}
-	identity, _ := IdentityOf(certificates[n]) // A CA made by another tool has none.
-	cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
-	return &CA{dir: dir, cluster: cluster, certificate: certificates[n], key: key}, nil
+	if ca.certificate == nil {
+		return nil, fmt.Errorf("%s is not the unencrypted key of a CA in %s", keyPath, certificatePath)
+	}
+	identity, _ := IdentityOf(ca.certificate) // A CA made by another tool has none.
+	ca.cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
+	return ca, nil
 }
 
 // Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key, and copies of the
@@ -177,9 +188,13 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 		}
 		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
 	}
-	validity, copies := operatorValidity, []file{{name: CAFile, mode: publicMode}}
+	validity, files := operatorValidity, []file{{CAFile, ca.trusted, publicMode}}
 	if s.Role == RoleNode {
-		validity, copies = nodeValidity, append(copies, file{name: GossipKeysFile, mode: keyMode})
+		keys, err := os.ReadFile(filepath.Join(ca.dir, GossipKeysFile))
+		if err != nil {
+			return nil, err
+		}
+		validity, files = nodeValidity, append(files, file{GossipKeysFile, keys, keyMode})
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		setHosts(template, s.Hosts)
 	}
@@ -187,13 +202,7 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	files := []file{{KeyFile, key, keyMode}, {CertificateFile, certificate, publicMode}}
-	for _, f := range copies {
-		if f.content, err = os.ReadFile(filepath.Join(ca.dir, f.name)); err != nil {
-			return nil, err
-		}
-		files = append(files, f)
-	}
+	files = append(files, file{KeyFile, key, keyMode}, file{CertificateFile, certificate, publicMode})
 	return template, writeFiles(dir, s.load, files...)
 }
 
@@ -261,20 +270,6 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	}
 	certificates, err := parseCertificates(text)
 	return certificates, inFile(path, err)
-}
-
-func readKey(path string) (*ecdsa.PrivateKey, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
-		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
-		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
-			return key, nil
-		}
-	}
-	return nil, fmt.Errorf("%s is not a key that 'muster tls init' has written", path)
 }
 
 type file struct {

@@ -261,3 +261,12 @@ func TestPEMFilesMayHaveOtherBlocksAndByteOrderMarks(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestKeyInTheFileOfTheCAIsNotCopied(t *testing.T) {
+	pki := testutil.NewPKI(t)
+	testutil.WriteFile(t, pki+"/ca.crt", string(must(os.ReadFile(pki+"/ca.key")))+string(must(os.ReadFile(pki+"/ca.crt"))))
+	dir := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"})
+	if bytes.Contains(must(os.ReadFile(dir+"/ca.crt")), []byte("PRIVATE KEY")) {
+		t.Error("a node has got the key of the CA")
+	}
+}

@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	armon "github.com/armon/go-metrics"
 	metrics "github.com/hashicorp/go-metrics"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // exportMetrics returns a function that reads the exported values, with the sum for a histogram. Tests that call it are not parallel: the
@@ -36,18 +39,18 @@ func exportMetrics(t *testing.T) func() map[string]float64 {
 // A metric stays 0 if an update of a library changes its key.
 func TestMetricsOfAllLibrariesAreExported(t *testing.T) {
 	values := exportMetrics(t)
-	c := loopback(t).startCluster(3)
+	c := loopback(t).startCluster(3, func(c *Config) { c.Raft.SnapshotThreshold = 1 })
 	c.commit("x")
-	if err := c.leader().raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
 	for _, name := range []string{
 		"muster_raft_commit_duration_seconds", "muster_raft_log_write_duration_seconds", "muster_raft_replication_duration_seconds",
 		"muster_raft_apply_duration_seconds", "muster_raft_snapshot_duration_seconds", "muster_raft_heartbeat_timeouts_total",
 	} {
-		if value := values()[name]; value <= 0 {
-			t.Errorf("%s is %v, want more than 0", name, value)
-		}
+		testutil.Eventually(t, testTimeout, func() error {
+			if value := values()[name]; value <= 0 {
+				return fmt.Errorf("%s is %v, want more than 0", name, value)
+			}
+			return nil
+		})
 	}
 }
 

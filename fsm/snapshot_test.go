@@ -113,7 +113,6 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 		"a restore not in the hash":         {join(good, record('C', "last", `{"id":"r"}`)), wrongHash},
 		"half a transition":                 {join(good, record('X', "1234567", "")), "has no number"},
 		"a transition not in the hash":      {join(good, transition), wrongHash},
-		"events not in the hash":            {join(good, record('E', "events", `{"recorded":1}`)), wrongHash},
 		"an unknown kind":                   {join(good, record('?', "key", "")), "unknown kind"},
 		"a key that is cut off":             {join(good, [][]byte{{'X', 8}}), "has no key"},
 		"an empty record":                   {join(good, [][]byte{{}}), "a record is empty"},

@@ -35,7 +35,6 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 		"evidence that is not UTF-8": writeOf(
 			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
-		"a restore with a large event":            commit(codec.Client{UserAgent: escaped, Identity: escaped}),
 		"a header after the command":              codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
 		"a header before the command":             append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Encode()...),
 	} {

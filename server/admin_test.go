@@ -107,6 +107,7 @@ func TestClusterShowsStateHashesAndElections(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {
 		n := network.startCluster()[0]
+		n.register("p1") // There is nothing to compare before the first write.
 		testutil.Eventually(t, testTimeout, func() error {
 			c, _ := n.node.Cluster(t.Context(), node.Caller{})
 			if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 || c.StateCheck.Time.IsZero() {

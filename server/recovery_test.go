@@ -1,20 +1,36 @@
 package server
 
 import (
+	"errors"
+	"log/slog"
 	"testing"
 
 	"github.com/musterhq/muster/internal/api"
 )
 
-func TestRecoveryIsAnEventOfTheCluster(t *testing.T) {
+func TestRecoveryFormsANewClusterOfOneNode(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {
 		nodes := network.startCluster()
 		n, former := nodes[0], nodes[0].node.ClusterID()
+		n.register("p0")
+		want := n.state()
+		for _, n := range nodes {
+			n.stop()
+		}
+		recovery, err := OpenRecovery(n.conf.DataDir, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = recovery.Recover()
+		if err := errors.Join(err, recovery.Close()); err != nil {
+			t.Fatal(err)
+		}
+		n.mustStart()
 		n.stop()
 		n.mustStart()
-		if c := n.member.Describe(t.Context()); len(c.Nodes) != 1 || !api.IsRecoveredFrom(c.ID, former) {
-			t.Errorf("got %+v, want only n1, recovered from cluster %s", c, former)
+		if id, names := n.node.ClusterID(), n.member.NodeNames(); !api.IsRecoveredFrom(id, former) || len(names) != 1 || n.state() != want {
+			t.Errorf("got cluster %s of %v with %s, want one node that is recovered from %s with %s", id, names, n.state(), former, want)
 		}
 	})
 }

@@ -95,6 +95,7 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := bareNode()
+		l.id = "0"
 		rafts, _ := startRafts(t, 1, func(int) chan<- bool { return l.changes })
 		l.raft = rafts[0]
 		l.observeLeader()

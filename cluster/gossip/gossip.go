@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -239,6 +240,18 @@ func (g *Gossip) Node(raftID string) (peer.Info, bool) {
 // Lists reports whether [Gossip.Nodes] has a node.
 func (g *Gossip) Lists(raftID string) bool {
 	return slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.RaftID == raftID })
+}
+
+// Repair stores what a member has reported about itself, and contacts it if gossip lacks it or had something else. A contact alone
+// would not undo a forged message, because memberlist reports only what is new to it.
+func (g *Gossip) Repair(member peer.Info) {
+	if known, _ := g.Node(member.RaftID); g.Lists(member.RaftID) && reflect.DeepEqual(known, member) {
+		return
+	}
+	g.mu.Lock()
+	g.known[member.RaftID] = knownNode{Info: member, leftAt: g.known[member.RaftID].leftAt}
+	g.mu.Unlock()
+	_ = g.Join(member.GossipAddr) // A firewall may block it.
 }
 
 // Join contacts the node at a gossip address.

@@ -39,10 +39,8 @@ func (m *Manager) MemberIDs() (ids []string) {
 func (m *Manager) repairGossip(ctx context.Context) {
 	for m.awaitStatuses(ctx) {
 		concurrent.ForEach(m.peers.View().Filter(peer.Entry.Responds), func(e peer.Entry) {
-			known, _ := m.gossip.Node(e.RaftID)
-			agrees := m.gossip.Lists(e.RaftID) && reflect.DeepEqual(known, e.Status.Info)
-			if !agrees && e.RaftID != m.RaftID() && e.Status.GossipAddr != "" && !e.Status.Stopping {
-				_ = m.gossip.Join(e.Status.GossipAddr) // A firewall may block it.
+			if e.RaftID != m.RaftID() && e.Status.GossipAddr != "" && !e.Status.Stopping {
+				m.gossip.Repair(e.Status.Info)
 			}
 		})
 	}

@@ -103,7 +103,7 @@ func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 // compareMembers adds the changes of the configuration. It ignores those that a new node finds in the log while it catches up.
 func (l *eventLog) compareMembers(members []Member, caughtUp bool) {
 	if l.members == nil {
-		if caughtUp {
+		if self, _ := FindMember(members, l.self); caughtUp || self.Voter {
 			l.members = members
 		}
 		return

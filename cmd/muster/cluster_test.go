@@ -26,15 +26,15 @@ func (fixedAdmin) Cluster(context.Context) api.Cluster {
 	return api.Cluster{ID: "C1", Leader: "n1", Term: 3, CommitIndex: 42, Writes: api.Writes{Available: true}, Nodes: []api.Node{
 		{
 			ID: "n1", RaftID: "R1", HTTP: "http://10.0.0.1:7300", Peer: "10.0.0.1:7301", Gossip: "10.0.0.1:7302",
-			Zone: "eu-1a", Version: "v1.2.3", Role: "voter", State: "leader", GossipState: "alive",
+			Zone: "eu-1a", Version: "v1.2.3", Role: "voter", State: "leader", Health: api.NodeHealthy,
 			AppliedIndex: 42, LastContact: new(registry.Duration),
 		},
 		{
 			ID: "n2", RaftID: "R2", HTTP: "http://10.0.0.2:7300", Peer: "10.0.0.2:7301", Gossip: "10.0.0.2:7302",
-			Version: "v1.2.3", Role: "voter", State: "follower", GossipState: "alive",
+			Version: "v1.2.3", Role: "voter", State: "follower", Health: api.NodeHealthy,
 			AppliedIndex: 41, LastContact: &contact,
 		},
-		{ID: "n3", RaftID: "R3", Peer: "10.0.0.3:7301", Role: "nonvoter", State: "unknown", GossipState: "dead"},
+		{ID: "n3", RaftID: "R3", Peer: "10.0.0.3:7301", Role: "nonvoter", State: "unknown"},
 	}}
 }
 
@@ -65,10 +65,10 @@ The cluster works, but does not survive the failure of a node: it has 2 voters, 
 
 cluster C1, leader n1, term 3, commit index 42
 
-NODE  STATE     ROLE      GOSSIP  APPLIED  LAST CONTACT  HTTP                  PEER           GOSSIP ADDRESS  ZONE   VERSION
-n1    leader    voter     alive   42       0s            http://10.0.0.1:7300  10.0.0.1:7301  10.0.0.1:7302   eu-1a  v1.2.3
-n2    follower  voter     alive   41       8ms           http://10.0.0.2:7300  10.0.0.2:7301  10.0.0.2:7302   -      v1.2.3
-n3    unknown   nonvoter  dead    0        -             -                     10.0.0.3:7301  -               -      -
+NODE  STATE     ROLE      HEALTH   APPLIED  LAST CONTACT  HTTP                  PEER           GOSSIP         ZONE   VERSION
+n1    leader    voter     healthy  42       0s            http://10.0.0.1:7300  10.0.0.1:7301  10.0.0.1:7302  eu-1a  v1.2.3
+n2    follower  voter     healthy  41       8ms           http://10.0.0.2:7300  10.0.0.2:7301  10.0.0.2:7302  -      v1.2.3
+n3    unknown   nonvoter  -        0        -             -                     10.0.0.3:7301  -              -      -
 `)
 }
 
@@ -118,10 +118,10 @@ func TestClusterTransferAndRemove(t *testing.T) {
 func TestClusterSummary(t *testing.T) {
 	since := time.Date(2026, 9, 21, 2, 50, 31, 0, time.Local)
 	healthy := api.Node{ID: "n1", Role: "voter", Health: api.NodeHealthy}
-	down := api.Node{ID: "n3", Role: "voter", Health: api.NodeUnreachable, HealthSince: since}
+	down := api.Node{ID: "n3", Role: "voter", Peer: "n3:7301", Health: api.NodeUnreachable, HealthSince: since}
 	stopped := api.Node{ID: "n4", Role: "nonvoter", Health: api.NodeStopped, HealthSince: since}
 	behind := api.Node{ID: "n5", Role: "voter", Health: api.NodeCatchingUp}
-	blocked := api.Node{ID: "n6", Health: api.NodeUnreachable, GossipState: "alive", Peer: "10.0.0.6:7301"}
+	blocked := api.Node{ID: "n6", Health: api.NodeUnhealthy, Problem: "n1 can't connect to n6"}
 	works := api.Writes{Available: true}
 	for _, test := range []struct {
 		cluster api.Cluster
@@ -139,7 +139,7 @@ func TestClusterSummary(t *testing.T) {
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, healthy, down}},
 			"The cluster works, but does not survive another failure.\n" +
-				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check its network. " +
+				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer address n3:7301. " +
 				"If it is lost, replace it with a new node.",
 		},
 		{
@@ -150,7 +150,7 @@ func TestClusterSummary(t *testing.T) {
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, blocked}},
 			"The cluster works, but does not survive another failure.\n" +
-				"n6 is unreachable. If it runs, check the firewall and its peer address 10.0.0.6:7301. Otherwise start it.",
+				"n6 is unhealthy: n1 can't connect to n6.",
 		},
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy}},
@@ -159,7 +159,7 @@ func TestClusterSummary(t *testing.T) {
 		{
 			api.Cluster{ID: "C1", Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since, Nodes: []api.Node{down}},
 			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be reached: start n3.\n" +
-				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check its network.",
+				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer address n3:7301.",
 		},
 		{
 			api.Cluster{Writes: api.Writes{Reason: "n1 can't be reached"}, Leader: "n1", Nodes: []api.Node{healthy}},

@@ -19,8 +19,8 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is down or has no leader."}
       - alert: MusterManyElections
-        # A node that catches up counts old elections, so increase() of each node would be wrong.
-        expr: max(muster_elections_total{job="muster"}) - min_over_time(max(muster_elections_total{job="muster"})[1h:1m]) > 3
+        # A node counts the current leader when it starts, so its restarts are subtracted.
+        expr: max(round(increase(muster_elections_total{job="muster"}[1h])) - resets(muster_elections_total{job="muster"}[1h])) > 3
         labels: {severity: warning}
         annotations: {summary: The leader changes often. Run 'muster cluster events --since 1h'.}
       - alert: MusterNodeRestarts

@@ -27,15 +27,15 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: Writes fail. Run 'muster cluster' on any node.}
 
-  - name: a new node counts old elections, and later there are four new ones
+  - name: a node restarts, and later there are four elections
     interval: 1m
     input_series:
-      - {series: 'muster_elections_total{job="muster", instance="n1"}', values: 20 20 20 20 21 22 23 24}
-      - {series: 'muster_elections_total{job="muster", instance="n2"}', values: _ 0 20 20 21 22 23 24}
+      - {series: 'muster_elections_total{job="muster", instance="n1"}', values: 20x63 21 22 23 24}
+      - {series: 'muster_elections_total{job="muster", instance="n2"}', values: 20x60 1 1 1 2 3 4 5}
     alert_rule_test:
-      - {alertname: MusterManyElections, eval_time: 6m, exp_alerts: []}
+      - {alertname: MusterManyElections, eval_time: 66m, exp_alerts: []}
       - alertname: MusterManyElections
-        eval_time: 7m
+        eval_time: 67m
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: The leader changes often. Run 'muster cluster events --since 1h'.}

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// gossipDelay is how long gossip takes at most to notice that a node has failed.
-const gossipDelay = 7 * time.Second
+// tableDelay is how long the table of peers takes to notice that a node has failed.
+const tableDelay = 2 * time.Second
 
 // testCluster is a cluster in fake time. Calls arrive immediately, and proposals are committed immediately.
 type testCluster struct {
@@ -250,7 +250,7 @@ func (n *testNode) peers() (peers []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, other := range n.nodes {
-		if id != n.id && !n.cutOff && !other.cutOff && (other.failedAt.IsZero() || time.Since(other.failedAt) < gossipDelay) {
+		if id != n.id && !n.cutOff && !other.cutOff && (other.failedAt.IsZero() || time.Since(other.failedAt) < tableDelay) {
 			peers = append(peers, id)
 		}
 	}

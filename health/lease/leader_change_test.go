@@ -81,7 +81,7 @@ func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 func TestNewLeaderTakesOverAges(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		const ttl = 4 * time.Second
-		const old = agesPerLock + 1
+		const old = agesPerCall + 1
 		for n := range old {
 			c.register(fmt.Sprint("old", n), ttl, 0)
 		}

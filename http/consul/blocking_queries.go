@@ -65,6 +65,9 @@ func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (
 	if change.After, change.Timeout = q.index, q.wait; q.index == 0 || change.Nothing && q.index > 1 {
 		view, err = c.node.Read(ctx, c.caller, q.consistency)
 	} else {
+		if q.index == 1 && c.node.Applied() == 0 {
+			change.After = 0 // Before the first write, responses have the index 1 in place of 0.
+		}
 		view, err = c.node.Wait(ctx, c.caller, q.consistency, change)
 	}
 	if errors.Is(err, fault.ErrTooStale) { // Consul asks the leader then.

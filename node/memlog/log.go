@@ -298,6 +298,7 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	c := api.Cluster{ID: m.ClusterID(), Term: term, Writes: api.Writes{Reason: errNoLeader.Error()}}
 	if leader != nil {
 		c.Leader, c.Writes = leader.name, api.Writes{Available: true}
+		c.FailureTolerance = (len(m.log.all()) - 1) / 2
 	}
 	for _, member := range m.log.all() {
 		applied := member.Machine.Applied()

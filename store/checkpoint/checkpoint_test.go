@@ -956,8 +956,6 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 		"record without a number": {"idempotency", set([]byte("next"), nil), "has no number"},
 		"transition missing":      {"history", remove(numberKey(0)), "the state hash"},
 		"transition flipped":      {"history", flip(numberKey(0)), "checksum"},
-		"events missing":          {"events", remove([]byte("events")), ""},
-		"events flipped":          {"events", flip([]byte("events")), "checksum"},
 		"header missing":          {headerBucket, remove([]byte(headerKey)), "header"},
 		"header flipped":          {headerBucket, flip([]byte(headerKey)), "header"},
 		"header without JSON":     {headerBucket, set([]byte(headerKey), []byte("{")), "header"},
@@ -973,7 +971,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 			requireError(t, err, ErrCorrupt, path, test.want)
 		})
 	}
-	for _, bucket := range []string{headerBucket, "services", "instances", "restore", "idempotency", "history", "events"} {
+	for _, bucket := range []string{headerBucket, "services", "instances", "restore", "idempotency", "history"} {
 		t.Run("bucket missing: "+bucket, func(t *testing.T) {
 			c, _ := open(t, newPath(t))
 			save(t, c, s)

@@ -90,6 +90,11 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 		return false, refuse(ErrSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
 			log, snapshot.Index)
 	}
+	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term would keep it from
+	// trying again. There is no election in that term, so the node may forget it.
+	if term, _ := s.stable.GetUint64([]byte(currentTermKey)); term == 1 && log.Last == 0 && snapshot.Index == 0 {
+		return true, s.stable.SetUint64([]byte(currentTermKey), 0)
+	}
 	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
 }
 

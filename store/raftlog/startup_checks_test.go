@@ -306,3 +306,17 @@ func BenchmarkRecover(b *testing.B) {
 	}
 	n.close(s)
 }
+
+func TestFailedBootstrapCanBeRepeated(t *testing.T) {
+	for term, want := range map[uint64]bool{1: false, 2: true} {
+		n := newTestNode(t)
+		n.use(func(s *Store) { n.must(s.Stable().SetUint64([]byte(currentTermKey), term)) })
+		n.use(func(s *Store) {
+			_, err := s.Recover(0)
+			n.must(err)
+			if got, err := raft.HasExistingState(s.Log(), s.Stable(), s.Snapshots()); got != want || err != nil {
+				t.Errorf("with the term %d and no entry, Raft finds a state: %t, %v; want %t", term, got, err, want)
+			}
+		})
+	}
+}

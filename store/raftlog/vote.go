@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/store/boltfile"
 )
 
-// The keys under which hashicorp/raft stores its vote.
+// The keys under which hashicorp/raft stores its term and vote.
 const (
+	currentTermKey   = "CurrentTerm"
 	voteTermKey      = "LastVoteTerm"
 	voteCandidateKey = "LastVoteCand"
 )

@@ -3,9 +3,15 @@
 package dashboard
 
 import (
+	"encoding/json"
 	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"testing"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -103,4 +109,32 @@ func TestNodeWithoutClusterSaysWhy(t *testing.T) {
 	b.inspect("state-no-cluster")
 	b.show("cluster")
 	b.await("h1", `^n1 belongs to no cluster yet\.$`)
+}
+
+func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, instances("payments", 1)...)
+	target, err := url.Parse(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /", httputil.NewSingleHostReverseProxy(target))
+	mux.HandleFunc("GET /v1/cluster", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(api.Cluster{ID: "C1", Leader: "n1", Writes: api.Writes{Available: true}, Nodes: []api.Node{
+			{ID: "n1", Role: "voter", State: api.StateLeader, Health: api.NodeHealthy},
+			{ID: "n2", Role: "voter", State: "follower", Health: api.NodeHealthy},
+			{ID: "n3", Role: "voter", State: api.StateUnknown, Health: api.NodeUnhealthy, Problem: "its certificate has expired"},
+		}})
+	})
+	proxy := httptest.NewServer(mux)
+	defer proxy.Close()
+	defer proxy.Config.Close() // ends the watch
+
+	b.open(proxy.URL + "/ui/#/cluster")
+	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
+	b.await(".questions", `n3 is unhealthy: its certificate has expired\.`)
+	b.show("services")
+	b.await("#notice", `^n3 is unhealthy\..*Its certificate has expired\.`)
 }

@@ -66,6 +66,19 @@ func TestStoppedLeaderTransfersLeadership(t *testing.T) {
 	register(t, other.HTTP, "payments", "after")
 }
 
+// waitForStartEvent waits until one node has seen the start of another.
+func waitForStartEvent(t *testing.T, asked, node *testcluster.Process) {
+	t.Helper()
+	started := func(e api.ClusterEvent) bool { return e.Type == "node_started" && e.Node == node.Name }
+	waitFor(t, func(ctx context.Context) error {
+		response, err := call(ctx, asked.HTTP, apiclient.GetClusterEvents("", "", 0))
+		if err == nil && !slices.ContainsFunc(response.Body.Events, started) {
+			err = fmt.Errorf("got the events %+v, want the start of %s", response.Body.Events, node.Name)
+		}
+		return err
+	})
+}
+
 func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
@@ -91,8 +104,7 @@ func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 			return nil
 		})
 	}
-	await(leader, killed, "node_started")
-	await(leader, stopped, "node_started")
+	waitForStartEvent(t, stopped, killed)
 
 	killed.Kill()
 	await(stopped, killed, "node_unreachable")
@@ -100,6 +112,7 @@ func TestClusterEventsTellAKillFromAStop(t *testing.T) {
 	c.AwaitReady()
 	await(stopped, killed, "node_started after_crash", "node_unreachable")
 
+	waitForStartEvent(t, killed, stopped)
 	if err := stopped.Stop(); err != nil {
 		t.Fatal(err)
 	}
