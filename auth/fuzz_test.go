@@ -37,11 +37,11 @@ func FuzzParse(f *testing.F) {
 		{files[1], replacing(1)},
 		{files[2], replacing(2)},
 		{read(CAKeyFile), func(t *testing.T, b []byte) {
-			path := filepath.Join(t.TempDir(), CAKeyFile)
-			if err := os.WriteFile(path, b, keyMode); err != nil {
+			dir := t.TempDir()
+			if err := writeFiles(dir, file{CAFile, files[0], publicMode}, file{CAKeyFile, b, keyMode}); err != nil {
 				t.Fatal(err)
 			}
-			_, _ = readKey(path)
+			_, _ = OpenCA(dir, "")
 		}},
 		{read("n1", GossipKeysFile), func(_ *testing.T, b []byte) { _, _ = new(NodeDir).parseGossipKeys([][]byte{b}) }},
 		{[]byte(" muster_ABC\n"), func(t *testing.T, b []byte) {

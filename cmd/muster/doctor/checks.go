@@ -211,7 +211,8 @@ func (s *survey) checkReplication() (f findings) {
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
 		}
 	}
-	return f.orOK("the healthy nodes keep up with the log, which is at index %d", s.cluster.CommitIndex)
+	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
+	return f.orOK("the log is at index %d, and is being applied on %s", s.cluster.CommitIndex, names(healthy))
 }
 
 func (s *survey) checkVersions() (f findings) {
