@@ -38,7 +38,7 @@ func FuzzParse(f *testing.F) {
 		{files[2], replacing(2)},
 		{read(CAKeyFile), func(t *testing.T, b []byte) {
 			dir := t.TempDir()
-			if err := writeFiles(dir, file{CAFile, files[0], publicMode}, file{CAKeyFile, b, keyMode}); err != nil {
+			if err := writeFiles(dir, nil, file{CAFile, files[0], publicMode}, file{CAKeyFile, b, keyMode}); err != nil {
 				t.Fatal(err)
 			}
 			_, _ = OpenCA(dir, "")

@@ -41,7 +41,7 @@ func (n *Node) Self() api.Self {
 	return api.Self{
 		ID:           n.Name(),
 		RaftID:       n.peers.RaftID(),
-		ClusterID:    n.ClusterID(),
+		ClusterID:    state.ClusterID,
 		State:        n.config.Admin.RaftState(),
 		AppliedIndex: state.Index,
 		StateHash:    state.Hash().String(),

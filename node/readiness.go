@@ -19,7 +19,7 @@ func (n *Node) ReadyWithoutLeader() error {
 	if _, caughtUp := n.log.Age(); !caughtUp {
 		return n.Ready()
 	}
-	return n.ready(n.missesWrites())
+	return n.ready(n.MissesWrites())
 }
 
 func (n *Node) ready(followError error) error {
@@ -40,8 +40,8 @@ func (n *Node) ready(followError error) error {
 	return n.log.VoteError()
 }
 
-// missesWrites returns an error if other nodes receive new writes, and this node does not.
-func (n *Node) missesWrites() error {
+// MissesWrites returns an error if other nodes receive new writes, and this node does not.
+func (n *Node) MissesWrites() error {
 	if err := n.log.FollowError(); errors.Is(err, fault.ErrNotReady) {
 		return err
 	}

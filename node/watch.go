@@ -108,7 +108,7 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	if n.config.Access != nil && caller.isAnonymous() {
 		r.Ack = ""
 	}
-	if err := cmp.Or(r.validate(), n.authorizeWatch(caller, r), n.missesWrites()); err != nil {
+	if err := cmp.Or(r.validate(), n.authorizeWatch(caller, r), n.MissesWrites()); err != nil {
 		return nil, err
 	}
 	if n.ShuttingDown() {
@@ -212,7 +212,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 				_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
 			}
 		case <-ticker.C:
-			if err := w.node.missesWrites(); err != nil {
+			if err := w.node.MissesWrites(); err != nil {
 				return err // The watch would send nothing, and its caller would not look for another node.
 			}
 			ticks++

@@ -5,6 +5,7 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 )
 
 func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
@@ -349,6 +351,48 @@ func TestLeaderWithAnotherCALosesItsLeadership(t *testing.T) {
 		leaderOf(t, followers)
 		if err := leader.Ready(); !strings.Contains(fmt.Sprint(err), "TLS fails") {
 			t.Errorf("the former leader says %v, want that TLS fails", err)
+		}
+	})
+}
+
+// The certificates are renewed in time, but the open connections still have the old ones when these expire.
+func TestExpiryAfterARenewalCausesNoElection(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		pki := testutil.NewPKI(t)
+		nodes := []*testNode{network.newNode("n1"), network.newNode("n2"), network.newNode("n3")}
+		issue := func(n *testNode) string {
+			return testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: n.conf.ID, Validity: 20 * time.Second})
+		}
+		for _, n := range nodes {
+			n.conf.TLSDir, n.conf.BootstrapExpect, n.conf.Join = issue(n), 3, []string{nodes[0].conf.GossipAddr}
+			if err := n.tryStart(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, n := range nodes {
+			testutil.Eventually(t, testTimeout, n.Ready)
+		}
+		operator, _ := as(t, pki+"/operator", 0).GetClientCertificate(nil)
+		term := nodes[0].member.Term()
+		for i := range 200 {
+			n := nodes[i%3]
+			if i%20 < 3 {
+				issue(n)
+			}
+			chain := []*x509.Certificate{operator.Leaf}
+			caller, err := n.node.Authenticate(t.Context(), node.Caller{}, node.Credentials{Chain: chain}, false)
+			if err == nil {
+				_, err = n.node.CreateToken(t.Context(), caller,
+					api.CreateTokenRequest{Name: "web", Permissions: auth.Permissions{Metrics: true}})
+			}
+			if err != nil {
+				t.Fatalf("write %d: %v", i, err)
+			}
+			time.Sleep(300 * time.Millisecond)
+		}
+		if got := nodes[0].member.Term(); got != term {
+			t.Errorf("the term is %d, want %d", got, term)
 		}
 	})
 }

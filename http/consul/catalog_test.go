@@ -276,3 +276,15 @@ func TestResponseCountsWhileItGrows(t *testing.T) {
 		}
 	}, func(c *node.Config) { c.Memory = 16 << 20 })
 }
+
+func TestQueryWaitsBeforeTheFirstWrite(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		query := a.block("health/service/web?stale")
+		sleep(time.Minute)
+		query.wantWaiting()
+		a.register(`{"Name": "other"}`) // Unlike Raft, a log in memory uses the index 1 for a write.
+		a.register(`{"Name": "web"}`)
+		query.wantWoken("web")
+	})
+}
