@@ -53,10 +53,13 @@ func (p *Port) Call(ctx context.Context, to Address, name string, request []byte
 	case err != nil:
 		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	}
-	received, err := readResponse(response.Body, to)
+	defer response.Body.Close()
+	received, err := io.ReadAll(io.LimitReader(response.Body, maxResponse+1))
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
+	case len(received) > maxResponse:
+		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", to.HostPort, ErrNoResponse, maxResponse)
 	case response.StatusCode == http.StatusOK:
 		return received, nil
 	case response.StatusCode == http.StatusMisdirectedRequest:
@@ -73,19 +76,6 @@ func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]by
 		return handler(ctx, request)
 	}
 	return nil, fmt.Errorf("no such call between nodes: %s", name)
-}
-
-// readResponse reads and closes the body of a response.
-func readResponse(body io.ReadCloser, from Address) ([]byte, error) {
-	defer body.Close()
-	received, err := io.ReadAll(io.LimitReader(body, maxResponse+1))
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("call node %s: %w: %w", from.HostPort, ErrNoResponse, err)
-	case len(received) > maxResponse:
-		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", from.HostPort, ErrNoResponse, maxResponse)
-	}
-	return received, nil
 }
 
 const (
