@@ -123,12 +123,7 @@ func (b *batcher) run(ctx context.Context) {
 	defer batches.Wait()
 	defer b.close()
 	slots := make(chan struct{}, maxInFlight)
-	for {
-		select {
-		case <-b.wake:
-		case <-ctx.Done():
-			return
-		}
+	for concurrent.Receive(ctx, b.wake) {
 		for {
 			select {
 			case slots <- struct{}{}:

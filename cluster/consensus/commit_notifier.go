@@ -38,7 +38,7 @@ func (n *commitNotifier) run(ctx context.Context) {
 	for {
 		select {
 		case entry := <-n.pending:
-			if n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
+			if n.node.ReadyTerm() == entry.Term && n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
 				n.notify(entry)
 			}
 		case <-ctx.Done():

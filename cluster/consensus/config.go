@@ -104,7 +104,7 @@ const (
 	defaultTrailingLogs      = 10240
 )
 
-func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- bool, log *slog.Logger) *raft.Config {
+func (c Config) raftConfig(raftID string, skipSnapshot bool, log *slog.Logger) *raft.Config {
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(raftID)
 	config.HeartbeatTimeout = workaround.HeartbeatTimeout * time.Duration(c.Multiplier)
@@ -119,7 +119,6 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, leadership chan<- b
 	config.NoLegacyTelemetry = true
 	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
 	config.MaxAppendEntries = min(max(c.MemoryLimit.LogBatch()>>20, 4), 16)
-	config.NotifyCh = leadership
 	config.Logger = RaftLogger(log)
 	if c.TuneRaft != nil {
 		c.TuneRaft(config)

@@ -50,14 +50,9 @@ type pollResponse struct {
 // have a leader. The vote itself is Raft's, so a wrong poll can only cause a needless election. If the poll or the election
 // fails, Raft's timeouts apply.
 func (n *Node) watchLeaderProcess(ctx context.Context) {
-	for {
-		select {
-		case <-n.peers.Port.RaftDisconnected():
-			if l := n.currentLeader(); l.Leader != "" && l.Leader != n.id && slices.Contains(n.peers.Voters(), n.id) {
-				n.replaceIfGone(ctx, l)
-			}
-		case <-ctx.Done():
-			return
+	for concurrent.Receive(ctx, n.peers.Port.RaftDisconnected()) {
+		if l := n.currentLeader(); l.Leader != "" && l.Leader != n.id && slices.Contains(n.peers.Voters(), n.id) {
+			n.replaceIfGone(ctx, l)
 		}
 	}
 }

@@ -166,15 +166,12 @@ func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool
 	for {
 		current, changed := routes()
 		if current.leader != leader && current.leader != "" {
-			break
+			return concurrent.Sleep(ctx, lateResponseWait)
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !concurrent.Receive(ctx, changed) {
 			return false
 		}
 	}
-	return concurrent.Sleep(ctx, lateResponseWait)
 }
 
 // callRelay asks a node to relay a request to the leader that it follows.

@@ -14,11 +14,8 @@ import (
 
 // leadership follows which node is the leader.
 type leadership struct {
-	changes      chan bool             // whether this node became or ceased to be the leader; Raft waits for the receiver
-	observations chan raft.Observation // of other changes
-
-	// readyTerm is the term in which this node is the leader and has applied all entries of earlier terms, or 0.
-	readyTerm atomic.Uint64
+	observations chan raft.Observation
+	readyTerm    atomic.Uint64 // the last term in which this node was a ready leader; see [Node.ReadyTerm]
 
 	mu      sync.Mutex
 	leader  string        // that this node follows
@@ -28,12 +25,7 @@ type leadership struct {
 }
 
 func newLeadership() *leadership {
-	return &leadership{
-		changes:      make(chan bool, 16),
-		observations: make(chan raft.Observation, 64),
-		changed:      make(chan struct{}),
-		since:        time.Now(),
-	}
+	return &leadership{observations: make(chan raft.Observation, 64), changed: make(chan struct{}), since: time.Now()}
 }
 
 // observeLeader starts to receive observations. Raft drops observations if the channel is full, because waiting for the receiver
@@ -96,7 +88,12 @@ func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
 // ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0. Another
 // node may have been elected already.
-func (l *leadership) ReadyTerm() uint64 { return l.readyTerm.Load() }
+func (n *Node) ReadyTerm() uint64 {
+	if term := n.readyTerm.Load(); term > 0 && n.IsLeader() && n.Term() == term {
+		return term
+	}
+	return 0
+}
 
 // Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when the
 // leader changes, and sometimes without a change.
@@ -126,18 +123,17 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 // RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
 func (n *Node) RaftState() string { return strings.ToLower(n.raft.State().String()) }
 
-// awaitReady sets readyTerm when a barrier has passed the state machine of a new leader. All entries of earlier terms are
-// applied then. The term is compared afterwards, because this node may have lost the leadership and won another term.
-func (n *Node) awaitReady(ctx context.Context) {
-	for n.IsLeader() {
-		term := n.raft.CurrentTerm()
-		err := n.await(ctx, n.raft.Barrier(enqueueTryTimeout))
-		if err == nil && n.IsLeader() && n.raft.CurrentTerm() == term {
-			n.readyTerm.Store(term)
-			return
-		}
-		if !concurrent.Sleep(ctx, leaderRetryInterval) {
-			return
+// becomeReady sets readyTerm after each election that this node wins, when a barrier has passed its state machine. All entries of
+// earlier terms are applied then. It returns when ctx ends.
+func (n *Node) becomeReady(ctx context.Context) {
+	for concurrent.Receive(ctx, n.raft.LeaderCh()) {
+		for n.IsLeader() && n.ReadyTerm() == 0 {
+			term := n.Term()
+			if err := n.await(ctx, n.raft.Barrier(enqueueTryTimeout)); err == nil {
+				n.readyTerm.Store(term)
+			} else if !concurrent.Sleep(ctx, leaderRetryInterval) {
+				return
+			}
 		}
 	}
 }
@@ -147,27 +143,9 @@ func (l *leadership) KnownLeader() string { return l.currentView().leader }
 
 // watchLeadership follows the changes of the leader until ctx ends.
 func (n *Node) watchLeadership(ctx context.Context) {
-	stopWaiting := func() {}
-	defer func() { stopWaiting() }()
-	for {
-		select {
-		case leading := <-n.changes:
-			n.stopLeading(stopWaiting)
-			if leading {
-				stopWaiting = concurrent.Start(ctx, n.awaitReady)
-			}
-		case <-n.observations:
-			n.updateLeader()
-		case <-ctx.Done():
-			return
-		}
+	for concurrent.Receive(ctx, n.observations) {
+		n.updateLeader()
 	}
-}
-
-func (l *leadership) stopLeading(stopWaiting func()) {
-	l.readyTerm.Store(0) // before the stop, which may take time
-	stopWaiting()
-	l.readyTerm.Store(0) // awaitReady may have set it meanwhile
 }
 
 func (n *Node) logLeader(previous, leader string) {

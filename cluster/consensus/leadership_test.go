@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -10,7 +9,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
@@ -159,19 +157,12 @@ func TestLeaderIsReadyAfterItHasAppliedTheLog(t *testing.T) {
 	})
 }
 
-// A task of the leader may set readyTerm while it is being stopped.
 func TestFormerLeaderIsNotReady(t *testing.T) {
 	t.Parallel()
-	m := newLeadership()
-	m.readyTerm.Store(7)
-	var meanwhile uint64
-	stopTasks := concurrent.Start(t.Context(), func(ctx context.Context) {
-		<-ctx.Done()
-		meanwhile = m.readyTerm.Load()
-		m.readyTerm.Store(7)
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, former, _ := w.settledCluster(3)
+		if _, err := former.TransferToAny(testContext(t), "test"); err != nil || former.ReadyTerm() != 0 {
+			t.Errorf("after a transfer (%v), the former leader is ready in term %d", err, former.ReadyTerm())
+		}
 	})
-	m.stopLeading(stopTasks)
-	if afterwards := m.readyTerm.Load(); meanwhile != 0 || afterwards != 0 {
-		t.Errorf("ready in term %d during the stop, and in term %d after it, want 0 and 0", meanwhile, afterwards)
-	}
 }

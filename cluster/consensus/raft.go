@@ -106,7 +106,7 @@ func (n *Node) Start(membership Membership) error {
 	if err != nil {
 		return err
 	}
-	config := n.config.raftConfig(n.id, skipSnapshot, n.changes, n.log)
+	config := n.config.raftConfig(n.id, skipSnapshot, n.log)
 	wrapped := workaround.NewMachine(machine, n.storage.Log(), n.storage.Snapshots())
 	if n.raft, err = n.storage.StartRaft(config, wrapped, n.transport); err != nil {
 		return err
@@ -122,7 +122,7 @@ func (n *Node) Start(membership Membership) error {
 func (n *Node) Run(ctx context.Context, fail func(error)) {
 	defer n.forwarding.Wait()
 	defer concurrent.Start(ctx, n.watchLeadership, n.watchLeaderProcess, (&routeWatcher{Node: n}).run, n.entries.run, n.forwards.run,
-		n.notifier.run, n.keepFresh, n.stepDown.run, n.limitLog, n.probeDisk)()
+		n.becomeReady, n.notifier.run, n.keepFresh, n.stepDown.run, n.limitLog, n.probeDisk)()
 	if err := n.stallGuard.Run(ctx); err != nil {
 		fail(err)
 	}

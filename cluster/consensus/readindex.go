@@ -146,8 +146,8 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 // confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write that a
 // later leader acknowledges before the round makes the round fail.
 func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
-	term := n.raft.CurrentTerm()
-	if !n.IsLeader() || n.readyTerm.Load() != term {
+	term := n.ReadyTerm()
+	if term == 0 {
 		return confirmation{}, fmt.Errorf("%w: this node is not a leader that is ready", fault.ErrNoLeader)
 	}
 	committed := n.raft.CommitIndex()

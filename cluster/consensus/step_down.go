@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
 
@@ -28,7 +29,6 @@ var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
 // stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
 type stepDownCluster interface {
 	IsLeader() bool
-	Leader() (raftID string, changed <-chan struct{})
 	eligibleVoters(ctx context.Context) []string
 	transferToVoter(ctx context.Context, raftID, reason string) error
 }
@@ -47,17 +47,8 @@ type stepDownMonitor struct {
 }
 
 func (m *stepDownMonitor) run(ctx context.Context) {
-	tick := time.NewTicker(canLeadInterval)
-	defer tick.Stop()
-	for {
-		_, changed := m.cluster.Leader()
+	for concurrent.Sleep(ctx, canLeadInterval) {
 		m.check(ctx)
-		select {
-		case <-tick.C:
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 

@@ -105,9 +105,5 @@ func (m *Manager) unlockMembers() { m.changing.Release(1) }
 
 // awaitStatuses waits until the table has a new result, and a moment longer for the other members. It returns false if ctx ends.
 func (m *Manager) awaitStatuses(ctx context.Context) bool {
-	select {
-	case <-m.peers.Changed():
-	case <-ctx.Done():
-	}
-	return concurrent.Sleep(ctx, peer.StatusInterval/10)
+	return concurrent.Receive(ctx, m.peers.Changed()) && concurrent.Sleep(ctx, peer.StatusInterval/10)
 }

@@ -53,9 +53,7 @@ func (d *Directory) RefusedAsCopy() error {
 
 // admit implements [Config.Admit].
 func (d *Directory) admit(ctx context.Context, from Process, call string) error {
-	select {
-	case <-d.started:
-	case <-ctx.Done():
+	if !concurrent.Receive(ctx, d.started) {
 		return ctx.Err()
 	}
 	if slices.Contains(d.foreignCalls, call) {

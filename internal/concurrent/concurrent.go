@@ -52,6 +52,16 @@ func Notify(signal chan<- struct{}) {
 	}
 }
 
+// Receive waits until a channel has a value or is closed, and returns true. It returns false if ctx ends first.
+func Receive[T any](ctx context.Context, from <-chan T) bool {
+	select {
+	case <-from:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // Sleep waits for d and returns true. If ctx ends first, Sleep returns false immediately.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 { // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
@@ -59,10 +69,5 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+	return Receive(ctx, timer.C) && ctx.Err() == nil
 }
