@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/rpc"
 )
@@ -192,31 +192,13 @@ func (n *Node) lastCommand(committed uint64) (uint64, error) {
 // before the call. A leader that had been paused could confirm a stale read.
 func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 	voters := n.peers.Voters()
-	ctx, cancel := context.WithCancel(ctx)
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	defer cancel()
-	responses := make(chan bool, len(voters))
-	confirmed, pending := 0, 0
-	for _, id := range voters {
-		if id == n.id {
-			confirmed++
-			continue
-		}
-		pending++
-		calls.Go(func() {
-			theirs, err := callTerm.Call(ctx, n.peers, id, rpc.None{})
-			responses <- err == nil && theirs == term
-		})
-	}
-	for confirmed <= len(voters)/2 {
-		if pending == 0 {
-			return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node", fault.ErrNoLeader, confirmed, len(voters))
-		}
-		pending--
-		if <-responses {
-			confirmed++
-		}
+	majority := len(voters)/2 + 1
+	confirmed := concurrent.AskEnough(ctx, voters, majority, func(ctx context.Context, id string) bool {
+		theirs, err := callTerm.Call(ctx, n.peers, id, rpc.None{})
+		return err == nil && theirs == term
+	})
+	if confirmed < majority {
+		return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node", fault.ErrNoLeader, confirmed, len(voters))
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ package concurrent
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -42,6 +43,20 @@ func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T 
 		}
 	})
 	return responses
+}
+
+// AskEnough asks all nodes at the same time, and returns how many have agreed. It cancels the other calls when enough have, and waits
+// until they have returned.
+func AskEnough[ID any](ctx context.Context, nodes []ID, enough int, agrees func(context.Context, ID) bool) int {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var agreed atomic.Int64
+	ForEach(nodes, func(id ID) {
+		if agrees(ctx, id) && agreed.Add(1) == int64(enough) {
+			cancel()
+		}
+	})
+	return int(agreed.Load())
 }
 
 // Notify wakes the receiver of a channel with a buffer of one. It never blocks: if a signal is waiting already, it adds none.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -91,37 +90,26 @@ func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 	voters := g.cluster.Voters()
 	majority := len(voters)/2 + 1
 	others := slices.DeleteFunc(voters, func(id string) bool { return id == g.self })
-	return g.enoughSucceed(ctx, others, 1, func(ctx context.Context, id string) (rpc.None, error) {
-		return callSyncMajority.Call(ctx, g.cluster, id, syncRequest{others, majority})
-	})
+	return enoughSucceed(ctx, g, others, 1, callSyncMajority, syncRequest{others, majority})
 }
 
 func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest) (rpc.None, error) {
 	known := slices.DeleteFunc(g.cluster.Voters(), func(id string) bool { return !slices.Contains(request.Voters, id) })
-	synced := g.enoughSucceed(ctx, known, request.Majority, func(ctx context.Context, id string) (rpc.None, error) {
-		return callSync.Call(ctx, g.cluster, id, rpc.None{})
-	})
-	if !synced {
+	if !enoughSucceed(ctx, g, known, request.Majority, callSync, rpc.None{}) {
 		return rpc.None{}, errors.New("no majority of the voters has confirmed a write to its disk")
 	}
 	return rpc.None{}, nil
 }
 
-// enoughSucceed calls nodes in parallel, and reports whether the needed number of calls succeeds within the limit for a write.
-func (g *StallGuard) enoughSucceed(
-	ctx context.Context, ids []string, needed int, call func(context.Context, string) (rpc.None, error),
-) bool {
+// enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed within the limit for a write.
+func enoughSucceed[T any](ctx context.Context, g *StallGuard, ids []string, enough int, call rpc.Method[T, rpc.None], request T) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.disk.Limit())
 	defer cancel()
-	var count atomic.Int64
-	responses := concurrent.AskAll(ids, func(id string) (rpc.None, error) {
-		response, err := call(ctx, id)
-		if err == nil && count.Add(1) == int64(needed) {
-			cancel() // The rest is not needed.
-		}
-		return response, err
+	succeeded := concurrent.AskEnough(ctx, ids, enough, func(ctx context.Context, id string) bool {
+		_, err := call.Call(ctx, g.cluster, id, request)
+		return err == nil
 	})
-	return len(responses) >= needed
+	return succeeded >= enough
 }
 
 func (g *StallGuard) handleSync(ctx context.Context, _ rpc.None) (rpc.None, error) {
