@@ -75,7 +75,6 @@ type StateMachine interface {
 }
 
 // Storage keeps the log, the term, the vote and the snapshots of Raft. Recover, StartRaft and Close are not called concurrently.
-// The log is limited in bytes if the storage is also a [sizedLog].
 type Storage interface {
 	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
 	// snapshot. See [raftlog.Store.Recover].
@@ -87,6 +86,12 @@ type Storage interface {
 	// Log and Snapshots return the stores that Raft uses.
 	Log() raft.LogStore
 	Snapshots() raft.SnapshotStore
+
+	// These limit the log in bytes. See [raftlog.Store] for their meaning.
+	LogBytes(after, upTo uint64) int64
+	NewestSnapshot() (index uint64, bytes int64)
+	NeedsSnapshot() bool
+	TrimLog(keep int64) error
 
 	// Spool keeps a snapshot while it arrives; see [workaround.Config].
 	Spool(snapshot io.Reader, size int64) (io.ReadCloser, error)

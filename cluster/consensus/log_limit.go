@@ -4,12 +4,10 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/store/diskspace"
 )
 
 const (
@@ -24,56 +22,41 @@ const (
 	snapshotRetryInterval = 2 * time.Second
 )
 
-// sizedLog is a [Storage] that knows the bytes of its log. See [raftlog.Store] for the methods.
-type sizedLog interface {
-	LogBytes(after, upTo uint64) int64
-	NewestSnapshot() (index uint64, bytes int64)
-	NeedsSnapshot() bool
-	TrimLog(keep int64) error
+// logLimit returns the limit in bytes, and the index of the newest snapshot.
+func (n *Node) logLimit() (bytes int64, snapshot uint64) {
+	bytes = maxLogBytes
+	if disk := n.config.Disk(); disk.Total > 0 { // The file of the log never shrinks, so it must not grow into the reserve.
+		bytes = max(minLogBytes, min(bytes, (int64(disk.Free)-int64(disk.Reserve))/2))
+	}
+	snapshot, size := n.storage.NewestSnapshot()
+	return max(bytes, 2*size), snapshot // Snapshots must not cost more writes than the log does.
 }
 
-// logLimiter limits the log in bytes. Raft limits it only in entries.
+// limitLog limits the log in bytes, until ctx ends. Raft limits it only in entries.
 //
 // Every node takes a snapshot after half of the limit, and deletes the oldest entries beyond the limit. So a follower that
 // receives the newest snapshot has the other half to install it. If the entries after the newest snapshot alone reach the
 // limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
-type logLimiter struct {
-	node    *Node
-	log     sizedLog // nil in simulations, which have no limit
-	disk    func() diskspace.Usage
-	refused atomic.Uint64
-}
-
-// limit returns the limit in bytes, and the index of the newest snapshot.
-func (l *logLimiter) limit() (bytes int64, snapshot uint64) {
-	bytes = maxLogBytes
-	if disk := l.disk(); disk.Total > 0 { // The file of the log never shrinks, so it must not grow into the reserve.
-		bytes = max(minLogBytes, min(bytes, (int64(disk.Free)-int64(disk.Reserve))/2))
-	}
-	snapshot, size := l.log.NewestSnapshot()
-	return max(bytes, 2*size), snapshot // Snapshots must not cost more writes than the log does.
-}
-
-func (l *logLimiter) limitLog(ctx context.Context) {
-	for l.log != nil && concurrent.Sleep(ctx, logCheckInterval) {
-		limit, snapshot := l.limit()
-		if l.log.TrimLog(limit) != nil {
+func (n *Node) limitLog(ctx context.Context) {
+	for concurrent.Sleep(ctx, logCheckInterval) {
+		limit, snapshot := n.logLimit()
+		if n.storage.TrimLog(limit) != nil {
 			return // The storage has reported the error, and the process exits.
 		}
-		due := l.log.LogBytes(snapshot, l.node.config.Machine.Applied()) >= limit/2 || l.log.NeedsSnapshot()
-		if due && l.node.await(ctx, l.node.raft.Snapshot()) != nil {
+		due := n.storage.LogBytes(snapshot, n.config.Machine.Applied()) >= limit/2 || n.storage.NeedsSnapshot()
+		if due && n.await(ctx, n.raft.Snapshot()) != nil {
 			concurrent.Sleep(ctx, snapshotRetryInterval) // Raft has logged the error.
 		}
 	}
 }
 
-// guard returns a function for [batcher.send] that passes only the accepted commands to send. It refuses commands instead of
+// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to send. It refuses commands instead of
 // delaying them, because small writes would wait behind them.
-func (l *logLimiter) guard(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
+func (n *Node) withinLogLimit(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
 	return func(ctx context.Context, batch []*proposal) {
 		accepted := make([]*proposal, 0, len(batch))
 		for _, p := range batch {
-			if err := l.refusal(len(p.Data)); err != nil {
+			if err := n.checkLogSpace(len(p.Data)); err != nil {
 				p.finish(nil, err)
 			} else {
 				accepted = append(accepted, p)
@@ -85,24 +68,19 @@ func (l *logLimiter) guard(send func(context.Context, []*proposal)) func(context
 	}
 }
 
-// refusal returns why the log has no room for a command of a size, or nil.
-func (l *logLimiter) refusal(size int) error {
-	if size <= smallWriteBytes || l.log == nil || !l.node.IsLeader() {
+// checkLogSpace returns why the log has no room for a command of a size, or nil.
+func (n *Node) checkLogSpace(size int) error {
+	if size <= smallWriteBytes || !n.IsLeader() {
 		return nil
 	}
-	limit, snapshot := l.limit()
-	if l.log.LogBytes(snapshot, math.MaxUint64) < limit {
+	limit, snapshot := n.logLimit()
+	if n.storage.LogBytes(snapshot, math.MaxUint64) < limit {
 		return nil
 	}
-	l.refused.Add(1)
+	n.logRefusals.Add(1)
 	return fmt.Errorf("%w: limit log_bytes: the Raft log of the leader has reached %d MiB; "+
 		"writes of more than %d KiB are refused until its next snapshot is written", fault.ErrOverloaded, limit>>20, smallWriteBytes>>10)
 }
 
 // LogBytes returns about how many bytes the entries in the Raft log have.
-func (l *logLimiter) LogBytes() int64 {
-	if l.log == nil {
-		return 0
-	}
-	return l.log.LogBytes(0, math.MaxUint64)
-}
+func (n *Node) LogBytes() int64 { return n.storage.LogBytes(0, math.MaxUint64) }

@@ -25,7 +25,7 @@ func largeCommand() EncodedCommand {
 }
 
 type snapshotOfSize struct {
-	sizedLog
+	Storage
 	bytes int64
 }
 
@@ -39,10 +39,10 @@ func TestLimitOfTheLogDependsOnDiskAndState(t *testing.T) {
 		"below the reserve": {50, 1, 8},
 		"large state":       {10000, 500, 1000},
 	} {
-		l := &logLimiter{log: snapshotOfSize{bytes: c.snapshot << 20}, disk: func() diskspace.Usage {
+		n := &Node{storage: snapshotOfSize{bytes: c.snapshot << 20}, config: Config{Disk: func() diskspace.Usage {
 			return diskspace.Usage{Total: 1 << 40, Free: uint64(c.free) << 20, Reserve: 100 << 20}
-		}}
-		if got, _ := l.limit(); got != c.want<<20 {
+		}}}
+		if got, _ := n.logLimit(); got != c.want<<20 {
 			t.Errorf("%s: the limit is %d MiB, want %d", name, got>>20, c.want)
 		}
 	}

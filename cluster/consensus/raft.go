@@ -25,7 +25,6 @@ import (
 // Node is Raft on this node. Its methods can be called concurrently. Most of them need [Node.Start].
 type Node struct {
 	*leadership
-	*logLimiter
 
 	id        string
 	config    Config
@@ -47,7 +46,9 @@ type Node struct {
 	transfers  transfers
 	stepDown   *stepDownMonitor
 	stallGuard *workaround.StallGuard
-	slowSyncs  atomic.Int64 // in a row; see [Node.probeDisk]
+
+	logRefusals atomic.Uint64 // see [Node.checkLogSpace]
+	slowSyncs   atomic.Int64  // in a row; see [Node.probeDisk]
 
 	stopping atomic.Bool
 	stopped  chan struct{}
@@ -71,13 +72,11 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	c = c.withDefaults()
 	n := &Node{id: peers.Self().RaftID, config: c, peers: peers, storage: storage, log: log, stopped: make(chan struct{})}
 	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
-	sized, _ := storage.(sizedLog)
 
 	n.transport = workaround.NewTransport(workaround.Config{Stream: peers.RaftLayer(), Spool: storage.Spool, Logger: RaftLogger(log)})
 	n.leadership = newLeadership()
-	n.logLimiter = &logLimiter{node: n, log: sized, disk: c.Disk}
 	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
-	n.entries.send = n.guard(n.entries.send)
+	n.entries.send = n.withinLogLimit(n.entries.send)
 	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
 	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
@@ -162,7 +161,7 @@ func (n *Node) ChangeMember(ctx context.Context, change raft.ConfigurationChange
 // Refusals returns the counters of the writes that this node has refused, by the name of the limit.
 func (n *Node) Refusals() map[string]func() uint64 {
 	return map[string]func() uint64{
-		"log_bytes":     n.refused.Load,
+		"log_bytes":     n.logRefusals.Load,
 		"queued_writes": func() uint64 { return n.entries.refusals.Load() + n.forwards.refusals.Load() },
 	}
 }

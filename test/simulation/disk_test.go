@@ -360,3 +360,9 @@ func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transpor
 	}))
 	return r, nil
 }
+
+// The simulated log has no limit in bytes.
+func (*disk) LogBytes(_, _ uint64) int64      { return 0 }
+func (*disk) NewestSnapshot() (uint64, int64) { return 0, 0 }
+func (*disk) NeedsSnapshot() bool             { return false }
+func (*disk) TrimLog(int64) error             { return nil }
