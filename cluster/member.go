@@ -137,6 +137,7 @@ func (m *Member) Start() error {
 	m.running.Go(func() { m.Gossip.Run(ctx) })
 	m.running.Go(func() { m.Node.Run(ctx, m.failStalled) })
 	m.running.Go(func() { m.Manager.Run(ctx) })
+	m.running.Go(func() { m.logBlockedUDP(ctx) })
 	return nil
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -21,9 +20,6 @@ const (
 
 	// describeTimeout is how long the request of an operator waits for that.
 	describeTimeout = 500 * time.Millisecond
-
-	// linkTimeout is how long [Member.ProbeLinks] waits for a peer port. The probes of the gossip port can take equally long.
-	linkTimeout = 2 * time.Second
 )
 
 // status returns what this node reports about itself.
@@ -150,35 +146,18 @@ func (m *Member) Addresses() (addresses []string) {
 	return addresses
 }
 
+func (m *Member) otherMembers() peer.View {
+	return m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
+}
+
 // ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and learn of new instances.
 func (m *Member) ActiveNodes() (ids []string) {
-	for _, e := range m.View() {
-		if e.RaftID != m.RaftID() && !e.Unreachable() && !e.Status.Stopping && !e.Status.MissesWrites {
+	for _, e := range m.otherMembers() {
+		if !e.Unreachable() && !e.Status.Stopping && !e.Status.MissesWrites {
 			ids = append(ids, e.RaftID)
 		}
 	}
 	return ids
-}
-
-// ProbeLinks opens new connections to the peer port and the gossip port of all other members. It takes up to about 2 s.
-func (m *Member) ProbeLinks(ctx context.Context) []api.Link {
-	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
-	defer cancel()
-	others := m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
-	links := make([]api.Link, len(others))
-	var probes sync.WaitGroup
-	for i, e := range others {
-		link := &links[i]
-		link.RaftID, link.ID = e.RaftID, e.CurrentName()
-		probes.Go(func() { link.PeerError = peer.DescribeError(m.Connect(ctx, e.Member)) })
-		probes.Go(func() {
-			hint, _ := m.Gossip.Node(e.RaftID)
-			tcp, udp := m.Gossip.Probe(peer.Info{RaftID: e.RaftID, GossipAddr: cmp.Or(e.Status.GossipAddr, hint.GossipAddr)})
-			link.GossipTCPError, link.GossipUDPError = peer.DescribeError(tcp), peer.DescribeError(udp)
-		})
-	}
-	probes.Wait()
-	return links
 }
 
 // TransferLeadership is [consensus.Node.RequestTransfer] for a node that an operator has named; see [Member.RemoveNode].

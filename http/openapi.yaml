@@ -1849,7 +1849,7 @@ components:
         disk_free: {type: integer, format: int64, description: Bytes.}
         disk_reserve: {type: integer, format: int64, description: Bytes.}
         disk_full: {type: boolean, description: The node refuses writes.}
-        disk_sync: {$ref: '#/components/schemas/Duration', description: The median time to write and sync 4 KiB.}
+        disk_sync: {$ref: '#/components/schemas/Duration', description: The median time of a sync; 0 if the disk is full.}
         disk_error: {type: string, description: Why `disk_sync` could not be measured.}
         links:
           type: array

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/auth"
@@ -58,8 +57,7 @@ type Server struct {
 	stopStorage func() // of the goroutines that run until all others have stopped, to write the last state
 	stopWorkers func() // of all others
 
-	syncProbe      singleflight.Group // see measureSync
-	lastCorruption time.Time          // when the state that this node has replaced was found to be corrupted
+	lastCorruption time.Time // when the state that this node has replaced was found to be corrupted
 
 	failed    chan error
 	closeOnce sync.Once

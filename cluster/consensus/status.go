@@ -64,11 +64,20 @@ const (
 	maxSlowSyncs = 3
 )
 
+// MeasureDisk returns how long the disk takes to store a write. It returns 0 if the disk is full, because after a failed write the
+// process exits.
+func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
+	if n.config.Disk().Low {
+		return 0, nil
+	}
+	start := time.Now()
+	err := n.stallGuard.Sync(ctx)
+	return time.Since(start), err
+}
+
 func (n *Node) probeDisk(ctx context.Context) {
 	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
-		start := time.Now()
-		// A full disk gets no probe. After an error, the storage makes the process exit.
-		if n.config.CheckCanLead() == nil && n.storage.Sync() == nil && time.Since(start) > n.Scaled(slowSync) {
+		if took, err := n.MeasureDisk(ctx); err != nil || took > n.Scaled(slowSync) {
 			n.slowSyncs.Add(1)
 			pause = time.Second
 		} else {

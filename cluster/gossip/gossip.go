@@ -89,7 +89,6 @@ type Gossip struct {
 	libraryLog *slog.Logger        // for memberlist, which logs each packet that it can't decrypt
 	tls        *auth.NodeDir       // nil if the node is insecure
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
-	udp        udpMonitor
 
 	// list is nil while gossip does not run; see [advertiser]. A start and SetCluster hold starting, so that no update is lost.
 	list           atomic.Pointer[memberlist.Memberlist]
@@ -134,8 +133,8 @@ func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip
 	log = log.With("part", "gossip")
 	g := &Gossip{
 		config: c, raftID: self.RaftID, log: log, libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
-		Connections: peer.NewLimit(maxGossipConnections), udp: udpMonitor{log: log, blocked: map[string]string{}},
-		known: map[string]knownNode{self.RaftID: {Info: self}}, logged: map[string]bool{}, stopAdvertiser: func() {},
+		Connections: peer.NewLimit(maxGossipConnections),
+		known:       map[string]knownNode{self.RaftID: {Info: self}}, logged: map[string]bool{}, stopAdvertiser: func() {},
 	}
 	return g, g.UpdateKeys()
 }
@@ -159,7 +158,6 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 	config.Events = gossipEvents{g}
 	config.Alive = memberFilter{g}
 	config.Merge = memberFilter{g}
-	config.Ping = &g.udp
 	config.DeadNodeReclaimTime = time.Second // Memberlist takes a new address of a node only this long after it was declared dead.
 	config.PushPullInterval = pushPullInterval
 	var err error
@@ -282,6 +280,30 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 		return fmt.Errorf("%w: is this the gossip address of a node, and do both nodes run with --tls-dir or both without?", err)
 	}
 	return err
+}
+
+// udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.
+const udpProbes = 4
+
+// Probe contacts the gossip port of a node over "tcp" or "udp". It takes about 2 s if there is no response.
+func (g *Gossip) Probe(protocol, raftID, address string) error {
+	list := g.list.Load()
+	to, err := netip.ParseAddrPort(address)
+	switch {
+	case list == nil:
+		return errGossipStopped
+	case err != nil:
+		return errors.New("gossip has not found the node")
+	case protocol == "tcp": // The other node ignores the message. It would log an error for a connection without one.
+		return list.SendReliable(&memberlist.Node{Name: raftID, Addr: to.Addr().AsSlice(), Port: to.Port()}, []byte{0})
+	}
+	for range udpProbes {
+		_, err := list.Ping(raftID, net.UDPAddrFromAddrPort(to))
+		if _, lost := errors.AsType[memberlist.NoPingResponseError](err); !lost {
+			return err
+		}
+	}
+	return errors.New("no response from " + address)
 }
 
 // leave tells the other nodes that this one leaves, and closes the port.

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"fmt"
 	"log"
 	"log/slog"
 	"slices"
@@ -17,7 +16,7 @@ func gossipLogger(g *Gossip) *log.Logger {
 // gossipWriter receives lines such as "[WARN] memberlist: was able to reach ...".
 type gossipWriter struct{ g *Gossip }
 
-// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved. This package
+// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved. Muster
 // logs unreachable nodes, blocked packets and other clusters once.
 var repeatedGossipMessages = []string{
 	"Got ping for unexpected node",
@@ -34,9 +33,6 @@ func (w gossipWriter) Write(line []byte) (int, error) {
 	level, message, found := strings.Cut(strings.TrimSpace(string(line)), " memberlist: ")
 	if !found {
 		level, message = "", level
-	}
-	if n, ok := w.g.blockedNode(message); ok {
-		w.g.udp.update(n.RaftID, fmt.Sprintf("%s (%s)", n.Name, n.GossipAddr))
 	}
 	isRepeated := slices.ContainsFunc(repeatedGossipMessages, func(text string) bool { return strings.Contains(message, text) })
 	to := slog.LevelDebug

@@ -154,7 +154,7 @@ type Diagnosis struct {
 	DiskFree    uint64            `json:"disk_free"`            // bytes
 	DiskReserve uint64            `json:"disk_reserve"`         // bytes
 	DiskFull    bool              `json:"disk_full"`            // the node refuses writes
-	DiskSync    registry.Duration `json:"disk_sync"`            // median time to write and sync 4 KiB
+	DiskSync    registry.Duration `json:"disk_sync"`            // median time of a sync; 0 if the disk is full
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes
 }

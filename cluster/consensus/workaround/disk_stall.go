@@ -59,7 +59,7 @@ type StallGuard struct {
 // NewStallGuard returns the guard of the node with a Raft ID, and sets the handlers for its calls. The function sync writes to the disk.
 func NewStallGuard(self string, cluster Voters, disk *diskstall.Monitor, sync func() error) *StallGuard {
 	g := &StallGuard{self: self, cluster: cluster, disk: disk, sync: sync}
-	callSync.Handle(cluster, g.handleSync)
+	callSync.Handle(cluster, func(ctx context.Context, none rpc.None) (rpc.None, error) { return none, g.Sync(ctx) })
 	callSyncMajority.Handle(cluster, g.handleSyncMajority)
 	return g
 }
@@ -112,14 +112,15 @@ func enoughSucceed[T any](ctx context.Context, g *StallGuard, ids []string, enou
 	return succeeded >= enough
 }
 
-func (g *StallGuard) handleSync(ctx context.Context, _ rpc.None) (rpc.None, error) {
+// Sync writes to the disk of this node, and waits for that until ctx ends. Concurrent calls share a write.
+func (g *StallGuard) Sync(ctx context.Context) error {
 	if err := g.disk.Err(); err != nil {
-		return rpc.None{}, err
+		return err
 	}
 	select {
 	case result := <-g.syncs.DoChan("", func() (any, error) { return nil, g.sync() }):
-		return rpc.None{}, result.Err
+		return result.Err
 	case <-ctx.Done():
-		return rpc.None{}, ctx.Err()
+		return context.Cause(ctx)
 	}
 }
