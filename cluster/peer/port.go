@@ -75,14 +75,15 @@ type Port struct {
 	CallMemory  *Limit        // the bytes of calls that are being received or handled
 	SlowCalls   atomic.Uint64 // calls that were refused after requestTimeout
 
-	config      Config
-	self        Process
-	connections *connections
-	listener    net.Listener
-	raft, calls *concurrent.ConnQueue // accepted connections
-	accepting   sync.WaitGroup
-	senders     raftSenders
-	refusals    *slog.Logger
+	config           Config
+	self             Process
+	open             context.Context // ends at Close
+	closeConnections context.CancelFunc
+	listener         net.Listener
+	raft, calls      *concurrent.ConnQueue // accepted connections
+	accepting        sync.WaitGroup
+	senders          raftSenders
+	refusals         *slog.Logger
 
 	client    *http.Client // has one connection to each node
 	singleUse *http.Client // see [Address.NewConnection]
@@ -106,13 +107,14 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		return nil, fmt.Errorf("open the peer port: %w", err)
 	}
 	p := &Port{
-		config: c, connections: newConnections(c.Network, c.TLS), listener: listener, refusals: ratelog.New(c.Log),
+		config: c, listener: listener, refusals: ratelog.New(c.Log),
 		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
 		raft: concurrent.NewConnQueue(listener.Addr()), calls: concurrent.NewConnQueue(listener.Addr()),
 		senders:     raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
 		handlers:    map[string]Handler{},
 		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),
 	}
+	p.open, p.closeConnections = context.WithCancel(context.Background())
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	p.server = &http.Server{
@@ -132,7 +134,7 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return p.connections.dial(ctx, address)
+			return p.dial(ctx, address)
 		},
 	}
 	singleUse := transport.Clone()
@@ -148,9 +150,6 @@ func (p *Port) Self() Process { return p.self }
 func (p *Port) accept() {
 	for {
 		conn, err := p.listener.Accept()
-		if err == nil {
-			conn, err = p.connections.track(conn)
-		}
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -159,7 +158,7 @@ func (p *Port) accept() {
 			time.Sleep(50 * time.Millisecond) // There are probably no free file descriptors.
 			continue
 		}
-		conn, uncount := p.Connections.Count(conn)
+		conn, uncount := p.Connections.Count(p.track(conn))
 		p.accepting.Go(func() { p.handshake(conn, uncount) })
 	}
 }
@@ -167,7 +166,7 @@ func (p *Port) accept() {
 // Close closes the port and all connections. Call [Port.StopServing] first.
 func (p *Port) Close() {
 	_ = p.listener.Close()
-	p.connections.close()
+	p.closeConnections()
 	_ = p.raft.Close()
 	_ = p.calls.Close()
 	p.accepting.Wait()
@@ -177,35 +176,17 @@ func (p *Port) Close() {
 // connection succeeds long before the old one has retransmitted its packets. And net/http does not cancel a dial with its call.
 const dialTimeout = 3 * time.Second
 
-// connections closes all connections, and cancels all dials, when the port is closed. Raft and
-// net/http would leave some of them behind.
-type connections struct {
-	network Network
-	tls     *auth.NodeDir   // nil means no TLS
-	ctx     context.Context // ends when the connections are closed
-	cancel  context.CancelFunc
-
-	mu   sync.Mutex
-	open map[*trackedConn]struct{}
-}
-
-func newConnections(network Network, tls *auth.NodeDir) *connections {
-	c := &connections{network: network, tls: tls, open: map[*trackedConn]struct{}{}}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	return c
-}
-
 // dial connects to the port of another node. The error is an [ErrUnreachable].
-func (c *connections) dial(ctx context.Context, address string) (net.Conn, error) {
+func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)()
-	conn, err := c.network.Dial(ctx, address)
+	defer context.AfterFunc(p.open, cancel)()
+	conn, err := p.config.Network.Dial(ctx, address)
 	if err == nil {
-		conn, err = c.track(conn)
+		conn = p.track(conn)
 	}
-	if err == nil && c.tls != nil {
-		conn, err = startTLS(ctx, c.ctx, tls.Client, conn, c.tls)
+	if err == nil && p.config.TLS != nil {
+		conn, err = startTLS(ctx, p.open, tls.Client, conn, p.config.TLS)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, err)
@@ -213,36 +194,8 @@ func (c *connections) dial(ctx context.Context, address string) (net.Conn, error
 	return conn, nil
 }
 
-func (c *connections) track(conn net.Conn) (net.Conn, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		_ = conn.Close()
-		return nil, net.ErrClosed
-	}
-	tracked := &trackedConn{conn, c}
-	c.open[tracked] = struct{}{}
-	return tracked, nil
-}
-
-func (c *connections) close() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.cancel()
-	for conn := range c.open {
-		_ = conn.Conn.Close()
-	}
-	clear(c.open)
-}
-
-type trackedConn struct {
-	net.Conn
-	connections *connections
-}
-
-func (c *trackedConn) Close() error {
-	c.connections.mu.Lock()
-	delete(c.connections.open, c)
-	c.connections.mu.Unlock()
-	return c.Conn.Close()
+// track returns a connection that is closed with the port. Raft and net/http would leave some of them behind.
+func (p *Port) track(conn net.Conn) net.Conn {
+	stop := context.AfterFunc(p.open, func() { _ = conn.Close() })
+	return countedConn{conn, func() { stop() }}
 }

@@ -30,7 +30,7 @@ func TestClosePeerPort(t *testing.T) {
 		if _, err := waiting.Write(preamble("A", "v", Process{})); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.connections.dial(t.Context(), "here:1"); err != nil {
+		if _, err := p.dial(t.Context(), "here:1"); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -47,7 +47,7 @@ func TestClosePeerPort(t *testing.T) {
 			t.Errorf("it took %v, want 0", took)
 		}
 		requireClosed(t, waiting)
-		if _, err := p.connections.dial(t.Context(), "here:1"); !errors.Is(err, net.ErrClosed) {
+		if _, err := p.dial(t.Context(), "here:1"); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("a dial after close: %v, want net.ErrClosed", err)
 		}
 		for _, conn := range open {

@@ -50,7 +50,7 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 		p.config.RecordCluster(clusterID, conn.RemoteAddr().String(), "")
 	}
 	if err == nil && clusterID == own && raftID == p.config.RaftID {
-		err = p.config.Admit(p.connections.ctx, parseProcess(from), "")
+		err = p.config.Admit(p.open, parseProcess(from), "")
 	}
 	if err != nil || own == "" || clusterID != own || raftID != p.config.RaftID {
 		p.config.Log.Debug("a Raft connection was refused", "from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", own,
@@ -166,12 +166,12 @@ func (s raftStreamLayer) Dial(server raft.ServerAddress, timeout time.Duration) 
 	if server == OwnRaft {
 		sender, receiver := net.Pipe()
 		s.Put(receiver)
-		return s.port.connections.track(sender)
+		return s.port.track(sender), nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	to := s.parse(server)
-	conn, err := s.port.connections.dial(ctx, to.HostPort)
+	conn, err := s.port.dial(ctx, to.HostPort)
 	if err != nil {
 		return nil, err
 	}

@@ -55,9 +55,9 @@ func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.
 // acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side is not a node
 // of this cluster.
 func (p *Port) acceptTLS(raw net.Conn) net.Conn {
-	ctx, cancel := context.WithTimeout(p.connections.ctx, preambleTimeout)
+	ctx, cancel := context.WithTimeout(p.open, preambleTimeout)
 	defer cancel()
-	conn, err := startTLS(ctx, p.connections.ctx, tls.Server, raw, p.config.TLS)
+	conn, err := startTLS(ctx, p.open, tls.Server, raw, p.config.TLS)
 	// Port scans, health checks and nodes that stop just end the connection.
 	if _, lost := errors.AsType[*net.OpError](err); err != nil && !lost && !errors.Is(err, io.EOF) && ctx.Err() == nil {
 		p.refusals.Warn("the peer port refused a connection without a certificate of a node of this cluster",
