@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -58,7 +59,7 @@ func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self
 	if err := n.authorizeAny(caller); err != nil {
 		return api.Self{}, err
 	}
-	return n.calls.self.on(ctx, n.raftIDOf(node), struct{}{})
+	return callSelf.Send(ctx, n.relayTo(n.raftIDOf(node), relayTimeout), rpc.None{})
 }
 
 // Cluster describes all nodes. It asks each for its status, and needs no leader. Only operators get [api.Node.TLS].
@@ -113,7 +114,7 @@ func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Di
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.Diagnosis{}, err
 	}
-	return n.calls.diagnose.on(ctx, n.raftIDOf(node), struct{}{})
+	return callDiagnose.Send(ctx, n.relayTo(n.raftIDOf(node), diagnosisTimeout), rpc.None{})
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have seen

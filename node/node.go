@@ -73,7 +73,6 @@ type Node struct {
 	watchers   *drain.Watchers
 	drainer    *drain.Drainer
 	traffic    *traffic.Monitor
-	calls      nodeCalls
 	limits     *limits
 
 	memberCache atomic.Pointer[memberList]
@@ -108,7 +107,7 @@ func New(c Config) *Node {
 	n.traffic = traffic.NewMonitor(c.Peers)
 	n.traffic.HandleCalls(c.Peers)
 
-	n.calls = newNodeCalls(n)
+	n.handleRelayedCalls()
 	n.revocations = &revocations{machine: c.Machine, valid: map[string]tokenValidity{}}
 	n.refusalLog, n.operatorLog = ratelog.New(c.Logger), ratelog.New(c.Logger)
 

@@ -11,64 +11,45 @@ import (
 	"github.com/musterhq/muster/internal/rpc"
 )
 
-// nodeCall is a call that only one node can handle, such as the acknowledgement of a watch. A load balancer may send it to any
-// node, so the call names its node, and the others relay it.
-type nodeCall[Request, Response any] struct {
-	peers   Peers
-	method  rpc.Method[Request, Response]
-	timeout time.Duration // shorter than that of clients, so that they learn which node is unresponsive
-	handler func(context.Context, Request) (Response, error)
-}
+// Calls that only one node can handle. A load balancer may send the request to any node, so it names its node, and the others relay it.
+const (
+	callSelf     rpc.Method[rpc.None, api.Self]      = "node-self"
+	callDiagnose rpc.Method[rpc.None, api.Diagnosis] = "node-diagnose"
+	callWatch    rpc.Method[watchUpdate, rpc.None]   = "watch-update"
+)
 
-// newNodeCall returns a call that this node handles with a function, also for other nodes.
-func newNodeCall[Request, Response any](
-	peers Peers, name string, timeout time.Duration, handler func(context.Context, Request) (Response, error),
-) nodeCall[Request, Response] {
-	method := rpc.Method[Request, Response](name)
-	method.Handle(peers, handler)
-	return nodeCall[Request, Response]{peers, method, timeout, handler}
-}
+// The timeouts are shorter than those of clients, so that they learn which node is unresponsive.
+const (
+	relayTimeout     = 2 * time.Second
+	diagnosisTimeout = 5 * time.Second
+)
 
-// on returns the response of the node with a Raft ID. The error is that of its handler, [fault.ErrNodeNotFound] if the node is not a
+// relayTo returns a sender to the node with a Raft ID. Its error is that of the handler, [fault.ErrNodeNotFound] if the node is not a
 // member, or [fault.ErrTimeout] if it does not respond.
-func (c nodeCall[Request, Response]) on(ctx context.Context, raftID string, request Request) (response Response, err error) {
-	if raftID == c.peers.RaftID() {
-		return c.handler(ctx, request)
-	}
-	node, isMember := c.peers.NodeNames()[raftID]
-	if !isMember {
-		return response, fmt.Errorf("%w: %q is not a member of the cluster of the node that responds", fault.ErrNodeNotFound, raftID)
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	response, err = c.method.Call(ctx, c.peers, raftID, request)
-	switch {
-	case err == nil, errors.Is(err, api.ErrWatchNotFound), errors.Is(err, api.ErrForbidden), errors.Is(err, fault.ErrConflict):
-		// These are the only errors that the handlers return.
-	default:
+func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
+	return func(ctx context.Context, name string, request []byte) ([]byte, error) {
+		if raftID == n.peers.RaftID() {
+			return n.peers.Call(ctx, raftID, name, request)
+		}
+		node, isMember := n.peers.NodeNames()[raftID]
+		if !isMember {
+			return nil, fmt.Errorf("%w: %q is not a member of the cluster of the node that responds", fault.ErrNodeNotFound, raftID)
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		response, err := n.peers.Call(ctx, raftID, name, request)
+		if err == nil || errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, api.ErrForbidden) || errors.Is(err, fault.ErrConflict) {
+			return response, err // These are the only errors that the handlers return.
+		}
 		reason := err.Error() // Not wrapped: an error of the connection must not decide the code that the caller gets.
-		err = fault.Unknown(fmt.Errorf("%w: the call was relayed to %s, which does not respond: %s", fault.ErrTimeout, node, reason))
+		return nil, fault.Unknown(fmt.Errorf("%w: the call was relayed to %s, which does not respond: %s", fault.ErrTimeout, node, reason))
 	}
-	return response, err
 }
 
-// nodeCalls are all calls that name the node which must handle them.
-type nodeCalls struct {
-	self     nodeCall[struct{}, api.Self]
-	diagnose nodeCall[struct{}, api.Diagnosis]
-	watch    nodeCall[watchUpdate, struct{}]
-}
-
-func newNodeCalls(n *Node) nodeCalls {
-	return nodeCalls{
-		self: newNodeCall(n.peers, "node-self", 2*time.Second, func(context.Context, struct{}) (api.Self, error) {
-			return n.Self(), nil
-		}),
-		diagnose: newNodeCall(n.peers, "node-diagnose", 5*time.Second, func(ctx context.Context, _ struct{}) (api.Diagnosis, error) {
-			return n.config.Admin.Diagnose(ctx), nil
-		}),
-		watch: newNodeCall(n.peers, "watch-update", 2*time.Second, n.updateOwnWatch),
-	}
+func (n *Node) handleRelayedCalls() {
+	callSelf.Handle(n.peers, func(context.Context, rpc.None) (api.Self, error) { return n.Self(), nil })
+	callDiagnose.Handle(n.peers, func(ctx context.Context, _ rpc.None) (api.Diagnosis, error) { return n.config.Admin.Diagnose(ctx), nil })
+	callWatch.Handle(n.peers, n.updateOwnWatch)
 }
 
 // raftIDOf returns the Raft ID of the node with a name, or of this node for "". It takes anything else for a Raft ID.

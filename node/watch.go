@@ -347,7 +347,7 @@ func (n *Node) updateWatch(ctx context.Context, caller Caller, watchID string, u
 	var raftID string
 	update.Owner = caller.owner()
 	update.ID, raftID, _ = strings.Cut(watchID, watchIDSeparator)
-	_, err := n.calls.watch.on(ctx, raftID, update)
+	_, err := callWatch.Send(ctx, n.relayTo(raftID, relayTimeout), update)
 	if errors.Is(err, fault.ErrNodeNotFound) {
 		return fmt.Errorf("%w: its id names no node of this cluster; resume the watch, and use its new id", api.ErrWatchNotFound)
 	}
