@@ -129,14 +129,6 @@ func (m *Member) infoOf(raftID string) peer.Info {
 // LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
 func (m *Member) LeaderURL() string { return m.infoOf(m.KnownLeader()).URL() }
 
-// NodeURLs returns the base URLs of the API of all members. A URL is "" until its node has told it.
-func (m *Member) NodeURLs() (urls []string) {
-	for _, member := range m.Members() {
-		urls = append(urls, m.infoOf(member.RaftID).URL())
-	}
-	return urls
-}
-
 // Addresses returns each host:port that a member has told. Some may be "".
 func (m *Member) Addresses() (addresses []string) {
 	for _, raftID := range append(m.MemberIDs(), m.RaftID()) {

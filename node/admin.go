@@ -21,11 +21,8 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// NodeURLs returns the base URL of each node's API, or "" if it is unknown. It asks no other node.
-	NodeURLs() []string
-
-	// Members returns the nodes, sorted by name, with what this node knows without asking. Only the leader has a known state.
-	Members() []api.Node
+	// Nodes returns the nodes, sorted by name, with what this node knows without asking. Only the leader has a known state.
+	Nodes() []api.Node
 
 	// Events returns the events that this node has seen, the oldest first.
 	Events() []api.ClusterEvent
@@ -84,8 +81,8 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 		return api.ClusterAddresses{}, err
 	}
 	addresses := api.ClusterAddresses{ID: n.ClusterID(), Nodes: []api.NodeAddress{}}
-	for _, url := range n.config.Admin.NodeURLs() {
-		addresses.Nodes = append(addresses.Nodes, api.NodeAddress{HTTP: url})
+	for _, member := range n.config.Admin.Nodes() {
+		addresses.Nodes = append(addresses.Nodes, api.NodeAddress{HTTP: member.HTTP})
 	}
 	return addresses, nil
 }

@@ -47,7 +47,7 @@ func (n *Node) members() *memberList {
 
 func (n *Node) readMembers() *memberList {
 	list := &memberList{index: n.Applied(), readAt: time.Now()}
-	for _, described := range n.config.Admin.Members() {
+	for _, described := range n.config.Admin.Nodes() {
 		m := MemberHost{Node: described, Alive: described.Health == api.NodeHealthy}
 		m.Address, _, _ = net.SplitHostPort(cmp.Or(m.Gossip, m.Peer)) // Gossip always has an IP address.
 		m.HostKey = canonicalHost(m.Address)

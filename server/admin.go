@@ -21,9 +21,6 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 	return c
 }
 
-// Members implements [node.Admin].
-func (a admin) Members() []api.Node { return a.Nodes() }
-
 // writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. Writes that
 // fail return the same reason.
 func (s *Server) writeError() error {

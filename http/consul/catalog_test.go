@@ -232,8 +232,8 @@ type losingAdmin struct {
 	lost *atomic.Bool
 }
 
-func (a losingAdmin) Members() []api.Node {
-	members := a.Admin.Members()
+func (a losingAdmin) Nodes() []api.Node {
+	members := a.Admin.Nodes()
 	if a.lost.Load() {
 		members[1].Health = api.NodeUnreachable
 	}

@@ -2,6 +2,7 @@ package apiclient
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"log"
@@ -127,4 +128,15 @@ func TestErrorsNameTheProxy(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestEveryRefusedCertificateHasAdvice(t *testing.T) {
+	for want, cause := range map[string]error{
+		"renew": x509.CertificateInvalidError{Reason: x509.Expired}, "this cluster": errors.New("role"),
+	} {
+		got, ok := errors.AsType[*TLSError](explainTLS(&tls.CertificateVerificationError{Err: cause}))
+		if !ok || !strings.Contains(got.Advice, want) {
+			t.Errorf("%v: got %v, want advice with %q", cause, got, want)
+		}
+	}
 }

@@ -311,8 +311,8 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	return c
 }
 
-// Members implements [node.Admin]. All have addresses on the loopback interface, at which nothing listens.
-func (m *Member) Members() []api.Node {
+// Nodes implements [node.Admin]. All have addresses on the loopback interface, at which nothing listens.
+func (m *Member) Nodes() []api.Node {
 	nodes := m.Cluster(context.Background()).Nodes
 	for n := range nodes {
 		nodes[n].Peer, nodes[n].Gossip = fmt.Sprintf("127.0.0.1:%d", 7301+10*n), fmt.Sprintf("127.0.0.1:%d", 7302+10*n)
@@ -323,14 +323,6 @@ func (m *Member) Members() []api.Node {
 
 // Events implements [node.Admin]. There are none.
 func (m *Member) Events() []api.ClusterEvent { return nil }
-
-// NodeURLs implements [node.Admin].
-func (m *Member) NodeURLs() (urls []string) {
-	for _, member := range m.log.all() {
-		urls = append(urls, member.url)
-	}
-	return urls
-}
 
 // RaftState implements [node.Admin].
 func (m *Member) RaftState() string {

@@ -276,3 +276,18 @@ func TestWithRecover(t *testing.T) {
 		t.Errorf("got error %v; want that of the function", err)
 	}
 }
+
+func TestHalfCreatedFileIsCreatedAgain(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "db")
+	for range 2 {
+		var f File
+		file, err := f.Open(path, os.O_CREATE|os.O_RDWR, 0o600)
+		if err != nil || !f.Created() {
+			t.Fatalf("got %v, want a new file", err)
+		}
+		if _, err := file.Write(make([]byte, 3*os.Getpagesize())); err != nil { // The disk has no space for the fourth page.
+			t.Fatal(err)
+		}
+		f.Release()
+	}
+}
