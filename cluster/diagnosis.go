@@ -77,7 +77,7 @@ func (m *Member) logBlockedUDP(ctx context.Context) {
 		switch {
 		case nodes == logged || ctx.Err() != nil:
 		case nodes == "":
-			m.config.Log.Info("gossip reaches all nodes over UDP again")
+			m.config.Log.Info("gossip reaches all running nodes over UDP again")
 		default:
 			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: a firewall may block UDP on the gossip port, "+
 				"or their gossip keys differ", "nodes", nodes)

@@ -340,3 +340,10 @@ func (n *testNode) restartAs(name string) {
 		return nil
 	})
 }
+
+func (n *testNode) NodeURLs() (urls []string) {
+	for _, node := range n.Nodes() {
+		urls = append(urls, node.HTTP)
+	}
+	return urls
+}

@@ -14,15 +14,15 @@ import (
 )
 
 // startRafts starts a Raft cluster without sockets, for tests with synctest.
-func startRafts(t *testing.T, n int, notify func(i int) chan<- bool) (
+func startRafts(t *testing.T, n int) (
 	rafts []*raft.Raft, transports []*raft.InmemTransport,
 ) {
 	t.Helper()
-	return startRaftsWith(t, n, notify, func(log raft.LogStore) raft.LogStore { return log })
+	return startRaftsWith(t, n, func(log raft.LogStore) raft.LogStore { return log })
 }
 
 // startRaftsWith is like startRafts, with another log store.
-func startRaftsWith(t *testing.T, n int, notify func(i int) chan<- bool, wrap func(raft.LogStore) raft.LogStore) (
+func startRaftsWith(t *testing.T, n int, wrap func(raft.LogStore) raft.LogStore) (
 	rafts []*raft.Raft, transports []*raft.InmemTransport,
 ) {
 	t.Helper()
@@ -38,7 +38,6 @@ func startRaftsWith(t *testing.T, n int, notify func(i int) chan<- bool, wrap fu
 		}
 		config := raft.DefaultConfig()
 		config.LocalID, config.Logger = servers.Servers[i].ID, hclog.NewNullLogger()
-		config.NotifyCh = notify(i)
 		store := raft.NewInmemStore()
 		r, err := raft.NewRaft(config, clustertest.NewMachine(), wrap(store), store, raft.NewInmemSnapshotStore(), transport)
 		if err != nil {
@@ -58,14 +57,11 @@ func startRaftsWith(t *testing.T, n int, notify func(i int) chan<- bool, wrap fu
 func TestRaftNeverWaitsForItsObserver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var all []*Node
-		rafts, transports := startRafts(t, 3, func(int) chan<- bool {
-			all = append(all, bareNode())
-			return all[len(all)-1].changes
-		})
-		for i, r := range rafts {
-			all[i].raft = r
-			all[i].observeLeader()
+		rafts, transports := startRafts(t, 3)
+		for _, r := range rafts {
+			n := bareNode()
+			n.raft = r
+			n.observeLeader()
 		}
 		for range 3 {
 			time.Sleep(5 * time.Second)
@@ -94,7 +90,7 @@ func TestLeadershipFollowsRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := bareNode()
 		l.id = "0"
-		rafts, _ := startRafts(t, 1, func(int) chan<- bool { return l.changes })
+		rafts, _ := startRafts(t, 1)
 		l.raft = rafts[0]
 		l.observeLeader()
 		before, changed := l.Leader()

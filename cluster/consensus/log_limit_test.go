@@ -136,7 +136,7 @@ func TestNodeWithLittleMemoryHasSmallerBatchesOfEntries(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[memlimit.Node]int{0: 16, 32 << 20: 4, 200 << 20: 8, 8 << 30: 16} {
 		c := Config{MemoryLimit: limit}
-		if got := c.raftConfig("id", false, nil, slog.Default()).MaxAppendEntries; got != want {
+		if got := c.raftConfig("id", false, slog.Default()).MaxAppendEntries; got != want {
 			t.Errorf("with %d MiB a batch has %d entries, want %d", limit>>20, got, want)
 		}
 	}

@@ -136,7 +136,7 @@ func TestCloseEndsPendingEntries(t *testing.T) {
 		})
 	}
 	var waiting sync.WaitGroup
-	waiting.Go(func() { n.awaitReady(context.Background()) }) // waits for a barrier
+	waiting.Go(func() { _ = n.await(context.Background(), n.raft.Barrier(0)) })
 	stopped := make(chan struct{})
 	go func() {
 		n.stop()
@@ -191,8 +191,7 @@ func withStalledDisk(t *testing.T, f func(t *testing.T, m *Node)) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &slowLog{disk: make(chan struct{}, 1)}
 		m := bareNode()
-		notify := func(int) chan<- bool { return nil }
-		rafts, _ := startRaftsWith(t, 1, notify, func(inner raft.LogStore) raft.LogStore {
+		rafts, _ := startRaftsWith(t, 1, func(inner raft.LogStore) raft.LogStore {
 			log.LogStore = inner
 			return log
 		})

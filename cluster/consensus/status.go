@@ -77,7 +77,8 @@ func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 
 func (n *Node) probeDisk(ctx context.Context) {
 	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
-		if took, err := n.MeasureDisk(ctx); err != nil || took > n.Scaled(slowSync) {
+		took, err := n.MeasureDisk(context.WithoutCancel(ctx)) // The storage must not be closed during the write.
+		if err != nil || took > n.Scaled(slowSync) {
 			n.slowSyncs.Add(1)
 			pause = time.Second
 		} else {

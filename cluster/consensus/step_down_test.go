@@ -18,22 +18,16 @@ import (
 type fakeVoters struct {
 	mu           sync.Mutex
 	leader       string
-	changed      chan struct{}
 	unableToLead map[string]bool
 	down         map[string]bool
 	transfers    []string // the new leaders, in order
 	err          error    // of each transfer
 }
 
-func (p *fakeVoters) Leader() (string, <-chan struct{}) {
+func (p *fakeVoters) IsLeader() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.leader, p.changed
-}
-
-func (p *fakeVoters) IsLeader() bool {
-	leader, _ := p.Leader()
-	return leader == "n1"
+	return p.leader == "n1"
 }
 
 func (p *fakeVoters) eligibleVoters(context.Context) []string {
@@ -57,8 +51,6 @@ func (p *fakeVoters) elect(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leader = id
-	close(p.changed)
-	p.changed = make(chan struct{})
 }
 
 func (p *fakeVoters) set(change func()) {
@@ -86,7 +78,7 @@ func (p *fakeVoters) transferred() []string {
 // runStepDownMonitor runs the [stepDownMonitor] of n1, the leader, while f changes the cluster.
 func runStepDownMonitor(t *testing.T, f func(p *fakeVoters, r *stepDownMonitor)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &fakeVoters{leader: "n1", changed: make(chan struct{}), unableToLead: map[string]bool{}, down: map[string]bool{}}
+		p := &fakeVoters{leader: "n1", unableToLead: map[string]bool{}, down: map[string]bool{}}
 		r := &stepDownMonitor{cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler)}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup

@@ -178,6 +178,9 @@ const dialTimeout = 3 * time.Second
 
 // dial connects to the port of another node. The error is an [ErrUnreachable].
 func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
+	if p.open.Err() != nil {
+		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, net.ErrClosed)
+	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.open, cancel)()

@@ -59,16 +59,13 @@ func TestClosePeerPort(t *testing.T) {
 func TestClosedConnectionsAreForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p, network := openTestPort(t, "A")
-		defer p.Close()
-		for range 10 {
-			_ = dial(t, network, "here:1").Close()
-		}
-		synctest.Wait()
-		p.connections.mu.Lock()
-		defer p.connections.mu.Unlock()
-		if n := len(p.connections.open); n > 0 {
-			t.Errorf("%d connections are tracked, want none", n)
+		p, _ := openTestPort(t, "A")
+		conn, _ := net.Pipe()
+		closes := 0
+		_ = p.track(countedConn{conn, func() { closes++ }}).Close()
+		p.Close()
+		if synctest.Wait(); closes != 1 {
+			t.Errorf("the connection was closed %d times, so the port has kept it", closes)
 		}
 	})
 }

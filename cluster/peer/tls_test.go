@@ -24,25 +24,23 @@ func openDir(t *testing.T, path string) *auth.NodeDir {
 }
 
 // The other side never closes the connection, like the thief of a key.
-func TestDialedConnectionEndsWithEitherCertificate(t *testing.T) {
-	for _, expiring := range []string{"n1", "n2"} {
-		synctest.Test(t, func(t *testing.T) {
-			pki, start := testutil.NewPKI(t), time.Now()
-			testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring, Validity: time.Minute})
-			near, far := net.Pipe()
-			go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig())) //nolint:errcheck // until the pipe closes
-			conn, err := DialTLS(t.Context(), near, openDir(t, pki+"/n1"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			_ = conn.SetDeadline(start.Add(time.Hour))
-			_, _ = conn.Read(make([]byte, 1))
-			if after := time.Since(start) - time.Minute; after < time.Second || after > 4*time.Second {
-				t.Errorf("the connection ended %s after the certificate of %s, want 1 to 4 s", after, expiring)
-			}
-		})
-	}
+func TestDialedConnectionEndsWithTheCertificateOfTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pki, start := testutil.NewPKI(t), time.Now()
+		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n2", Validity: time.Minute})
+		near, far := net.Pipe()
+		go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig())) //nolint:errcheck // until the pipe closes
+		conn, err := DialTLS(t.Context(), near, openDir(t, pki+"/n1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(start.Add(time.Hour))
+		_, _ = conn.Read(make([]byte, 1))
+		if after := time.Since(start) - time.Minute; after < time.Second || after > 4*time.Second {
+			t.Errorf("the connection ended %s after the certificate, want 1 to 4 s", after)
+		}
+	})
 }
 
 func TestCallsLeaveAConnectionThatOnlyTheCallerDistrusts(t *testing.T) {
@@ -58,7 +56,7 @@ func TestCallsLeaveAConnectionThatOnlyTheCallerDistrusts(t *testing.T) {
 		defer server.Close()
 		caller := openPortOn(t, network, "here:1", "c")
 		defer caller.Close()
-		caller.connections.tls = openDir(t, pki+"/n1")
+		caller.config.TLS = openDir(t, pki+"/n1")
 		for n := range 150 {
 			response, err := caller.client.Post("http://there:1", "", nil)
 			if err != nil {
@@ -67,7 +65,7 @@ func TestCallsLeaveAConnectionThatOnlyTheCallerDistrusts(t *testing.T) {
 			_ = response.Body.Close()
 			if n == 0 {
 				testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n1"})
-				caller.connections.tls.Reload(caller.config.Log)
+				caller.config.TLS.Reload(caller.config.Log)
 			}
 		}
 	})

@@ -25,7 +25,7 @@ func TestTLSMistakes(t *testing.T) {
 		"tls init --node operator":              "two certificates",
 		"tls init --node n1 --cluster Prod":     "--cluster",
 		"tls init --node n1 --addr a:1":         "has no effect",
-		"tls init --node n1 --expires 0d":       "must not be 0",
+		"tls init --node n1 --expires 0d":       "must be positive",
 		"tls init --node n1 --expires 999999d":  "such as 90d",
 		"tls issue":                             "--node or --operator is missing",
 		"token revoke muster_SECRET":            "ID must be",
@@ -83,14 +83,14 @@ func TestSecureCluster(t *testing.T) {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CA_FILE=pki/ca.crt", "MUSTER_TOKEN=" + created.Secret}
 	}}
 	for want, r := range map[string]result{
-		"token shop (" + created.ID + ")":         runCLI(t, fromEnvironment, "why shop"),
-		`"$MUSTER_TOKEN"`:                         runCLI(t, fromEnvironment, "services --curl"),
-		"write shop; read pay*":                   runCLI(t, fromEnvironment, "token list"+operator),
-		"the certificate of n1 expires":           run(t, addr, "doctor"+operator),
-		"for muster://muster/node/n1, 127.0.0.1,": issued,
-		"of shop expires":                         run(t, addr, "doctor"+operator),
-		"gossip_keys":                             run(t, addr, "cluster -o json"+operator),
-		"in --tls-dir expires":                    run(t, addr, "doctor"+operator),
+		"token shop (" + created.ID + ")":    runCLI(t, fromEnvironment, "why shop"),
+		`"$MUSTER_TOKEN"`:                    runCLI(t, fromEnvironment, "services --curl"),
+		"write shop; read pay*":              runCLI(t, fromEnvironment, "token list"+operator),
+		"the certificate of n1 expires":      run(t, addr, "doctor"+operator),
+		"127.0.0.1, muster://muster/node/n1": issued,
+		"of shop expires":                    run(t, addr, "doctor"+operator),
+		"gossip_keys":                        run(t, addr, "cluster -o json"+operator),
+		"in --tls-dir expires":               run(t, addr, "doctor"+operator),
 	} {
 		if !strings.Contains(r.wantSuccess().stdout, want) || strings.Contains(r.stdout, created.Secret) {
 			t.Errorf("want %q and no secret in\n%s", want, r.stdout)

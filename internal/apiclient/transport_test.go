@@ -132,7 +132,7 @@ func TestErrorsNameTheProxy(t *testing.T) {
 
 func TestEveryRefusedCertificateHasAdvice(t *testing.T) {
 	for want, cause := range map[string]error{
-		"renew": x509.CertificateInvalidError{Reason: x509.Expired}, "this cluster": errors.New("role"),
+		"renew": x509.CertificateInvalidError{Reason: x509.Expired}, "check the certificate": errors.New("role"),
 	} {
 		got, ok := errors.AsType[*TLSError](explainTLS(&tls.CertificateVerificationError{Err: cause}))
 		if !ok || !strings.Contains(got.Advice, want) {

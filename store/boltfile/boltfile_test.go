@@ -288,6 +288,7 @@ func TestHalfCreatedFileIsCreatedAgain(t *testing.T) {
 		if _, err := file.Write(make([]byte, 3*os.Getpagesize())); err != nil { // The disk has no space for the fourth page.
 			t.Fatal(err)
 		}
+		f.RemoveIfCreated()
 		f.Release()
 	}
 }

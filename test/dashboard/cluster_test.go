@@ -136,5 +136,5 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
 	b.await(".questions", `n3 is unhealthy: its certificate has expired\.`)
 	b.show("services")
-	b.await("#notice", `^n3 is unhealthy\..*Its certificate has expired\.`)
+	b.await("#notice", `^n3 is unhealthy\..*The cause: its certificate has expired\.`)
 }

@@ -196,7 +196,7 @@ func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 			self, err = testcluster.NodeStatus(t.Context(), p.HTTP)
 			return err
 		})
-		vote := fmt.Appendf(nil, `{"cluster_id":%q,"servers":[{"raft_id":"other"},{"raft_id":%q}]}`, clusterID, self.RaftID)
+		vote := fmt.Appendf(nil, `{"cluster_id":%q,"voters":[{"raft_id":"other"},{"raft_id":%q}]}`, clusterID, self.RaftID)
 		_, err := other.Call(t.Context(), peer.Address{HostPort: address}, "bootstrap/vote", vote)
 		return err
 	}

@@ -124,4 +124,9 @@ var raftMutants = []mutant{
 		changes: []patch.SourceChange{inWorkaround("retry.go", "if !t.leads(request.Term) {", "if false {")},
 		tests:   []productTest{workaroundTest("TestFormerLeaderSendsNoEntries")},
 	},
+	{
+		name: "m32", bug: "a candidate whose votes arrive late keeps all other nodes from becoming candidates",
+		changes: []patch.SourceChange{inWorkaround("slow_candidate.go", "t.candidacy.record(request.Term)", "")},
+		tests:   []productTest{workaroundTest("TestCandidateWhoseVotesArriveLateLetsOthersTry")},
+	},
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -93,7 +92,7 @@ func TestNodeConfirmsItsDiskOnlyAfterASync(t *testing.T) {
 		ask := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := guard.handleSync(ctx, rpc.None{})
+			err := guard.Sync(ctx)
 			return err
 		}
 		if errs := []error{ask(), ask()}; slices.Contains(errs, nil) {

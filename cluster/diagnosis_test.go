@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// firewall drops the UDP packets that a node sends.
+type firewall struct {
+	memberlist.Transport
+	closed *atomic.Bool
+}
+
+func (f firewall) WriteTo(b []byte, address string) (time.Time, error) {
+	if f.closed.Load() {
+		return time.Now(), nil
+	}
+	return f.Transport.WriteTo(b, address)
+}
+
+func TestBlockedUDPIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		var closed atomic.Bool
+		n1, n4 := c.nodes[0], c.add("n4")
+		n4.wrapGossip = func(t memberlist.Transport) memberlist.Transport { return firewall{t, &closed} }
+		n4.start().waitForCluster()
+		c.nodes[1].stop()
+		time.Sleep(3 * udpInterval)
+		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 0 {
+			t.Fatalf("a stopped node is taken for a firewall: %q", lines)
+		}
+
+		closed.Store(true)
+		time.Sleep(5 * udpInterval)
+		if link := n1.Diagnose(t.Context()).Links[2]; link.GossipUDPError == "" || link.GossipTCPError+link.PeerError != "" {
+			t.Errorf("the link is %+v, want an error only for UDP", link)
+		}
+		closed.Store(false)
+		n1.logs.WaitFor(t, "over UDP again")
+		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 1 || !strings.Contains(lines[0], "n4 ("+n4.GossipAddr()) {
+			t.Errorf("got %q, want one line that names n4", lines)
+		}
+	})
+}
