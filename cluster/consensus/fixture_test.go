@@ -56,7 +56,7 @@ type testConfig struct {
 	Config
 	Name, DataDir  string
 	CommandVersion int
-	syncTime       time.Duration // of each [Storage.Sync]
+	syncTime       func() time.Duration // of the next [Storage.Sync]; may be nil
 }
 
 // testNode is Raft and the table of peers, without gossip and membership. It can be restarted.
@@ -86,7 +86,9 @@ type slowStorage struct {
 
 func (s slowStorage) Sync() error {
 	defer s.config.Stalls.Begin("raft.db", 0)()
-	time.Sleep(s.config.syncTime)
+	if s.config.syncTime != nil {
+		time.Sleep(s.config.syncTime())
+	}
 	return s.Store.Sync()
 }
 

@@ -48,7 +48,7 @@ type Node struct {
 	stallGuard *workaround.StallGuard
 
 	logRefusals atomic.Uint64 // see [Node.checkLogSpace]
-	slowSyncs   atomic.Int64  // in a row; see [Node.probeDisk]
+	slowDisk    atomic.Bool   // see [Node.probeDisk]
 
 	stopping atomic.Bool
 	stopped  chan struct{}

@@ -48,8 +48,8 @@ func (n *Node) Status() peer.RaftStatus {
 // Problem returns the fault of this node's disk or state, or nil.
 func (n *Node) Problem() error {
 	err := cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead())
-	if err == nil && n.slowSyncs.Load() >= maxSlowSyncs {
-		return fmt.Errorf("its disk takes more than %s for a sync, so its votes would come too late: "+
+	if err == nil && n.slowDisk.Load() {
+		return fmt.Errorf("its disk takes more than %s for a write, so its votes would come too late: "+
 			"use a faster disk, or raise --raft-multiplier", n.Scaled(slowSync))
 	}
 	return err
@@ -59,9 +59,8 @@ const (
 	// diskProbeInterval is how often a node syncs its disk. Otherwise an idle node would not notice that the disk is slow or hangs.
 	diskProbeInterval = 30 * time.Second
 
-	// A vote needs two syncs within the election timeout. A disk is too slow if maxSlowSyncs in a row take longer than slowSync.
-	slowSync     = workaround.ElectionTimeout / 2
-	maxSlowSyncs = 3
+	// slowSync is the limit for the average write, before the multiplier. A vote needs two within the election timeout.
+	slowSync = workaround.ElectionTimeout / 2
 )
 
 // MeasureDisk returns how long the disk takes to store a write. It returns 0 if the disk is full, because after a failed write the
@@ -75,15 +74,16 @@ func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), err
 }
 
+// probeDisk keeps a moving average of the time of a write, until ctx ends. So neither one slow write nor one fast write decides.
 func (n *Node) probeDisk(ctx context.Context) {
+	limit, average := n.Scaled(slowSync), time.Duration(0)
 	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
-		took, err := n.MeasureDisk(context.WithoutCancel(ctx)) // The storage must not be closed during the write.
-		if err != nil || took > n.Scaled(slowSync) {
-			n.slowSyncs.Add(1)
+		// The storage must not be closed during the write. After an error, the disk hangs or the process exits.
+		took, _ := n.MeasureDisk(context.WithoutCancel(ctx))
+		average += (min(took, 2*limit) - average) / 4
+		n.slowDisk.Store(average > limit)
+		if pause = diskProbeInterval; max(took, average) > limit/2 {
 			pause = time.Second
-		} else {
-			n.slowSyncs.Store(0)
-			pause = diskProbeInterval
 		}
 	}
 }
