@@ -35,7 +35,7 @@ func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, er
 	return startTLS(ctx, context.Background(), tls.Client, raw, dir)
 }
 
-// startTLS makes the handshake of one side, and watches the certificate of the other until the connection is closed or watch ends.
+// startTLS makes the handshake of one side, and watches both certificates until the connection is closed or watch ends.
 func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.Conn, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
 	config := dir.PeerConfig()
 	conn := side(raw, config)
@@ -47,7 +47,7 @@ func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.
 	c, theirs := &tlsConn{Conn: conn, raw: raw, config: config, stopWatching: stop}, conn.ConnectionState().PeerCertificates
 	go c.closeWhenUntrusted(watch, func() bool {
 		_, err := dir.Identify(theirs, auth.RoleNode)
-		return err == nil
+		return err == nil && dir.Err() == nil
 	})
 	return c, nil
 }
@@ -70,7 +70,8 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 const trustInterval = time.Second
 
 // closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was removed.
-// Otherwise the thief of a key could use an open connection forever.
+// Otherwise the thief of a key could use an open connection forever. It also closes it if this node's current certificate has expired.
+// The handshake may have used an older one that lasts longer, and a leader to which nobody can connect must not stay the leader.
 //
 // Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
 // random, so that a leader does not lose all Raft connections at the same moment.

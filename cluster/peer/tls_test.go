@@ -24,23 +24,25 @@ func openDir(t *testing.T, path string) *auth.NodeDir {
 }
 
 // The other side never closes the connection, like the thief of a key.
-func TestDialedConnectionEndsWithTheCertificateOfTheServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		pki, start := testutil.NewPKI(t), time.Now()
-		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n2", Validity: time.Minute})
-		near, far := net.Pipe()
-		go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig())) //nolint:errcheck // until the pipe closes
-		conn, err := DialTLS(t.Context(), near, openDir(t, pki+"/n1"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		_ = conn.SetDeadline(start.Add(time.Hour))
-		_, _ = conn.Read(make([]byte, 1))
-		if after := time.Since(start) - time.Minute; after < time.Second || after > 4*time.Second {
-			t.Errorf("the connection ended %s after the certificate, want 1 to 4 s", after)
-		}
-	})
+func TestDialedConnectionEndsWithEitherCertificate(t *testing.T) {
+	for _, expiring := range []string{"n1", "n2"} {
+		synctest.Test(t, func(t *testing.T) {
+			pki, start := testutil.NewPKI(t), time.Now()
+			testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring, Validity: time.Minute})
+			near, far := net.Pipe()
+			go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig())) //nolint:errcheck // until the pipe closes
+			conn, err := DialTLS(t.Context(), near, openDir(t, pki+"/n1"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			_ = conn.SetDeadline(start.Add(time.Hour))
+			_, _ = conn.Read(make([]byte, 1))
+			if after := time.Since(start) - time.Minute; after < time.Second || after > 4*time.Second {
+				t.Errorf("the connection ended %s after the certificate of %s, want 1 to 4 s", after, expiring)
+			}
+		})
+	}
 }
 
 func TestCallsLeaveAConnectionThatOnlyTheCallerDistrusts(t *testing.T) {
