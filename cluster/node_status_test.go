@@ -92,6 +92,9 @@ func TestFirewallForNewConnectionsLowersTheFailureTolerance(t *testing.T) {
 				leader: "healthy", b: "unhealthy: " + a.config.Self.Name + " can't connect to " + b.config.Self.Name,
 			})
 		}
+		if time.Sleep(2 * time.Minute); !a.Get(b.RaftID()).Responds() {
+			t.Errorf("the open connection is no longer used: %v", a.Get(b.RaftID()).Err)
+		}
 		w.Reconnect()
 		leader.waitForHealth(3*time.Second, 1, nil)
 	})

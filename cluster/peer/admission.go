@@ -172,7 +172,7 @@ func (d *Directory) takeClaims() map[string]string {
 
 // checkClaim decides about the process at an address that gossip has named. So the members find each other after all have moved.
 func (d *Directory) checkClaim(ctx context.Context, raftID, address string) {
-	if p, err := d.processAt(ctx, Address{RaftID: raftID, HostPort: address}); err == nil {
+	if p, err := d.processAt(ctx, Address{RaftID: raftID, HostPort: address, NewConnection: true}); err == nil {
 		_ = d.admit(ctx, p, "") // It logs a refusal.
 	}
 }

@@ -122,15 +122,17 @@ func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error
 	if m.RaftID == "" {
 		return Address{}, fmt.Errorf("%w: node %s is unknown", ErrUnreachable, raftID)
 	}
+	to := m.address()
 	if isMember {
-		return m.address(), nil
+		return to, nil
 	}
+	to.NewConnection = true // Otherwise each address that gossip has ever named would keep a connection.
 	if own, _ := d.hint(d.self.RaftID); own.ClusterID != "" {
-		if _, err := d.processAt(ctx, m.address()); err != nil {
+		if _, err := d.processAt(ctx, to); err != nil {
 			return Address{}, fmt.Errorf("node %s %w: %s", m.PeerAddr, ErrUnreachable, err.Error())
 		}
 	}
-	return m.address(), nil
+	return to, nil
 }
 
 // Handle implements [rpc.Server]; see [Port.Handle].

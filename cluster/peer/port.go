@@ -85,7 +85,7 @@ type Port struct {
 	senders          raftSenders
 	refusals         *slog.Logger
 
-	client    *http.Client // has one connection to each node
+	client    *http.Client // has one connection to each member
 	singleUse *http.Client // see [Address.NewConnection]
 	server    *http.Server
 	handlers  map[string]Handler
@@ -128,9 +128,9 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 			return context.WithValue(ctx, connKey{}, conn)
 		},
 	}
+	// It has no IdleConnTimeout, because net/http would then also replace a busy connection with unencrypted HTTP/2.
 	transport := &http.Transport{
-		Protocols:       protocols,
-		IdleConnTimeout: time.Minute, // Gossip may have named the address only once.
+		Protocols: protocols,
 		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
