@@ -76,8 +76,8 @@ func (v View) Health() map[string]Health {
 func (e Entry) ownHealth(leader Entry) Health {
 	s := e.Status
 	switch {
-	case auth.IsTLSError(e.Err): // So its process runs.
-		return Health{api.NodeUnhealthy, cmp.Or(s.Problem, DescribeError(e.Err)+"; check the certificates and ca.crt of the nodes")}
+	case auth.IsTLSError(e.Err): // Only a running process can fail a handshake. Its last status may be outdated.
+		return Health{api.NodeUnhealthy, DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"}
 	case s.Stopping:
 		return Health{State: api.NodeStopped}
 	case !e.Responds():

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -189,7 +188,7 @@ func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
 		conn = p.track(conn)
 	}
 	if err == nil && p.config.TLS != nil {
-		conn, err = startTLS(ctx, p.open, tls.Client, conn, p.config.TLS)
+		conn, err = p.dialTLS(ctx, conn)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s %w: %w", address, ErrUnreachable, err)

@@ -35,7 +35,12 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(preambleTimeout))
 	var first [1]byte
-	if _, err := io.ReadFull(conn, first[:]); err != nil {
+	_, err := io.ReadFull(conn, first[:])
+	if err == nil && first[0] == hello {
+		_, _ = conn.Write(first[:]) // If it fails, the read fails too.
+		_, err = io.ReadFull(conn, first[:])
+	}
+	if err != nil {
 		_ = conn.Close() // a port scan or a health check
 		return
 	}

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -50,6 +51,25 @@ func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.
 		return err == nil && dir.Err() == nil
 	})
 	return c, nil
+}
+
+// hello is a byte that the port sends back if a connection starts with it.
+const hello = 'H'
+
+// dialTLS is like [DialTLS], and also waits until the other node has accepted the certificate of this one. In TLS 1.3, only the first
+// read shows a refusal, and net/http would often report it as a broken connection.
+func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
+	conn, err := startTLS(ctx, p.open, tls.Client, raw, p.config.TLS)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	_, _ = conn.Write([]byte{hello}) // The error of the read says more.
+	if _, err := conn.Read(make([]byte, 1)); err != nil {
+		_ = conn.Close()
+		return nil, cmp.Or(ctx.Err(), err)
+	}
+	return conn, nil
 }
 
 // acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side is not a node

@@ -2,10 +2,13 @@ package peer
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,4 +82,32 @@ type hiddenTLS struct{ net.Listener }
 func (l hiddenTLS) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	return struct{ net.Conn }{conn}, err
+}
+
+func TestRefusedCertificateIsAlwaysATLSError(t *testing.T) {
+	t.Parallel()
+	ours, theirs := testutil.NewPKI(t), testutil.NewPKI(t)
+	ourCA, _ := os.ReadFile(ours + "/ca.crt")
+	theirCA, _ := os.ReadFile(theirs + "/ca.crt")
+	if err := os.WriteFile(ours+"/n1/ca.crt", slices.Concat(ourCA, theirCA), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	open := func(dir string) *Port {
+		p, err := Open(t.Context(), Config{
+			Network: TCP{}, Listen: "127.0.0.1:0", TLS: openDir(t, dir), ClusterID: func() string { return "A" },
+			Log: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.Close)
+		return p
+	}
+	caller, server := open(ours+"/n1"), open(theirs+"/n2")
+	for range 50 {
+		_, err := caller.Call(t.Context(), Address{HostPort: server.Self().Addr}, "status", nil)
+		if !auth.IsTLSError(err) || !errors.Is(err, ErrUnreachable) {
+			t.Fatalf("got %v, want a TLS error after which nothing was done", err)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -11,8 +12,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
 )
 
 const (
@@ -118,11 +119,12 @@ func (s *survey) checkReachability() (f findings) {
 	for _, n := range s.nodes {
 		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID }) // maybe by a tunnel
 		unresponsive := fmt.Sprintf("%s does not respond at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
+		_, tlsFails := errors.AsType[*apiclient.TLSError](n.directErr)
 		switch {
-		case !n.running() && n.Health == api.NodeStopped:
+		case !n.running() && !tlsFails && n.Health == api.NodeStopped:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
-		case auth.IsTLSError(n.directErr) && (n.err != nil || inside && !isSeed):
+		case tlsFails && (n.err != nil || inside && !isSeed):
 			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
 		case !n.running():
 			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
@@ -194,7 +196,7 @@ func (s *survey) checkQuorum() (f findings) {
 func (s *survey) checkHealth() (f findings) {
 	for _, n := range s.nodes {
 		if n.Health == api.NodeUnhealthy {
-			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Repair it before you stop another node.")
+			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Remove this cause before you stop another node.")
 		}
 	}
 	return f.orOK("no running node has a fault")

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"strings"
@@ -87,7 +86,7 @@ func TestChecks(t *testing.T) {
 			}
 		}, "failed gossip_port n3"},
 		"TLS: expired certificate": {func(s *survey) {
-			n, err := s.nodes[1], &tls.CertificateVerificationError{Err: refused}
+			n, err := s.nodes[1], &apiclient.TLSError{Err: refused}
 			n.TLS.ExpiresAt, n.err, n.directErr, n.State = time.Now().Add(-time.Hour), err, err, api.StateUnknown
 			setHealth(s, 1, api.NodeUnhealthy)
 			s.nodes[0].diagnosis.Links[1].PeerError, s.nodes[0].diagnosis.Links[1].GossipTCPError = "TLS: expired", "TLS: expired"

@@ -17,7 +17,7 @@ const (
 	tokenExpiryWarning = 7 * 24 * time.Hour
 )
 
-const tlsAdvice = "Renew an expired certificate with 'muster tls issue', and check that each ca.crt has the CA of all certificates."
+const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'muster tls issue', and a ca.crt that has the CA of all nodes."
 
 // checkCertificates reports the certificates that expire soon: those of the nodes, their CAs, and that of this command.
 func (s *survey) checkCertificates() (f findings) {
