@@ -74,7 +74,9 @@ func (s Subject) Validate() error {
 		return fmt.Errorf("%q can't be the name of a directory: use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
 	}
 	for _, host := range s.Hosts {
-		if net.ParseIP(host) == nil && !validHostName.MatchString(host) {
+		if ip := net.ParseIP(host); ip.IsUnspecified() {
+			return fmt.Errorf("%s is no address that a client connects to; give the addresses of the machine", host)
+		} else if ip == nil && (!validHostName.MatchString(host) || strings.Trim(host, "0123456789.") == "") {
 			return fmt.Errorf("%q is neither an IP address nor a DNS name; give it without a scheme and a port", host)
 		}
 	}
@@ -187,6 +189,8 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, identity.Role)
 		}
 		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
+	} else if !errors.Is(err, fs.ErrNotExist) && s.Role == RoleNode && len(s.Hosts) == 0 {
+		return nil, fmt.Errorf("%w; so give the names and addresses of the node again: --node %s=HOST", err, s.Name)
 	}
 	validity, files := operatorValidity, []file{{CAFile, ca.trusted, publicMode}}
 	if s.Role == RoleNode {

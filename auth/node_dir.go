@@ -189,7 +189,7 @@ func (d *NodeDir) Err() error {
 	switch s := d.Status(); {
 	case s == nil:
 	case time.Now().After(s.CAExpiresAt):
-		return fmt.Errorf("the certificate of its CA has expired at %s: rotate the CA", s.CAExpiresAt.Format(time.RFC3339))
+		return fmt.Errorf("a CA in its chain has expired at %s: renew or rotate that CA", s.CAExpiresAt.Format(time.RFC3339))
 	case time.Now().After(s.ExpiresAt):
 		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'", s.ExpiresAt.Format(time.RFC3339))
 	}
@@ -212,7 +212,7 @@ func newGossipKey() []byte {
 func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
 	const advice = "'openssl rand -base64 32' prints a key"
 	var keys [][]byte
-	for n, line := range strings.Split(string(contents[0]), "\n") {
+	for n, line := range strings.Split(string(withoutBOM(contents[0])), "\n") {
 		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
 		switch {
 		case err == nil && len(key) == 0:

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -46,6 +48,9 @@ func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
 		probes.Go(func() { link.GossipUDPError = peer.DescribeError(m.Gossip.Probe("udp", e.RaftID, address)) })
 	}
 	median, err := m.medianSyncTime(ctx)
+	if path := filepath.Join(m.config.DataDir, "probe.tmp"); err == nil { // The log is open already, but a snapshot needs a new file.
+		err = cmp.Or(os.WriteFile(path, nil, 0o600), os.RemoveAll(path))
+	}
 	d.DiskSync, d.DiskError = registry.Duration(median), peer.DescribeError(err)
 	probes.Wait()
 	return d

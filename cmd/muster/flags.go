@@ -172,7 +172,7 @@ func (l *lifetime) Set(text string) error {
 		d, err = time.Duration(days)*24*time.Hour, nil
 	}
 	if err != nil || d <= 0 {
-		return errors.New("must be positive, such as 90d or 12h")
+		return errors.New("must be a positive number of days, hours, minutes or seconds, such as 90d or 12h")
 	}
 	*l = lifetime(d)
 	return nil

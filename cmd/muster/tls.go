@@ -110,9 +110,9 @@ func (p *process) describeDirectories(dir string, subjects []auth.Subject) error
 		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes", ""},
 	}
 	for _, s := range subjects {
-		use := "has all permissions: muster token create --tls-dir"
+		use := "--tls-dir of the command line; has all permissions"
 		if s.Role == auth.RoleNode {
-			use = "for node " + s.Name + ": muster server --tls-dir"
+			use = "--tls-dir of node " + s.Name
 		}
 		pair, err := auth.OpenKeyPair(filepath.Join(dir, s.Name))
 		if err != nil {
