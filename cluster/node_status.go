@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// statusTimeout is how long a member may take to report its status, before the multiplier.
+	// statusTimeout is how long a member may take to report its status, with a Raft multiplier of 1.
 	statusTimeout = time.Second
 
-	// describeTimeout is how long the request of an operator waits for that.
+	// describeTimeout is how long [Member.Describe] waits for the statuses.
 	describeTimeout = 500 * time.Millisecond
 )
 
@@ -74,7 +74,7 @@ func (m *Member) Describe(ctx context.Context) api.Cluster {
 }
 
 // Nodes is like the nodes of [Member.Describe], but asks no node, and has only what rarely changes. Only the leader has a known
-// state, and every node that runs counts as healthy.
+// state, and the health only says whether a node runs, like that of an agent in Consul.
 func (m *Member) Nodes() (nodes []api.Node) {
 	leader, _ := m.Leader()
 	for _, e := range sortedByName(m.View()) {
@@ -118,7 +118,7 @@ func (m *Member) describe(e peer.Entry) api.Node {
 	return node
 }
 
-// infoOf returns how a member has last described itself. Clients never get what only gossip says.
+// infoOf returns how a member has last described itself. It ignores gossip, whose messages can be forged.
 func (m *Member) infoOf(raftID string) peer.Info {
 	if raftID == m.Self().RaftID {
 		return m.Gossip.Self()
@@ -129,7 +129,7 @@ func (m *Member) infoOf(raftID string) peer.Info {
 // LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
 func (m *Member) LeaderURL() string { return m.infoOf(m.KnownLeader()).URL() }
 
-// Addresses returns each host:port that a member has told. Some may be "".
+// Addresses returns each host:port that a member has reported. Some may be "".
 func (m *Member) Addresses() (addresses []string) {
 	for _, raftID := range append(m.MemberIDs(), m.RaftID()) {
 		info := m.infoOf(raftID)

@@ -87,7 +87,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 		if !e.Leads() {
 			w.failing = time.Now() // The leader may have run for a while after the request was sent.
 		}
-		direct.noWrites = e.Status.NoWrites.Decode()
+		direct.noWrites = e.Status.WriteError.Decode()
 		return direct, e.Leads()
 	}
 	w.failing = cmp.Or(w.failing, time.Now())
@@ -97,7 +97,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 		view.noWrites = w.describeNoLeader(leader, members)
 		return view, true
 	}
-	view.noWrites = w.peers.Get(cmp.Or(view.via, view.leader)).Status.NoWrites.Decode()
+	view.noWrites = w.peers.Get(cmp.Or(view.via, view.leader)).Status.WriteError.Decode()
 	view.fault = w.describeFault(leader, view.route)
 	if view.fault == "" {
 		w.failing = time.Time{}

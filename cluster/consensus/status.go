@@ -34,7 +34,7 @@ func (n *Node) Status() peer.RaftStatus {
 		Transfer:     n.transfers.last.Load(), Disk: n.config.Disk(),
 	}
 	if err := n.WriteError(); err != nil {
-		s.NoWrites = new(peer.EncodeError(err))
+		s.WriteError = new(peer.EncodeError(err))
 	}
 	if leader, _ := n.Leader(); n.currentView().route == (route{leader: leader}) {
 		s.Leader, s.LeaderSince = leader, n.LeaderSince().UTC()

@@ -18,10 +18,10 @@ type eventLog struct {
 	self string // the Raft id of this node
 	log  *slog.Logger
 
-	all       []api.ClusterEvent
-	election  api.ClusterEvent // the last one
-	elections uint64
-	members   []Member // nil until this node has caught up
+	all          []api.ClusterEvent
+	lastElection api.ClusterEvent
+	elections    uint64
+	members      []Member // nil until this node has caught up
 }
 
 // Events returns the latest 500 elections and changes of members that this process has seen, the oldest first. They begin with
@@ -45,8 +45,8 @@ func (l *eventLog) add(about Entry, event api.ClusterEvent) api.ClusterEvent {
 	return event
 }
 
-// compareEntries adds the events that the result of a request shows. The leader also logs which members come and go.
-func (l *eventLog) compareEntries(before, after Entry, entries map[string]Entry) {
+// recordResult adds the events that the result of a request shows. The leader also logs which members come and go.
+func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 	log := func(level slog.Level, message string, args ...any) {
 		if entries[l.self].Leads() && after.RaftID != l.self {
 			l.log.With("node", after.CurrentName()).Log(context.Background(), level, message, args...)
@@ -69,8 +69,8 @@ func (l *eventLog) compareEntries(before, after Entry, entries map[string]Entry)
 		l.add(after, api.ClusterEvent{Type: api.EventStopped, Version: after.Status.Version})
 		log(slog.LevelInfo, "a node has stopped")
 	}
-	if after.Leads() && after.Status.Leader == after.RaftID && after.Status.Term > l.election.Term {
-		l.addElection(after, entries[l.election.RaftID].Status.Transfer)
+	if after.Leads() && after.Status.Leader == after.RaftID && after.Status.Term > l.lastElection.Term {
+		l.addElection(after, entries[l.lastElection.RaftID].Status.Transfer)
 	}
 }
 
@@ -90,18 +90,18 @@ func startEvent(before Entry, started Status) api.ClusterEvent {
 // addElection adds the election of a leader. The transfer is the last one that the previous leader has announced, or nil.
 func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 	event := api.ClusterEvent{Type: api.EventElected, Time: leader.Status.LeaderSince, Term: leader.Status.Term}
-	if l.election.Term > 0 {
+	if l.lastElection.Term > 0 {
 		l.elections++
-		event.PreviousLeader, event.Cause = l.election.Node, api.CauseLost
+		event.PreviousLeader, event.Cause = l.lastElection.Node, api.CauseLost
 	}
-	if transfer != nil && transfer.Term == l.election.Term {
+	if transfer != nil && transfer.Term == l.lastElection.Term {
 		event.Cause, event.Reason = api.CauseTransferred, transfer.Reason
 	}
-	l.election = l.add(leader, event)
+	l.lastElection = l.add(leader, event)
 }
 
-// compareMembers adds the changes of the configuration. It ignores those that a new node finds in the log while it catches up.
-func (l *eventLog) compareMembers(members []Member, caughtUp bool) {
+// recordMembers adds the changes of the configuration. It ignores those that a new node finds in the log while it catches up.
+func (l *eventLog) recordMembers(members []Member, caughtUp bool) {
 	if l.members == nil {
 		if self, _ := FindMember(members, l.self); caughtUp || self.Voter {
 			l.members = members

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,14 +58,14 @@ func (v View) Health() map[string]Health {
 		health[e.RaftID] = e.ownHealth(leader)
 	}
 	running := v.Filter(func(e Entry) bool { return e.Responds() && !e.Status.Stopping && e.Status.Problem == "" })
-	for {
+	for { // Leave out the member with the worst links, until all others are connected.
 		worst, faults := running.worstConnected(leader.RaftID)
 		if len(faults) == 0 {
 			return health
 		}
 		health[worst] = Health{State: api.NodeCatchingUp} // It has just started or joined, and not all links are known yet.
-		if problem := cmp.Or(faults...); problem != "" {
-			health[worst] = Health{api.NodeUnhealthy, problem}
+		if i := slices.IndexFunc(faults, func(f string) bool { return f != unknownLink }); i >= 0 {
+			health[worst] = Health{api.NodeUnhealthy, faults[i]}
 		}
 		running = running.Filter(func(e Entry) bool { return e.RaftID != worst })
 	}
@@ -75,6 +74,7 @@ func (v View) Health() map[string]Health {
 // ownHealth returns the health of a member without regard to its links. No member can catch up while there is no leader.
 func (e Entry) ownHealth(leader Entry) Health {
 	s := e.Status
+	follows := s.Leader == leader.RaftID && s.Current
 	switch {
 	case auth.IsTLSError(e.Err): // Only a running process can fail a handshake. Its last status may be outdated.
 		return Health{api.NodeUnhealthy, DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"}
@@ -84,14 +84,14 @@ func (e Entry) ownHealth(leader Entry) Health {
 		return Health{State: api.NodeUnreachable}
 	case s.Problem != "":
 		return Health{api.NodeUnhealthy, s.Problem}
-	case s.MissesWrites, leader.Leads() && (s.Leader != leader.RaftID || !s.Current || e.Voter && s.AwaitsVote):
+	case s.MissesWrites, leader.Leads() && (!follows || e.Voter && s.AwaitsVote):
 		return Health{State: api.NodeCatchingUp}
 	}
 	return Health{State: api.NodeHealthy}
 }
 
-// worstConnected returns the member that is to blame for missing links, with its [View.linkFaults]. That is the one with the most
-// faults, because a link has two ends. Voters come first, since their faults also affect the others. In a tie, the leader comes last.
+// worstConnected returns the member with the most [View.linkFaults]. A broken link does not show which end is at fault, so this
+// is the best guess. Voters come first, since their faults also affect the others. In a tie, the leader comes last.
 func (v View) worstConnected(leader string) (worst string, faults []string) {
 	for _, voters := range []bool{true, false} {
 		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
@@ -106,11 +106,13 @@ func (v View) worstConnected(leader string) (worst string, faults []string) {
 	return worst, faults
 }
 
-// linkFaults describes each link between a member and a voter that does not work. It has "" for each link that is unknown.
+const unknownLink = "the link has not been tried yet"
+
+// linkFaults describes each link between a member and a voter that does not work, or is an [unknownLink].
 func (v View) linkFaults(e Entry) (faults []string) {
 	check := func(from, to Entry) {
 		if err, known := from.Status.Links[to.RaftID]; !known {
-			faults = append(faults, "")
+			faults = append(faults, unknownLink)
 		} else if err != "" {
 			faults = append(faults, fmt.Sprintf("%s can't connect to %s: %s", from.CurrentName(), to.CurrentName(), err))
 		}
@@ -130,7 +132,7 @@ func (v View) FailureTolerance() int {
 	leader, health := v.Leader(), v.Health()
 	voters := v.Filter(func(e Entry) bool { return e.Voter })
 	sameVoters := slices.EqualFunc(voters, leader.Status.Voters, func(e Entry, raftID string) bool { return e.RaftID == raftID })
-	if health[leader.RaftID].State != api.NodeHealthy || leader.Status.NoWrites != nil || !sameVoters {
+	if health[leader.RaftID].State != api.NodeHealthy || leader.Status.WriteError != nil || !sameVoters {
 		return 0
 	}
 	healthy := voters.Filter(func(e Entry) bool {

@@ -56,7 +56,7 @@ func TestHealthAndFailureTolerance(t *testing.T) {
 			"n1 unhealthy", 1},
 		{"link of a read replica", func(v View) { v[1].Status.Links["n5"] = "lost" }, "n5 unhealthy", 2},
 		{"no leader", func(v View) { v[0].Err = ErrNoResponse }, "n0 unreachable", 0},
-		{"leader takes no writes", func(v View) { v[0].Status.NoWrites = &EncodedError{} }, "", 0},
+		{"leader takes no writes", func(v View) { v[0].Status.WriteError = &EncodedError{} }, "", 0},
 		{"this node has an old configuration", func(v View) { v[4].Voter = false }, "", 0},
 	} {
 		v := healthyView(5, 1)

@@ -53,7 +53,7 @@ type Status struct {
 	StartedAt  time.Time    `json:"started_at"`
 	Stopping   bool         `json:"stopping,omitempty"`
 	Problem    string       `json:"problem,omitempty"`     // a fault of the node itself, and what to do about it
-	AwaitsVote bool         `json:"awaits_vote,omitempty"` // it is no read replica, and the leader has not confirmed its vote
+	AwaitsVote bool         `json:"awaits_vote,omitempty"` // it is meant to be a voter, and the leader has not confirmed that yet
 	TLS        *auth.Status `json:"tls,omitempty"`         // nil if the node is insecure
 
 	StateHash      string `json:"state_hash"`
@@ -78,13 +78,13 @@ type RaftStatus struct {
 	LastIndex    uint64          `json:"last_index"`              // of the log
 	Current      bool            `json:"current"`                 // the node has applied all writes but those of the last seconds
 	MissesWrites bool            `json:"misses_writes,omitempty"` // other nodes get new writes from a leader, and this one does not
-	CanLead      bool            `json:"can_lead"`
-	NoWrites     *EncodedError   `json:"no_writes,omitempty"` // why writes through the node fail
-	Transfer     *Transfer       `json:"transfer,omitempty"`  // the last one that has not failed
+	CanLead      bool            `json:"can_lead"`                // its disk and its state allow it to be the leader
+	WriteError   *EncodedError   `json:"write_error,omitempty"`   // why writes through the node fail
+	Transfer     *Transfer       `json:"transfer,omitempty"`      // the last one that has not failed
 	Disk         diskspace.Usage `json:"disk"`
 }
 
-// Transfer is why a leader has transferred its leadership.
+// Transfer describes a transfer of the leadership.
 type Transfer struct {
 	Term   uint64 `json:"term"` // of that leader
 	Reason string `json:"reason"`

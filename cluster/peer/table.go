@@ -52,15 +52,15 @@ type Entry struct {
 	Member // as in the configuration; Status may have a newer name and address
 
 	Status      Status    // the last one; it must not be changed
-	RespondedAt time.Time // when it was requested; zero if the member has never responded
+	RespondedAt time.Time // the start of the last successful request, so that an age is never too low; zero if there was none
 
 	AskedAt    time.Time     // when the last request with a result was sent
 	Err        error         // of the last request
 	FailingFor time.Duration // from the first to the last of the requests that have failed in a row
 	ConnectErr error         // of the last try to open a new connection
 
-	failedAt   time.Time // of the first failure in a row
-	connectDue time.Time // when to try a new connection again
+	failingSince time.Time // of the first failure in a row
+	connectDue   time.Time // when to try a new connection again
 }
 
 // Responds reports whether the member has responded to the last request.
@@ -75,7 +75,7 @@ func (e Entry) Unreachable() bool { return e.FailingFor >= unreachableAfter }
 // CurrentName returns the name that the member has last reported, or else that in the configuration.
 func (e Entry) CurrentName() string { return cmp.Or(e.Status.Name, e.Name) }
 
-// NewTable returns an empty table. A member has the timeout to respond. The function status returns the status of this node, to
+// NewTable returns an empty table. The timeout limits each request. The function status returns the status of this node, to
 // which the table adds the links. It is called concurrently, and must not wait for the disk or for other nodes.
 func NewTable(d *Directory, timeout time.Duration, status func() Status) *Table {
 	t := &Table{Directory: d, timeout: timeout, entries: map[string]Entry{}, changed: make(chan struct{})}
@@ -122,7 +122,7 @@ func (t *Table) updateMembers() []Member {
 	members := t.Members()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.events.compareMembers(members, t.entries[t.self.RaftID].Status.Current)
+	t.events.recordMembers(members, t.entries[t.self.RaftID].Status.Current)
 	maps.DeleteFunc(t.entries, func(raftID string, _ Entry) bool {
 		_, isMember := FindMember(members, raftID)
 		return !isMember
@@ -130,8 +130,8 @@ func (t *Table) updateMembers() []Member {
 	return members
 }
 
-// Ask asks a node for its status now, and returns its entry. If ctx ends first, only the returned entry has that error: the timeout
-// of a caller says nothing about the node.
+// Ask asks a node for its status now, and returns its entry. If ctx ends first, the table does not store the error, because
+// the timeout of a caller says nothing about the node.
 func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 	asked := time.Now()
 	request, cancel := context.WithTimeout(ctx, t.timeout)
@@ -149,8 +149,8 @@ func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 	after := before.withResult(asked, status, err)
 	if isMember && (err == nil || ctx.Err() == nil) {
 		t.entries[raftID] = after
-		t.events.compareEntries(before, after, t.entries)
-		t.connectAfterReload(before, after)
+		t.events.recordResult(before, after, t.entries)
+		t.expireLinksAfterReload(before, after)
 		close(t.changed)
 		t.changed = make(chan struct{})
 	}
@@ -163,16 +163,16 @@ func (e Entry) withResult(asked time.Time, status Status, err error) Entry {
 	case err == nil:
 		e.Status, e.RespondedAt, e.FailingFor = status, asked, 0
 	case e.Err == nil:
-		e.failedAt = time.Now()
+		e.failingSince = time.Now()
 	default:
-		e.FailingFor = time.Since(e.failedAt)
+		e.FailingFor = time.Since(e.failingSince)
 	}
 	e.AskedAt, e.Err = asked, err
 	return e
 }
 
-// connectAfterReload makes new connections due if a node has loaded other certificates. The caller must hold t.mu.
-func (t *Table) connectAfterReload(before, after Entry) {
+// expireLinksAfterReload makes new connections due if a node has loaded other certificates. The caller must hold t.mu.
+func (t *Table) expireLinksAfterReload(before, after Entry) {
 	if old, loaded := before.Status.TLS, after.Status.TLS; old == nil || loaded == nil || old.LoadedAt.Equal(loaded.LoadedAt) {
 		return
 	}
@@ -228,7 +228,7 @@ func (t *Table) Announce(ctx context.Context) {
 	defer cancel()
 	concurrent.ForEach(t.View(), func(e Entry) {
 		if !e.Unreachable() {
-			_, _ = callAnnounce.Call(ctx, t, e.RaftID, t.self.RaftID) // Otherwise that member shows a less exact event.
+			_, _ = callAnnounce.Call(ctx, t, e.RaftID, t.self.RaftID) // Otherwise that member may take a stop for a crash.
 		}
 	})
 }
