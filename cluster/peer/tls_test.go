@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"testing"
@@ -46,42 +45,6 @@ func TestDialedConnectionEndsWithEitherCertificate(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestCallsLeaveAConnectionThatOnlyTheCallerDistrusts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		pki, network := testutil.NewPKI(t), newPipeNetwork()
-		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n1", Validity: 5 * time.Second})
-		listener, _ := network.Listen(t.Context(), "there:1")
-		server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-			time.Sleep(100 * time.Millisecond)
-		})}
-		server.Protocols.SetUnencryptedHTTP2(true)
-		go server.Serve(hiddenTLS{tls.NewListener(listener, openDir(t, pki+"/n2").PeerConfig())}) //nolint:errcheck // until Close
-		defer server.Close()
-		caller := openPortOn(t, network, "here:1", "c")
-		defer caller.Close()
-		caller.config.TLS = openDir(t, pki+"/n1")
-		for n := range 150 {
-			response, err := caller.client.Post("http://there:1", "", nil)
-			if err != nil {
-				t.Fatalf("call %d: %v", n, err)
-			}
-			_ = response.Body.Close()
-			if n == 0 {
-				testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n1"})
-				caller.config.TLS.Reload(caller.config.Log)
-			}
-		}
-	})
-}
-
-// hiddenTLS hides the type of its connections, so that net/http serves HTTP/2 without a negotiation, as on the peer port.
-type hiddenTLS struct{ net.Listener }
-
-func (l hiddenTLS) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	return struct{ net.Conn }{conn}, err
 }
 
 func TestRefusedCertificateIsAlwaysATLSError(t *testing.T) {

@@ -99,8 +99,11 @@ func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 		if cluster == nil {
 			return errors.New("it can't be verified, because no configured address has shown the certificate of a node")
 		}
-		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil || byName.VerifyConnection == nil {
-			return err
+		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil {
+			return &tls.CertificateVerificationError{Err: err}
+		}
+		if byName.VerifyConnection == nil {
+			return nil
 		}
 		return byName.VerifyConnection(s)
 	}
