@@ -39,7 +39,7 @@ func (n *Node) Self() api.Self {
 	return api.Self{
 		ID:           n.Name(),
 		RaftID:       n.peers.RaftID(),
-		ClusterID:    state.ClusterID,
+		ClusterID:    n.ClusterID(),
 		State:        n.config.Admin.RaftState(),
 		AppliedIndex: state.Index,
 		StateHash:    state.Hash().String(),
