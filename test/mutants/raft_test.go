@@ -120,9 +120,9 @@ var raftMutants = []mutant{
 		tests:   []productTest{workaroundTest("TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader")},
 	},
 	{
-		name: "m31", bug: "a former leader sends entries that it has read after the next leader has changed its log",
+		name: "m31", bug: "a former leader sends heartbeats, and entries that it has read after the next leader has changed its log",
 		changes: []patch.SourceChange{inWorkaround("retry.go", "if !t.leads(request.Term) {", "if false {")},
-		tests:   []productTest{workaroundTest("TestFormerLeaderSendsNoEntries")},
+		tests:   []productTest{workaroundTest("TestFormerLeaderSendsNoEntries"), workaroundTest("TestFormerLeaderSendsNoHeartbeats")},
 	},
 	{
 		name: "m32", bug: "a candidate whose votes arrive late keeps all other nodes from becoming candidates",

@@ -11,6 +11,7 @@
 //	entries.go                     a follower applies entries that the leader has not confirmed
 //	retry.go               494     a node that returns gets no entries for up to 10 s
 //	retry.go                       a former leader sends a request with entries of two different logs
+//	retry.go                       a former leader sends heartbeats, which delay the election for up to 10 s
 //	incoming_snapshot.go           a node does not vote while it receives a snapshot
 //	incoming_snapshot.go           a late snapshot replaces a newer state
 //	installed_snapshot.go  697     uncommitted entries stay in the log below a snapshot, and are sent to others

@@ -19,13 +19,15 @@ const retryInterval = 100 * time.Millisecond
 func (t *Transport) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
 ) error {
-	if isHeartbeat(request) {
-		return t.NetworkTransport.AppendEntries(id, address, request, response) // Raft reports each failure to its observers.
-	}
 	// Raft reads the entries of a request one by one. If this node has lost its leadership meanwhile, the next leader may have
 	// replaced some of them. The receiver would take the mixture for one log.
+	//
+	// A former leader also goes on with its heartbeats while another request waits for a response. The receiver would start no election.
 	if !t.leads(request.Term) {
 		return raft.ErrNotLeader
+	}
+	if isHeartbeat(request) {
+		return t.NetworkTransport.AppendEntries(id, address, request, response) // Raft reports each failure to its observers.
 	}
 	return t.retry(id, address, request, response)
 }

@@ -84,3 +84,31 @@ func TestFormerLeaderSendsNoEntries(t *testing.T) {
 		}
 	})
 }
+
+// The follower never responds to the first entries, so Raft's goroutine for it does not notice the end of the leadership.
+func TestFormerLeaderSendsNoHeartbeats(t *testing.T) {
+	simulate(t, func(t *testing.T, w testNetwork) {
+		follower, next := w.peer(n2), w.peer(n3)
+		w.start(n1)
+		var replacedAt time.Time
+		for replacedAt.IsZero() || time.Since(replacedAt) < 5*time.Second {
+			rpc := <-follower.Consumer()
+			switch request := rpc.Command.(type) {
+			case *raft.RequestPreVoteRequest:
+				rpc.Respond(&raft.RequestPreVoteResponse{Term: request.Term, Granted: replacedAt.IsZero()}, nil)
+			case *raft.RequestVoteRequest:
+				rpc.Respond(&raft.RequestVoteResponse{Term: request.Term, Granted: true}, nil)
+			case *raft.AppendEntriesRequest:
+				if !isHeartbeat(request) {
+					next.heartbeat(request.Term + 1)
+					replacedAt = time.Now()
+					continue
+				}
+				rpc.Respond(&raft.AppendEntriesResponse{Term: request.Term, Success: true}, nil)
+				if !replacedAt.IsZero() && time.Since(replacedAt) > HeartbeatTimeout {
+					t.Fatalf("a heartbeat arrives %s after the end of the leadership", time.Since(replacedAt))
+				}
+			}
+		}
+	})
+}
