@@ -40,6 +40,7 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 
 		leader := c.leader()
 		other := c.others(leader)[0]
+		time.Sleep(200 * time.Millisecond) // A follower asks new members for their status when it applies the configuration, within 100 ms.
 		if got := other.LeaderURL(); got != "http://127.0.0.1:1" || other.LeaderName() != leader.config.Self.Name {
 			t.Errorf("the leader is %s at %s, want %s at http://127.0.0.1:1", other.LeaderName(), got, leader.config.Self.Name)
 		}
