@@ -30,7 +30,6 @@ Measurements, which need an idle machine:
   flood           flood a node from one client, and measure another client: BENCH=. selects the floods
   reconnect       measure how clients return after the whole registry was unavailable: CLIENTS=10000
   balancing       compare the load balancing strategies with 40 processes: BALANCING=25 seconds in each scenario
-  peers           compare lb and breaker with other libraries: COUNT=6 runs, UNIT=cpu-ns/op (or ns/op)
   secure          compare a secure cluster with an insecure one: ROUNDS=3, ROWS='^(register|discover)'
   consul          compare the CPU time of Consul's API and of DNS with the consul in PATH: ROUNDS=2, ROWS=.
 END
@@ -102,13 +101,6 @@ reconnect)
 	;;
 balancing)
 	MUSTER_BALANCING=${BALANCING:-25} long_test test 2h -run '^$' -bench AllStrategies ./balancing
-	;;
-peers)
-	mkdir -p bin
-	go -C bench test -run '^$' -bench Pick -cpu 1,2 -benchtime 20ms -count "${COUNT:-6}" ./balancers >bin/balancers.txt
-	go -C bench test -run '^$' -bench . -cpu 1,2 -benchtime 20ms -count "${COUNT:-6}" ./breakers >bin/breakers.txt
-	awk -v unit="${UNIT:-cpu-ns/op}" -f scripts/bench-rows.awk bin/balancers.txt
-	awk -f scripts/bench-rows.awk bin/breakers.txt
 	;;
 secure)
 	compare_clusters -systems 'secure|muster' -rows "${ROWS:-^(register|discover)}" -rounds "${ROUNDS:-3}"
