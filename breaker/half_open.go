@@ -11,33 +11,13 @@ type probe struct {
 	succeeds bool // whether the probe succeeds when it expires; otherwise it fails
 }
 
-// admit is the slow path of Allow, for a breaker that is half-open or about to be.
-func (b *Breaker) admit() (Permit, error) {
-	b.mu.Lock()
-	defer b.unlockAndNotify()
-	now := b.now()
-	g := b.advance(now)
-	if !b.canAdmit(g) {
-		return Permit{}, g.rejection
-	}
-	p := Permit{breaker: b, generation: g, start: now}
-	if g.state == HalfOpen {
-		b.lastProbe++
-		p.probe = b.lastProbe
-		g.probes[p.probe] = probe{expiry: now + b.config.ProbeLease}
-	}
-	return p, nil
-}
-
 func (b *Breaker) canAdmit(g *generation) bool {
 	return g.state == Closed || g.state == HalfOpen && len(g.probes) < b.config.Probes
 }
 
 // recordProbe counts the result of a probe. It returns false if the probe has expired or the state has
-// changed since it began.
+// changed since it began. The caller must hold b.mu.
 func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
-	b.mu.Lock()
-	defer b.unlockAndNotify()
 	now := b.now()
 	g := b.advance(now)
 	if _, running := g.probes[p.probe]; !running { // Probes of different generations have different IDs.
@@ -58,10 +38,10 @@ func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
 // advance makes the state changes that are due by now and returns the current generation: an open breaker
 // becomes half-open, and expired probes end. The caller must hold b.mu.
 func (b *Breaker) advance(now time.Duration) *generation {
-	if g := b.current.Load(); g.state == Open && now-g.since >= g.openFor {
+	if b.openTimeElapsed(now) {
 		b.setState(HalfOpen, now, ReasonOpenTimeElapsed, Counts{}, nil)
 	}
-	g := b.current.Load()
+	g := b.current
 	running := len(g.probes)
 	maps.DeleteFunc(g.probes, func(_ uint64, p probe) bool {
 		switch {
@@ -77,7 +57,7 @@ func (b *Breaker) advance(now time.Duration) *generation {
 	if len(g.probes) < running {
 		b.evaluateProbes(g, now, ReasonProbeExpired, nil)
 	}
-	return b.current.Load()
+	return b.current
 }
 
 // evaluateProbes ends the half-open generation g if enough probes have failed or succeeded. The caller

@@ -141,13 +141,9 @@ func (m *model) counts(now time.Time) Counts {
 	if m.config.FailureRate == 0 && m.config.SlowRate == 0 {
 		return n
 	}
-	results := m.results
-	if m.config.Calls > 0 {
-		results = results[max(0, len(results)-m.config.Calls):]
-	}
 	bucket := m.config.Window / 10
-	for _, r := range results {
-		if m.config.Calls == 0 && now.Sub(epoch)/bucket-r.at.Sub(epoch)/bucket >= 10 {
+	for _, r := range m.results {
+		if now.Sub(epoch)/bucket-r.at.Sub(epoch)/bucket >= 10 {
 			continue
 		}
 		n.Calls++
@@ -187,11 +183,7 @@ func drawConfig(t *rapid.T) Config {
 	if limits&4 != 0 {
 		c.SlowRate, c.SlowCall = rate.Draw(t, "SlowRate"), seconds("SlowCall")
 	}
-	if rapid.Bool().Draw(t, "time window") {
-		c.Window = seconds("Window")
-	} else {
-		c.Calls = rapid.IntRange(c.MinCalls, 8).Draw(t, "Calls")
-	}
+	c.Window = seconds("Window")
 	return c
 }
 
@@ -264,7 +256,6 @@ func TestStress(t *testing.T) {
 	for name, c := range map[string]Config{
 		"consecutive failures": {ConsecutiveFailures: 5},
 		"time window":          {FailureRate: 0.3, SlowRate: 0.9, SlowCall: time.Second, Window: 10 * time.Millisecond},
-		"call window":          {FailureRate: 0.3, Calls: 50},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -36,26 +36,39 @@ func (c *Config) openTime(n int) time.Duration {
 	return max(1, time.Duration(d))
 }
 
-// openTimeElapsed reports whether g is an open generation that is due to end.
-func (b *Breaker) openTimeElapsed(g *generation) bool {
-	return g.nearEnd.Load() && b.now()-g.since >= g.openFor
+// openTimeElapsed reports whether the breaker is open, and due to become half-open. The caller must hold b.mu.
+func (b *Breaker) openTimeElapsed(now time.Duration) bool {
+	return b.current.state == Open && now-b.current.since >= b.openFor
 }
 
 func (b *Breaker) isSlow(d time.Duration) bool {
 	return b.config.SlowCall > 0 && d >= b.config.SlowCall
 }
 
-// evaluate opens the breaker if the closed generation g has reached a limit.
-func (b *Breaker) evaluate(g *generation, now time.Duration, cause error) {
-	counts := g.counts(now)
-	reason := b.config.reasonToOpen(counts)
-	if reason == "" {
+// recordCall counts a call of a closed breaker, and opens the breaker if it has reached a limit. The caller must hold b.mu.
+func (b *Breaker) recordCall(p *Permit, failed bool, cause error) {
+	g, now := b.current, b.now()
+	slow := b.isSlow(now - p.start)
+	if b.config.hasRate() {
+		g.calls.Add(now, 1)
+		if failed {
+			g.failures.Add(now, 1)
+		}
+		if slow {
+			g.slow.Add(now, 1)
+		}
+	}
+	if failed {
+		g.consecutiveFailures++
+	} else {
+		g.consecutiveFailures = 0
+	}
+	if !failed && !slow {
 		return
 	}
-	b.mu.Lock()
-	defer b.unlockAndNotify()
-	if b.current.Load() == g { // Otherwise another call has opened the breaker.
-		b.setState(Open, b.now(), reason, counts, cause)
+	counts := g.counts(now)
+	if reason := b.config.reasonToOpen(counts); reason != "" {
+		b.setState(Open, now, reason, counts, cause)
 	}
 }
 
@@ -97,13 +110,4 @@ func (e *OpenError) Is(target error) bool { return target == ErrOpen }
 // admit a call at any time.
 func (e *OpenError) RetryAfter() time.Duration {
 	return max(0, time.Until(e.Until))
-}
-
-// reject returns an error if the breaker is open and not about to become half-open. It does not read the
-// clock, which would take most of the time of a rejection.
-func (b *Breaker) reject() error {
-	if g := b.current.Load(); g.state == Open && !g.nearEnd.Load() {
-		return g.rejection
-	}
-	return nil
 }

@@ -108,9 +108,9 @@ func TestErrorNamesCause(t *testing.T) {
 func TestConcurrentFailuresOpenOnce(t *testing.T) {
 	opened := 0
 	b := mustNew(t, Config{ConsecutiveFailures: 1, OnStateChange: func(Event) { opened++ }})
-	g := b.current.Load()
-	g.consecutiveFailures.Add(2) // Two calls have failed before either of them evaluates the counts.
-	b.evaluate(g, 0, nil)
-	b.evaluate(g, 0, nil)
+	first, _ := b.Allow()
+	second, _ := b.Allow()
+	first.Report(Failure)
+	second.Report(Failure)
 	checkEqual(t, opened, 1)
 }

@@ -27,9 +27,10 @@ var layers = [][]string{
 	{"node"},
 	{"cluster", "fsm", "health", "client"},
 	{"store", "lb"},
+	{"breaker"},
 	{"internal"},
 	{"auth"},
-	{"registry", "breaker"},
+	{"registry"},
 }
 
 func TestImports(t *testing.T) {
