@@ -1,11 +1,12 @@
 package lb
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"time"
+
+	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/registry"
 )
 
 // Query holds the options of one call. The zero value has none.
@@ -23,40 +24,38 @@ type Query struct {
 }
 
 // Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
-// is empty. A Tried is not safe for concurrent use. The first few instances need no allocation.
-type Tried struct {
-	first [4]string
-	more  []string
-	n     int
-}
+// is empty. A Tried is not safe for concurrent use.
+type Tried struct{ ids []string }
 
 // Add adds the ID of an instance.
-func (t *Tried) Add(id string) {
-	if t.n < len(t.first) {
-		t.first[t.n] = id
-	} else {
-		t.more = append(t.more, id)
-	}
-	t.n++
-}
+func (t *Tried) Add(id string) { t.ids = append(t.ids, id) }
 
 // Has reports whether an instance is in the set. A nil set is empty.
-func (t *Tried) Has(id string) bool { return t != nil && t.has(id) }
-
-func (t *Tried) has(id string) bool {
-	return slices.Contains(t.first[:min(t.n, len(t.first))], id) || slices.Contains(t.more, id)
-}
+func (t *Tried) Has(id string) bool { return t != nil && slices.Contains(t.ids, id) }
 
 // Len returns the number of instances in the set. A nil set is empty.
 func (t *Tried) Len() int {
 	if t == nil {
 		return 0
 	}
-	return t.n
+	return len(t.ids)
 }
 
 // Reset empties the set.
-func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
+func (t *Tried) Reset() { t.ids = t.ids[:0] }
+
+// Service is the handle of one service of a [Balancer]. Its methods are safe for concurrent use.
+type Service struct {
+	balancer *Balancer
+	name     string
+}
+
+// SetInstances replaces the instances, for a balancer without a source. Calls use them when it returns. Do not change them afterwards.
+func (s *Service) SetInstances(instances []registry.Instance) {
+	if current, err := s.balancer.sessionOf(s.name); err == nil {
+		current.apply(instances, nil)
+	}
+}
 
 // Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
 //
@@ -67,52 +66,30 @@ func (t *Tried) Reset() { *t = Tried{more: t.more[:0]} }
 // [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all circuit breakers reject the call,
 // [ErrClosed], or the error of ctx.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
-	return s.acquire(ctx, &q) // The compiler inlines Acquire, so the query is not copied.
-}
-
-func (s *Service) acquire(ctx context.Context, q *Query) (Call, error) {
-	c := s.candidates.Load()
-	if c == nil || c.next.Happened() || !s.used.Load() { // This test saves a function call.
-		var err error
-		if c, err = s.current(ctx); err != nil {
-			return Call{}, err
-		}
+	c, err := s.balancer.candidatesOf(ctx, s.name)
+	if err != nil {
+		return Call{}, err
 	}
-	var now time.Duration
-	if s.usesResults {
-		now = s.balancer.now()
-	}
-	view := &c.home
-	if q.Zone != "" || q.Filter != "" {
-		view = s.viewOf(c, viewKey{cmp.Or(q.Zone, s.balancer.options.zone), q.Filter})
-	}
+	view, now := c.viewFor(q), s.balancer.now()
 	if s.balancer.options.breaker != nil {
-		return s.acquireWithBreakers(ctx, c, view, q, now)
+		return c.acquireWithBreakers(ctx, view, q, now)
 	}
-	var e *endpoint
-	if view.far == nil && view.near.picker != nil { // This is the usual case. It saves two function calls.
-		e = view.near.picker.pick(q.Key, q.Tried, now, q.Stream)
+	if e := view.pick(q, now); e != nil {
+		return e.newCall(q, now, breaker.Permit{}), nil
 	}
-	if e == nil {
-		if e = view.pick(q.Key, q.Tried, now, q.Stream); e == nil {
-			return Call{}, s.noCandidate(c, view, nil)
-		}
-	}
-	if !s.countsCalls {
-		return Call{service: s, endpoint: e}, nil
-	}
-	return s.newCall(e, q, now, nil), nil
+	return Call{}, c.noCandidate(view, nil)
 }
 
-func (s *Service) noCandidate(c *candidates, v *view, rejection error) error {
+func (c *candidates) noCandidate(v *view, rejection error) error {
+	source, service := c.session.balancer.source, c.session.name
 	switch {
 	case v.err != nil:
-		return v.err
+		return AddCacheError(v.err, source, service)
 	case rejection != nil:
-		return fmt.Errorf("no instance of service %q accepts calls: %w", s.name, rejection)
+		return AddCacheError(fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection), source, service)
 	case c.ejected > 0:
-		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, s.name, c.ejected)
+		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, service, c.ejected)
 	default:
-		return fmt.Errorf("%w: service %q", ErrAllTried, s.name)
+		return fmt.Errorf("%w: service %q", ErrAllTried, service)
 	}
 }

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -15,59 +16,12 @@ const (
 	minLatency = 1e-9
 )
 
-// lowestCost chooses the endpoint with the lowest cost from a sample. It is the picker of peak-ewma and adaptive.
-type lowestCost struct {
-	endpoints []*endpoint
-	sampler   sampler
-	decayTime time.Duration
-	peak      bool
-}
-
-func newLowestCost(s *Service, _ *session, _ poolKey, endpoints []*endpoint) picker {
-	return &lowestCost{endpoints, newSampler(s.strategy.choices, len(endpoints)), s.strategy.decayTime, s.strategy.peak}
-}
-
-func (p *lowestCost) pick(_ string, tried *Tried, now time.Duration, stream bool) (best *endpoint) {
-	random := rand.Uint64()
-	first := below(p.sampler.length, random)
-	index, lowest := first, math.Inf(1)
-	for n := 1; ; n++ {
-		switch e := p.endpoints[index]; {
-		case tried.Has(e.id):
-		case p.peak:
-			if cost := p.peakCost(e, now, stream); cost < lowest {
-				best, lowest = e, cost
-			}
-		default:
-			if cost := p.adaptiveCost(e, now, stream); cost < lowest*similarCost {
-				best, lowest = e, cost
-			}
-		}
-		if n >= p.sampler.count {
-			return best
-		}
-		index, random = p.sampler.next(first, n, random)
-	}
-}
-
-// peakCost is the product of latency and calls in flight. It is the strategy of Finagle: the latency is a moving average that
-// a slow call raises immediately. It ignores errors.
-func (p *lowestCost) peakCost(e *endpoint, now time.Duration, stream bool) float64 {
-	calls, waits := e.inFlight.load(stream)
-	latency := float64(e.average().latency)
-	if latency == 0 && waits {
-		return unknownLatency * float64(calls+1) / e.weight()
-	}
-	cost := max(latency, minLatency) * float64(decay(now-time.Duration(e.measuredAt.Load()), p.decayTime))
-	if waits {
-		cost *= e.stalledFactor(now, latency)
-	}
-	return cost * float64(calls+1) / e.weight()
-}
-
 // The coefficients of adaptive. They were chosen with the simulation in simulation_test.go and with real processes; see
 // docs/reference/balancing.md.
 const (
+	// adaptiveSample is how many endpoints are compared.
+	adaptiveSample = 5
+
 	// similarCost is the ratio below which a cost is better than another one. Smaller differences are noise: a client
 	// with few calls would always choose the same endpoint and learn nothing about the others.
 	similarCost = 0.8
@@ -78,74 +32,88 @@ const (
 	// minSuccessFactor limits the effect of the success rate, so that endpoints that always fail can still be compared.
 	minSuccessFactor = 1e-6
 
-	// reportLifetime is how long a load report is used, in decay times. A report is based on many more calls than the
-	// measurements of one client.
-	reportLifetime = 5
-
-	// remoteWeight is the weight of a reported request of another client, compared to an own call. Reports are late and
-	// the same for all clients: with a higher weight, all clients would choose the same endpoint at the same time.
-	remoteWeight = 0.1
-
-	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a third, in decay times.
-	latencyLifetime = 10
+	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a third.
+	latencyLifetime = 10 * time.Second
 )
 
-// adaptiveCost estimates the time until a successful response: the latency, times the calls in flight, divided by the square of
-// the success rate. Without the success rate, an endpoint that fails immediately would be the best.
-//
-// If the server reports its load, the reported latency replaces the measured one, and a part of the reported requests
-// in flight is added to the calls of this client.
-func (p *lowestCost) adaptiveCost(e *endpoint, now time.Duration, stream bool) float64 {
-	average := e.average()
-	latency, success := float64(average.latency), float64(average.success)
-	calls, waits := e.inFlight.load(stream)
-	load := float64(calls + 1)
-	if latency == 0 && waits {
-		return unknownLatency * load / e.weight()
-	}
-	cost := max(latency, minLatency)
-	idle := now - time.Duration(e.measuredAt.Load())
-	maxAge := p.decayTime * reportLifetime
-	if success < goodSuccessRate {
-		maxAge = p.decayTime // The endpoint has changed, so its earlier reports are soon out of date.
-	}
-	if r, ok := e.report(now, maxAge); ok {
-		load += remoteWeight * float64(r.remote)
-		if r.latency > 0 {
-			cost = float64(r.latency)
-		}
-	} else if idle > p.decayTime {
-		lifetime := float64(latencyLifetime)
-		if e.consecutiveFailures.Load() > 0 {
-			lifetime *= 1.5 // Trying a failing endpoint again is less urgent.
-		}
-		cost *= math.Exp((1 - p.decayTimes(idle)) / lifetime)
-	}
-	if waits {
-		cost *= e.stalledFactor(now, latency)
-	}
-	if success < 1 {
-		if success < goodSuccessRate {
-			success = 1 - (1-success)*math.Exp(-p.decayTimes(idle)/failureLifetime(e.consecutiveFailures.Load()))
-			load++ // A failing endpoint is often idle. That must not make it attractive.
-		}
-		cost /= max(success*success, minSuccessFactor)
-	}
-	return cost * load / e.weight()
+// adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it compares that endpoint with others of
+// the same weight, and chooses the one with the lowest cost.
+type adaptive struct {
+	shares
+	byWeight map[float64][]*endpoint
 }
 
-func (p *lowestCost) decayTimes(d time.Duration) float64 { return float64(d) / float64(p.decayTime) }
+func newAdaptive(_ *session, _ poolKey, endpoints []*endpoint) picker {
+	a := &adaptive{shares: newShares(endpoints), byWeight: map[float64][]*endpoint{}}
+	for _, e := range endpoints {
+		a.byWeight[e.weight()] = append(a.byWeight[e.weight()], e)
+	}
+	return a
+}
 
-// failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight,
-// in decay times. Each try at a failing endpoint costs a call, so the time grows with consecutive failures. With
-// the maximum, the next try follows after 35 decay times at the latest.
-func failureLifetime(consecutiveFailures int32) float64 {
+func (a *adaptive) pick(q Query, now time.Duration) *endpoint {
+	if len(a.byWeight) == 1 {
+		return lowestCost(a.endpoints, q, now)
+	}
+	drawn := a.drawReliable(q.Tried, now)
+	if drawn == nil || drawn.isDown(now) { // If it is down, this call finds out whether it has recovered.
+		return drawn
+	}
+	return cmp.Or(lowestCost(a.byWeight[drawn.weight()], q, now), drawn)
+}
+
+// lowestCost returns the best of a sample of endpoints.
+func lowestCost(endpoints []*endpoint, q Query, now time.Duration) (best *endpoint) {
+	if len(endpoints) == 0 { // The weight has just changed.
+		return nil
+	}
+	lowest := math.Inf(1)
+	for _, e := range sample(make([]*endpoint, adaptiveSample), endpoints, rand.IntN(len(endpoints))) {
+		if cost := e.cost(now, q.Stream); cost < lowest*similarCost && !q.Tried.Has(e.id) {
+			best, lowest = e, cost
+		}
+	}
+	return best
+}
+
+// cost estimates the time until a successful response: the latency, times the calls in flight, divided by the square of
+// the success rate. Without the success rate, an endpoint that fails immediately would be the best.
+func (e *endpoint) cost(now time.Duration, stream bool) float64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	load, waits := float64(e.inFlight.load(stream)+1), e.inFlight.waiting.Load() > 0
+	if e.latency == 0 && waits {
+		return unknownLatency * load
+	}
+	latency, success, idle := max(e.latency, minLatency), e.success, now-e.measuredAt
+	// Latencies are measured when calls end, so an instance that hangs would keep its good latency and attract all clients. The longer
+	// the wait, the less likely is a response.
+	if ratio := (now - e.waitingSince).Seconds() / latency; waits && ratio > 1 {
+		latency *= ratio * ratio * ratio
+	}
+	if idle > decayTime {
+		lifetime := latencyLifetime
+		if e.consecutiveFailures > 0 {
+			lifetime += lifetime / 2 // Trying a failing endpoint again is less urgent.
+		}
+		latency *= decay(idle-decayTime, lifetime)
+	}
+	if success < goodSuccessRate {
+		success = 1 - (1-success)*decay(idle, failureLifetime(e.consecutiveFailures))
+		load++ // A failing endpoint is often idle. That must not make it attractive.
+	}
+	return latency * load / max(success*success, minSuccessFactor)
+}
+
+// failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight. Each try at a
+// failing endpoint costs a call, so the time grows with consecutive failures. With the maximum, the next try follows after 35 s at the latest.
+func failureLifetime(consecutiveFailures int) time.Duration {
 	switch consecutiveFailures {
 	case 0:
-		return 1
+		return time.Second
 	case 1:
-		return 5
+		return 5 * time.Second
 	default:
-		return 8
+		return 8 * time.Second
 	}
 }

@@ -27,7 +27,7 @@ func callWithBadInstance(t *testing.T, s *lb.Service, calls int, bad string, out
 			continue
 		}
 		time.Sleep(10 * time.Millisecond)
-		call.Done(lb.Outcome{Load: lb.Load{InFlight: 6, Latency: 10 * time.Millisecond}})
+		call.Done(lb.Outcome{})
 	}
 	return n
 }
@@ -35,8 +35,8 @@ func callWithBadInstance(t *testing.T, s *lb.Service, calls int, bad string, out
 // TestAdaptiveAvoidsInstanceThatFailsAtOnce: by latency alone, this instance would be the best.
 func TestAdaptiveAvoidsInstanceThatFailsAtOnce(t *testing.T) {
 	for name, outcome := range map[string]lb.Outcome{
-		"without load report": {Err: errDown},
-		"with load report":    {Err: errDown, Load: lb.Load{InFlight: 1, Latency: time.Microsecond}},
+		"failure":      {Err: errDown},
+		"server error": {Result: lb.ServerError},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -130,112 +130,75 @@ func TestCanceledCallsHaveNoEffect(t *testing.T) {
 	})
 }
 
-// TestLoadReportsOfOthersHaveLittleWeight: all clients get the same reports. If the reports had full weight, all clients
-// would choose the instance with the shortest queue at the same time.
-func TestLoadReportsOfOthersHaveLittleWeight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, "adaptive", instances(2))
-		queues := map[string]float64{"i0000": 4, "i0001": 8}
-		calls := map[string]*lb.Call{}
-		for len(calls) < 2 {
-			call := acquire(t, s)
-			if calls[call.Instance().ID] == nil {
-				calls[call.Instance().ID] = &call
-			}
-		}
-		time.Sleep(10 * time.Millisecond)
-		for id, call := range calls {
-			call.Done(lb.Outcome{Load: lb.Load{InFlight: queues[id], Latency: 10 * time.Millisecond}})
-		}
-		before := endpoints(s)["i0000"].InFlight
-		for range 10 {
-			acquire(t, s)
-		}
-		if n := endpoints(s)["i0000"].InFlight - before; n < 5 || n > 7 {
-			t.Errorf("%d of 10 concurrent calls went to the server with the shorter queue, want slightly more than half", n)
-		}
-	})
-}
-
 // TestHangingInstanceDoesNotAttractCalls: its measured latency stays low, because none of its calls ends.
 func TestHangingInstanceDoesNotAttractCalls(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "peak-ewma"} {
-		t.Run(strategy, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newService(t, strategy, instances(5))
-				fastest := time.Millisecond
-				latency := func(id string) time.Duration {
-					if id == "i0002" {
-						return fastest
-					}
-					return 20 * time.Millisecond
-				}
-				callUntil(t, s, time.Now().Add(time.Second), latency)
-				fastest = time.Hour
-				end := time.Now().Add(5 * time.Second)
-				var clients sync.WaitGroup
-				for n := range 50 {
-					clients.Go(func() {
-						time.Sleep(time.Duration(n) * 400 * time.Microsecond)
-						callUntil(t, s, end, latency)
-					})
-				}
-				time.Sleep(time.Until(end))
-				if n := endpoints(s)["i0002"].InFlight; n > 8 {
-					t.Errorf("%d of 50 clients hang, want at most 8", n)
-				}
-				clients.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(5))
+		fastest := time.Millisecond
+		latency := func(id string) time.Duration {
+			if id == "i0002" {
+				return fastest
+			}
+			return 20 * time.Millisecond
+		}
+		callUntil(t, s, time.Now().Add(time.Second), latency)
+		fastest = time.Hour
+		end := time.Now().Add(5 * time.Second)
+		var clients sync.WaitGroup
+		for n := range 50 {
+			clients.Go(func() {
+				time.Sleep(time.Duration(n) * 400 * time.Microsecond)
+				callUntil(t, s, end, latency)
 			})
-		})
-	}
+		}
+		time.Sleep(time.Until(end))
+		if n := endpoints(s)["i0002"].InFlight; n > 8 {
+			t.Errorf("%d of 50 clients hang, want at most 8", n)
+		}
+		clients.Wait()
+	})
 }
 
 // TestBusyInstanceIsNotStalled: an instance is stalled only if it does not respond, not if some call always waits.
 func TestBusyInstanceIsNotStalled(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "peak-ewma"} {
-		synctest.Test(t, func(t *testing.T) {
-			const latency = 10 * time.Millisecond
-			s := newService(t, strategy, instances(2))
-			var others [2]lb.Tried
-			others[0].Add("i0001")
-			others[1].Add("i0000")
-			start := func(instance int) lb.Call {
-				call, err := s.Acquire(t.Context(), lb.Query{Tried: &others[instance]})
-				if err != nil {
-					t.Fatal(err)
-				}
-				return call
+	synctest.Test(t, func(t *testing.T) {
+		const latency = 10 * time.Millisecond
+		s := newService(t, "adaptive", instances(2))
+		var others [2]lb.Tried
+		others[0].Add("i0001")
+		others[1].Add("i0000")
+		start := func(instance int) lb.Call {
+			call, err := s.Acquire(t.Context(), lb.Query{Tried: &others[instance]})
+			if err != nil {
+				t.Fatal(err)
 			}
-			for n := range 2 {
-				call := start(n)
-				time.Sleep(latency)
-				call.Done(lb.Outcome{})
-			}
-			previous, unread := start(0), []lb.Call{}
-			for range 200 { // Each call begins before the previous one ends.
-				time.Sleep(latency / 2)
-				next := start(0)
-				time.Sleep(latency / 2)
-				if strategy == "adaptive" { // The response body is read later.
-					previous.ResponseStarted(lb.Outcome{})
-					unread = append(unread, previous)
-				} else {
-					previous.Done(lb.Outcome{})
-				}
-				previous = next
-			}
-			for i := range unread {
-				unread[i].Done(lb.Outcome{})
-			}
-			for range 6 {
-				start(1)
-			}
+			return call
+		}
+		for n := range 2 {
+			call := start(n)
+			time.Sleep(latency)
+			call.Done(lb.Outcome{})
+		}
+		previous, unread := start(0), []lb.Call{}
+		for range 200 { // Each call begins before the previous one ends.
 			time.Sleep(latency / 2)
-			if call := acquire(t, s); call.Instance().ID != "i0000" {
-				t.Errorf("%s preferred an instance with six waiting calls to one with a single call", strategy)
-			}
-		})
-	}
+			next := start(0)
+			time.Sleep(latency / 2)
+			previous.ResponseStarted(lb.Outcome{}) // The response body is read later.
+			unread = append(unread, previous)
+			previous = next
+		}
+		for i := range unread {
+			unread[i].Done(lb.Outcome{})
+		}
+		for range 6 {
+			start(1)
+		}
+		time.Sleep(latency / 2)
+		if call := acquire(t, s); call.Instance().ID != "i0000" {
+			t.Errorf("%s preferred an instance with six waiting calls to one with a single call")
+		}
+	})
 }
 
 func TestSimilarInstancesShareCalls(t *testing.T) {
@@ -297,31 +260,29 @@ func TestStreamsAreNotMeasured(t *testing.T) {
 
 // TestOpenStreamsAndDownloadsAreNotStalled: a long stream or response body says nothing about the instance.
 func TestOpenStreamsAndDownloadsAreNotStalled(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "peak-ewma"} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newService(t, strategy, instances(2))
-			callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
-			streams := map[string]int{}
-			for streams["i0000"] == 0 || streams["i0001"] == 0 || streams["i0000"]+streams["i0001"] < 10 {
-				stream, err := s.Acquire(t.Context(), lb.Query{Stream: true})
-				if err != nil {
-					t.Fatal(err)
-				}
-				streams[stream.Instance().ID]++
-				download := acquire(t, s)
-				time.Sleep(10 * time.Millisecond)
-				download.ResponseStarted(lb.Outcome{})
-				download.ResponseStarted(lb.Outcome{})
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(2))
+		callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
+		streams := map[string]int{}
+		for streams["i0000"] == 0 || streams["i0001"] == 0 || streams["i0000"]+streams["i0001"] < 10 {
+			stream, err := s.Acquire(t.Context(), lb.Query{Stream: true})
+			if err != nil {
+				t.Fatal(err)
 			}
-			time.Sleep(time.Hour)
-			if calls := countCalls(t, s, 200); calls["i0000"] < 20 || calls["i0001"] < 20 {
-				t.Errorf("%s: after an hour with open streams, 200 calls went to %v, want at least 20 for each", strategy, calls)
+			streams[stream.Instance().ID]++
+			download := acquire(t, s)
+			time.Sleep(10 * time.Millisecond)
+			download.ResponseStarted(lb.Outcome{})
+			download.ResponseStarted(lb.Outcome{})
+		}
+		time.Sleep(time.Hour)
+		if calls := countCalls(t, s, 200); calls["i0000"] < 20 || calls["i0001"] < 20 {
+			t.Errorf("after an hour with open streams, 200 calls went to %v, want at least 20 for each", calls)
+		}
+		for id, e := range endpoints(s) {
+			if e.Latency > 11*time.Millisecond {
+				t.Errorf("latency of %s is %v, want at most %v", id, e.Latency, 11*time.Millisecond)
 			}
-			for id, e := range endpoints(s) {
-				if e.Latency > 11*time.Millisecond {
-					t.Errorf("%s: latency of %s is %v, want at most %v", strategy, id, e.Latency, 11*time.Millisecond)
-				}
-			}
-		})
-	}
+		}
+	})
 }

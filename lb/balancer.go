@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -23,9 +22,8 @@ type Balancer struct {
 	options  options
 	strategy strategy
 	source   Source
-	created  time.Time // other times are relative to it: time.Since is faster than time.Now
-	picks    sync.Pool // of *pick
-	services sync.Map  // name to *Service
+	created  time.Time // other times are relative to it
+	sessions sync.Map  // name to *session, for the services that are in use
 
 	ctx    context.Context // done when the balancer is closed
 	cancel context.CancelFunc
@@ -35,7 +33,8 @@ type Balancer struct {
 }
 
 // New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid option returns an
-// error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used.
+// error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used. Without a source, it gets the
+// instances from [Service.SetInstances].
 func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 	chosen, err := strategyByName(strategy)
 	if err != nil {
@@ -52,33 +51,25 @@ func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 
 func (b *Balancer) now() time.Duration { return time.Since(b.created) }
 
-// Service returns the handle of a service. Keep it to save the lookup for each call.
-func (b *Balancer) Service(name string) *Service {
-	if s, ok := b.services.Load(name); ok {
-		return s.(*Service)
-	}
-	s, _ := b.services.LoadOrStore(name, newService(b, name))
-	return s.(*Service)
-}
+// Service returns the handle of a service.
+func (b *Balancer) Service(name string) *Service { return &Service{b, name} }
+
+// Filter returns the filter of [WithFilter], or nil.
+func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
 // SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are those
 // of [Service.Acquire].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
-	s := b.Service(service)
-	c, err := s.current(ctx)
+	c, err := b.candidatesOf(ctx, service)
 	if err != nil {
 		return registry.Instance{}, err
 	}
-	var now time.Duration
-	if s.strategy.measures {
-		now = b.now()
-	}
-	e := c.home.pick("", nil, now, false)
+	e := c.home.pick(Query{}, b.now())
 	if e == nil {
 		e = c.home.halfOpen()
 	}
 	if e == nil {
-		return registry.Instance{}, s.noCandidate(c, &c.home, c.home.rejection())
+		return registry.Instance{}, c.noCandidate(c.home, c.home.rejection())
 	}
 	return *e.instance.Load(), nil
 }
@@ -90,32 +81,8 @@ func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.
 	if err != nil {
 		return registry.Instance{}, nil, err
 	}
-	return *call.Instance(), b.doneFunc(call), nil
-}
-
-// pick holds the call of a done function. Picks are reused: a done function has an effect only while the pick still has
-// the generation that the function was made for.
-type pick struct {
-	generation atomic.Uint64
-	call       Call
-}
-
-func (b *Balancer) doneFunc(call Call) func(error) {
-	p, _ := b.picks.Get().(*pick)
-	if p == nil {
-		p = &pick{}
-	}
-	p.call = call
-	generation := p.generation.Load()
-	return func(err error) {
-		if !p.generation.CompareAndSwap(generation, generation+1) {
-			return
-		}
-		call := p.call
-		p.call = Call{}
-		b.picks.Put(p)
-		call.Done(Outcome{Err: err})
-	}
+	var once sync.Once
+	return *call.Instance(), func(err error) { once.Do(func() { call.Done(Outcome{Err: err}) }) }, nil
 }
 
 // Close stops all watches and waits for their goroutines. Running calls can still end, but no more instances are
@@ -132,7 +99,7 @@ func (b *Balancer) Close() error {
 type Event struct {
 	Kind     EventKind
 	Service  string
-	Instance string // ID; empty if the event concerns the whole service
+	Instance string // ID
 	Reason   string // suitable for logs and metric labels
 	At       time.Time
 	For      time.Duration // how long the change lasts; 0 if unknown
@@ -144,14 +111,12 @@ type EventKind string
 
 // The kinds of events.
 const (
-	EventEjected    EventKind = "ejected"     // an instance was ejected
-	EventReturned   EventKind = "returned"    // the ejection of an instance ended
-	EventBreaker    EventKind = "breaker"     // a circuit breaker changed its state; Reason is the new state
-	EventPanicBegan EventKind = "panic began" // too few instances were left, so ejections are ignored
-	EventPanicEnded EventKind = "panic ended" // ejections have an effect again
+	EventEjected  EventKind = "ejected"  // an instance was ejected
+	EventReturned EventKind = "returned" // the ejection of an instance ended
+	EventBreaker  EventKind = "breaker"  // a circuit breaker changed its state; Reason is the new state
 )
 
-func (s *Service) addEvent(se *session, e Event) {
+func (s *session) addEvent(e Event) {
 	e.Service, e.At = s.name, time.Now()
-	se.events = append(se.events, e)
+	s.events = append(s.events, e)
 }

@@ -13,9 +13,9 @@ const maxServerErrors = 10
 
 // acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never
 // be probed.
-func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *view, q *Query, now time.Duration) (Call, error) {
+func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Query, now time.Duration) (Call, error) {
 	if e := view.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
-		if call, err := s.tryBreaker(e, q, now); err == nil {
+		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
 	}
@@ -23,16 +23,16 @@ func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *
 	// try all.
 	var rejection error
 	for range maxPicks {
-		e := view.pick(q.Key, q.Tried, now, q.Stream)
+		e := view.pick(q, now)
 		if e == nil {
 			break
 		}
-		if e.consecutiveFailures.Load() >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
-			if other := s.lastResort(ctx, view, q); other != nil {
-				return s.permittedCall(other, q, now, breaker.Permit{}), nil
+		if e.measured().consecutiveFailures >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
+			if other := view.lastResort(ctx, q); other != nil {
+				return other.newCall(q, now, breaker.Permit{}), nil
 			}
 		}
-		call, err := s.tryBreaker(e, q, now)
+		call, err := e.tryBreaker(q, now)
 		if err == nil {
 			return call, nil
 		}
@@ -42,20 +42,20 @@ func (s *Service) acquireWithBreakers(ctx context.Context, c *candidates, view *
 		if q.Tried.Has(e.id) {
 			continue
 		}
-		call, err := s.tryBreaker(e, q, now)
+		call, err := e.tryBreaker(q, now)
 		if err == nil {
 			return call, nil
 		}
 		rejection = err
 	}
-	if e := s.lastResort(ctx, view, q); e != nil {
-		return s.permittedCall(e, q, now, breaker.Permit{}), nil
+	if e := view.lastResort(ctx, q); e != nil {
+		return e.newCall(q, now, breaker.Permit{}), nil
 	}
-	return Call{}, s.noCandidate(c, view, rejection)
+	return Call{}, c.noCandidate(view, rejection)
 }
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
-func (s *Service) tryBreaker(e *endpoint, q *Query, now time.Duration) (Call, error) {
+func (e *endpoint) tryBreaker(q Query, now time.Duration) (Call, error) {
 	p, err := e.breaker.Allow()
 	if err != nil {
 		return Call{}, err
@@ -63,19 +63,7 @@ func (s *Service) tryBreaker(e *endpoint, q *Query, now time.Duration) (Call, er
 	if q.Stream && !q.Dial {
 		p.SucceedAfter(FairTime)
 	}
-	return s.permittedCall(e, q, now, p), nil
-}
-
-// permit is the permit of a circuit breaker with the route of its call. The permit is zero if the breaker was bypassed.
-type permit struct {
-	breaker.Permit
-	route string
-}
-
-func (s *Service) permittedCall(e *endpoint, q *Query, now time.Duration, p breaker.Permit) Call {
-	reused := s.permits.Get().(*permit)
-	*reused = permit{p, q.Route}
-	return s.newCall(e, q, now, reused)
+	return e.newCall(q, now, p), nil
 }
 
 // rejection returns the error of an open circuit breaker.
@@ -91,13 +79,13 @@ func (v *view) rejection() error {
 }
 
 // breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to another pool.
-func (s *Service) breakerChanged(e *endpoint, event breaker.Event) {
+func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.session == nil || s.session.endpoints[e.id] != e {
+	if s.endpoints[e.id] != e {
 		return
 	}
-	s.addEvent(s.session, Event{Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause})
+	s.addEvent(Event{Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause})
 	s.wakeMaintenance()
 }
 

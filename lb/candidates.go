@@ -11,7 +11,7 @@ import (
 
 // candidates are the endpoints that calls can use. They are immutable, except for the measurements of the endpoints.
 type candidates struct {
-	home    view
+	home    *view
 	views   sync.Map // viewKey to *view: the other views that queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
 	session *session
@@ -32,34 +32,25 @@ type poolKey struct {
 	elsewhere bool   // all zones except this one
 }
 
-// publish updates ejections and weights and publishes the candidates that result. The caller must hold s.mu.
-func (s *Service) publish(se *session, now time.Duration) {
-	s.updateEjections(se, now)
-	se.slowStart = false
-	for _, e := range se.members {
-		e.updateWeight(now, &s.balancer.options)
-		se.slowStart = se.slowStart || e.slowStartBegan > 0
-	}
-	c := &candidates{ejected: s.updatePanic(se), session: se, next: se.next}
-	c.home = *s.newView(se, viewKey{zone: s.balancer.options.zone})
+// publish updates the ejections and publishes the candidates that result. The caller must hold s.mu.
+func (s *session) publish() {
+	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.next}
+	c.home = s.newView(viewKey{zone: s.options.zone})
 	s.candidates.Store(c)
 }
 
-func (s *Service) newPool(se *session, key poolKey, endpoints []*endpoint) pool {
-	p := pool{endpoints: endpoints}
-	if s.balancer.options.breaker != nil {
-		p.endpoints = make([]*endpoint, 0, len(endpoints))
-		for _, e := range endpoints {
-			switch e.breaker.State() {
-			case breaker.Closed:
-				p.endpoints = append(p.endpoints, e)
-			case breaker.HalfOpen:
-				p.halfOpen = append(p.halfOpen, e)
-			}
+func (s *session) newPool(key poolKey, endpoints []*endpoint) pool {
+	var p pool
+	for _, e := range endpoints {
+		switch e.breakerState() {
+		case breaker.Closed:
+			p.endpoints = append(p.endpoints, e)
+		case breaker.HalfOpen:
+			p.halfOpen = append(p.halfOpen, e)
 		}
 	}
 	if len(p.endpoints) > 0 {
-		p.picker = s.strategy.newPicker(s, se, key, p.endpoints)
+		p.picker = s.balancer.strategy.newPicker(s, key, p.endpoints)
 	}
 	return p
 }
@@ -67,18 +58,18 @@ func (s *Service) newPool(se *session, key poolKey, endpoints []*endpoint) pool 
 // maxPicks is how often a strategy chooses again if its choice can't be used, before all endpoints are searched.
 const maxPicks = 4
 
-func (p *pool) pick(key string, tried *Tried, now time.Duration, stream bool) *endpoint {
+func (p *pool) pick(q Query, now time.Duration) *endpoint {
 	if p.picker == nil {
 		return nil
 	}
 	for range maxPicks {
-		if e := p.picker.pick(key, tried, now, stream); e != nil || tried.Len() == 0 {
+		if e := p.picker.pick(q, now); e != nil || q.Tried.Len() == 0 {
 			return e
 		}
 	}
 	start := rand.IntN(len(p.endpoints))
 	for n := range p.endpoints {
-		if e := p.endpoints[(start+n)%len(p.endpoints)]; !tried.Has(e.id) {
+		if e := p.endpoints[(start+n)%len(p.endpoints)]; !q.Tried.Has(e.id) {
 			return e
 		}
 	}

@@ -1,22 +1,22 @@
 // Package lb chooses one instance of a service for each call.
 //
 // A [Balancer] watches the services that it is used for. It chooses among their healthy instances with one of several
-// strategies, see [Strategies]. Depending on the strategy, it counts the calls in flight and measures latency and
-// failures.
+// strategies, see [Strategies]. It counts the calls in flight, and measures latency and failures.
 //
-// When instances change, the balancer works out which of them are candidates: it considers zones, subsets, outlier
-// ejection, circuit breakers and slow start. It publishes the candidates behind one atomic pointer, so that choosing an
-// instance takes no lock.
+// When instances change, the balancer works out which of them are candidates: it considers zones, subsets, ejection and circuit
+// breakers. Calls do not wait for that.
 //
 // # Guarantees
 //
-//   - [Service.Acquire], [Call.Done] and [Balancer.SelectInstance] allocate nothing. [Balancer.Pick] allocates once.
 //   - When a watch of the source is asked for the next snapshot, the last one is in use. Instances that it removed are no
 //     longer chosen.
-//   - With [Local], a call sees every change of the registry that has returned before it. The first calls after a change
-//     take a lock to update the candidates.
+//   - With [Local], a call sees every change of the registry that has returned before it.
 //   - If the source fails, the last instances stay in use. If the source reports that there are none, the balancer has none.
-//   - A failing instance gets fewer calls with the default strategy, even if it fails faster than the others respond.
+//   - While more than half of the instances in use are unhealthy only because their lease expired, they stay in use. Each is dropped at
+//     its first failed connection.
+//   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs loses its calls, even if it has the
+//     highest weight, or fails faster than the others respond.
+//   - All state of a service is freed when the service is idle.
 //
 // The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and use this package.
 package lb

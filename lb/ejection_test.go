@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -70,7 +71,7 @@ func TestEjectionLimit(t *testing.T) {
 			share float64
 			want  int
 		}{1: {1, 0}, 2: {1, 1}, 5: {0.1, 1}, 20: {0.1, 2}, 10: {0.5, 5}} {
-			s := newService(t, "random", instances(n), lb.WithEjection(lb.Ejection{MaxShare: c.share}), lb.WithPanicThreshold(0))
+			s := newService(t, "random", instances(n), lb.WithEjection(lb.Ejection{MaxShare: c.share}))
 			for _, i := range instances(n) { // One after the other, because ejections are for those that do worse than the others.
 				failCalls(t, s, i.ID, 5)
 			}
@@ -87,47 +88,13 @@ func TestEjectionLimit(t *testing.T) {
 	})
 }
 
-func TestLowSuccessRateEjects(t *testing.T) {
+func TestEjectedInstanceIsUsedIfAllOtherBreakersAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log eventLog
-		s := newService(t, "round-robin", instances(10),
-			lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1}), lb.WithOnChange(log.add))
-		for n := range 2000 {
-			call := acquire(t, s)
-			o := lb.Outcome{}
-			if bad := call.Instance().ID == "i0002"; bad && n%20 < 10 || n%40 == 0 {
-				o.Err = errDown
-			}
-			call.Done(o)
-		}
-		if log.String() != "" {
-			t.Errorf("events before the end of the interval: %s", &log)
-		}
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
-		if log.String() != "ejected i0002" {
-			t.Errorf("events: %s, want %q", &log, "ejected i0002")
-		}
-	})
-}
-
-func TestPanicThresholdIgnoresEjections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log eventLog
-		s := newService(t, "round-robin", instances(4), lb.WithEjection(lb.Ejection{MaxShare: 1}), lb.WithOnChange(log.add))
+		s := newService(t, "round-robin", instances(2), lb.WithEjection(lb.Ejection{}), lb.WithBreaker(breaker.DefaultConfig()))
 		failCalls(t, s, "i0000", 5)
-		failCalls(t, s, "i0001", 5)
-		if n := len(countCalls(t, s, 100)); n != 2 {
-			t.Fatalf("with 2 of 4 ejected, %d are used", n)
-		}
-		failCalls(t, s, "i0002", 5)
-		if n := len(countCalls(t, s, 100)); n != 4 {
-			t.Fatalf("with 3 of 4 ejected, %d are used", n)
-		}
-		time.Sleep(30 * time.Second)
-		synctest.Wait()
-		if !strings.Contains(log.String(), "panic began") || !strings.HasSuffix(log.String(), "panic ended") {
-			t.Errorf("events: %s, want a panic that begins and ends", &log)
+		failCalls(t, s, "i0001", 10)
+		if n := countCalls(t, s, 10)["i0000"]; n != 10 {
+			t.Errorf("the ejected instance got %d of 10 calls, want all", n)
 		}
 	})
 }

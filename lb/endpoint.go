@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/window"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -18,7 +20,6 @@ type State string
 // The states of an [Endpoint].
 const (
 	Ready       State = "ready"
-	SlowStart   State = "slow start"    // ready, but with a reduced weight
 	Ejected     State = "ejected"       // ejected as an outlier
 	Open        State = "open"          // its circuit breaker is open
 	HalfOpen    State = "half-open"     // its circuit breaker admits a few probes
@@ -30,29 +31,32 @@ type Endpoint struct {
 	ID                  string
 	Instance            *registry.Instance // shared: do not change it
 	State               State
-	InFlight            int           // running calls, if the strategy counts them
-	Latency             time.Duration // moving average, if the strategy measures it; 0 if unknown
-	SuccessRate         float64       // moving average, if the strategy measures it; otherwise 1
-	ConsecutiveFailures int           // counted for ejection, circuit breakers and strategies that measure
-	LastFailure         error         // the last failed call; nil if there was none or its reason is unknown
-	Weight              float64       // the current weight, reduced during slow start
+	InFlight            int           // running calls
+	Latency             time.Duration // moving average; 0 if unknown
+	SuccessRate         float64       // moving average
+	ConsecutiveFailures int
+	LastFailure         error // the last failed call; nil if there was none or its reason is unknown
+	Weight              float64
 }
 
 // Endpoints returns what is known about each healthy instance, sorted by ID. It returns nil if the service is not in
 // use.
 func (s *Service) Endpoints() []Endpoint {
+	if current, ok := s.balancer.sessions.Load(s.name); ok {
+		return current.(*session).describeEndpoints()
+	}
+	return nil
+}
+
+func (s *session) describeEndpoints() (list []Endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.session == nil {
-		return nil
-	}
-	var list []Endpoint
-	for _, e := range s.session.healthy {
-		a := e.average()
+	for _, e := range s.healthy {
+		m := e.measured()
 		list = append(list, Endpoint{
-			ID: e.id, Instance: e.instance.Load(), State: e.state(), InFlight: int(e.inFlight.calls()),
-			Latency: time.Duration(float64(a.latency) * float64(time.Second)), SuccessRate: float64(a.success),
-			ConsecutiveFailures: int(e.consecutiveFailures.Load()), LastFailure: e.failure(), Weight: e.weight(),
+			ID: e.id, Instance: e.instance.Load(), State: e.state(), InFlight: int(e.inFlight.calls.Load()),
+			Latency: time.Duration(m.latency * float64(time.Second)), SuccessRate: m.success,
+			ConsecutiveFailures: m.consecutiveFailures, LastFailure: m.lastFailure, Weight: e.weight(),
 		})
 	}
 	slices.SortFunc(list, func(a, b Endpoint) int { return strings.Compare(a.ID, b.ID) })
@@ -61,48 +65,31 @@ func (s *Service) Endpoints() []Endpoint {
 
 // endpoint holds the measurements of an instance. It is kept while the instances change, unless the instance has
 // restarted or moved.
-//
-// Strategies read only the first 64 bytes. They are one cache line, because the size of the struct is a multiple of 64.
-// So calls to different instances do not slow each other down, and comparing many instances loads one line for each.
 type endpoint struct {
-	inFlight     inFlight
-	weightBits   atomic.Uint64 // a float64
-	averageBits  atomic.Uint64 // an average
-	measuredAt   atomic.Int64  // when the average changed
-	waitingSince atomic.Int64  // when the instance last responded, or when the first of the waiting calls began
-	reportBits   atomic.Uint64 // a loadReport
-	reportedAt   atomic.Int64  // 0 without a report
-	instance     atomic.Pointer[registry.Instance]
+	session  *session
+	id       string
+	instance atomic.Pointer[registry.Instance]
+	breaker  *breaker.Breaker // can be nil
+	inFlight inFlight
 
-	id                  string
-	breaker             *breaker.Breaker // can be nil
-	consecutiveFailures atomic.Int32
-	brokenResponses     atomic.Int32                 // in a row
-	lastFailure         atomic.Pointer[error]        // can be nil
-	failedRoutes        atomic.Pointer[failedRoutes] // nil if the last call did not fail
+	mu sync.Mutex
+	measurements
+	failedRoutes *failedRoutes // nil if the last call did not fail
 
-	// For ejection, in the current interval.
-	calls, failures atomic.Int64
-
-	// Guarded by Service.mu.
-	healthy           bool          // in the registry
-	member            bool          // healthy and in the subset
-	slowStartBegan    time.Duration // 0 without a slow start
-	ejected           bool
-	ejectedUntil      time.Duration
-	ejections         int  // multiplies the duration of the next ejection
-	ejectedInInterval bool // for at least a part of the current interval
-
-	lastCalls, lastFailures int64 // in the last interval
+	// Guarded by session.mu.
+	member       bool // healthy and in the subset
+	ejected      bool
+	ejectedUntil time.Duration
+	ejections    int // multiplies the duration of the ejection
 }
 
-func (s *Service) newEndpoint(id string) *endpoint {
-	e := &endpoint{id: id}
-	e.setAverage(average{success: 1})
-	if s.balancer.options.breaker == nil {
+func (s *session) newEndpoint(id string) *endpoint {
+	e := &endpoint{session: s, id: id}
+	e.measurements = measurements{success: 1, calls: window.New(comparisonWindow), failures: window.New(comparisonWindow)}
+	if s.options.breaker == nil {
 		return e
 	}
-	c := *s.balancer.options.breaker
+	c := *s.options.breaker
 	c.Name = s.name + "/" + id
 	onStateChange := c.OnStateChange
 	c.OnStateChange = func(event breaker.Event) {
@@ -134,13 +121,18 @@ func (e *endpoint) state() State {
 		return NotInSubset
 	case e.ejected:
 		return Ejected
-	case e.breaker != nil && e.breaker.State() == breaker.Open:
+	case e.breakerState() == breaker.Open:
 		return Open
-	case e.breaker != nil && e.breaker.State() == breaker.HalfOpen:
+	case e.breakerState() == breaker.HalfOpen:
 		return HalfOpen
-	case e.slowStartBegan > 0:
-		return SlowStart
 	default:
 		return Ready
 	}
+}
+
+func (e *endpoint) breakerState() breaker.State {
+	if e.breaker == nil {
+		return breaker.Closed
+	}
+	return e.breaker.State()
 }

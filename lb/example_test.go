@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
@@ -36,7 +35,7 @@ func ExampleService_Acquire() {
 	reg := registry.New()
 	_, _ = reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080, Zone: "b"})
 	_, _ = reg.Register(registry.Instance{Service: "payments", ID: "p2", Address: "10.0.0.8", Port: 8080, Zone: "a"})
-	b, _ := lb.New("p2c", lb.Local(reg), lb.WithZone("a"), lb.WithBreaker(breaker.DefaultConfig()))
+	b, _ := lb.New("least-connections", lb.Local(reg), lb.WithZone("a"), lb.WithBreaker(breaker.DefaultConfig()))
 	defer b.Close()
 
 	payments := b.Service("payments")
@@ -55,16 +54,6 @@ func ExampleService_Acquire() {
 	// p2
 	// p1
 	// true
-}
-
-func ExampleLoad_String() {
-	l := lb.Load{InFlight: 4, Latency: 20 * time.Millisecond}
-	fmt.Println(lb.LoadHeader+":", l)
-	read, err := lb.ParseLoad(l.String())
-	fmt.Println(read == l, err)
-	// Output:
-	// endpoint-load-metrics: TEXT named_metrics.in_flight=4, named_metrics.latency=0.02
-	// true <nil>
 }
 
 // A choice sees each change of an in-memory registry immediately.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -21,11 +20,9 @@ const (
 	forever time.Duration = math.MaxInt64
 )
 
-// failedRoutes holds the calls that have failed at an endpoint since its last good response. It is safe for concurrent use.
+// failedRoutes holds the calls that have failed at an endpoint since its last good response.
 type failedRoutes struct {
-	since time.Time
-
-	mu     sync.Mutex
+	since  time.Time
 	routes map[string]failedCalls
 	limit  time.Duration // the lowest of all routes
 }
@@ -35,19 +32,17 @@ type failedCalls struct {
 	limit time.Duration // a call with at most this much time fails
 }
 
-// recordFailure records a failed call. If only its deadline has expired, a call with more time may succeed.
+// recordFailure records a failed call. If only its deadline has expired, a call with more time may succeed. The caller must hold e.mu.
 func (e *endpoint) recordFailure(route string, expired bool, waited time.Duration) {
 	limit := forever
 	if expired {
 		limit = waited + waited/10 // The next call with the same timeout can have slightly more time left.
 	}
-	f := e.failedRoutes.Load()
+	f := e.failedRoutes
 	if f == nil || time.Since(f.since) > failureMemory {
 		f = &failedRoutes{since: time.Now(), routes: map[string]failedCalls{}, limit: forever}
-		e.failedRoutes.Store(f) // Of two first failures at the same time, one can be lost. That is harmless.
+		e.failedRoutes = f
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.limit = min(f.limit, limit)
 	if old, known := f.routes[route]; known || len(f.routes) < maxFailedRoutes {
 		f.routes[route] = failedCalls{old.count + 1, max(old.limit, limit)}
@@ -59,8 +54,6 @@ func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int)
 	if time.Since(f.since) > failureMemory {
 		return false
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if r, known := f.routes[route]; known && r.count >= minCalls && timeLeft <= r.limit {
 		return true
 	}
@@ -69,7 +62,7 @@ func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int)
 
 // lastResort returns an endpoint whose circuit breaker is not closed, but where a call may succeed, or nil.
 // See [Query.Route].
-func (s *Service) lastResort(ctx context.Context, v *view, q *Query) *endpoint {
+func (v *view) lastResort(ctx context.Context, q Query) *endpoint {
 	if q.Route == "" || len(v.all) == 0 {
 		return nil
 	}
@@ -81,12 +74,17 @@ func (s *Service) lastResort(ctx context.Context, v *view, q *Query) *endpoint {
 	start := rand.IntN(len(v.all))
 	for n := range v.all {
 		e := v.all[(start+n)%len(v.all)]
-		switch f := e.failedRoutes.Load(); {
-		case q.Tried.Has(e.id) || e.breaker.State() == breaker.Closed:
-		case f == nil: // Its last call was successful.
-			return e
-		case !f.fails(q.Route, timeLeft, s.balancer.options.breaker.ConsecutiveFailures):
+		if q.Tried.Has(e.id) || e.breaker.State() == breaker.Closed {
+			continue
+		}
+		e.mu.Lock()
+		works := e.failedRoutes == nil // Its last call was successful.
+		if !works && !e.failedRoutes.fails(q.Route, timeLeft, e.session.options.breaker.ConsecutiveFailures) {
 			untested = e
+		}
+		e.mu.Unlock()
+		if works {
+			return e
 		}
 	}
 	return untested

@@ -3,7 +3,6 @@ package lb
 import (
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -19,14 +18,12 @@ type options struct {
 	compiledFilter *registry.Filter // nil without a filter
 	subsetSize     int
 	clientID       string
-	slowStart      time.Duration
-	aggression     float64
-	panicThreshold float64
-	ejection       *Ejection
+	ejection       Ejection
 	breaker        *breaker.Config
 	classify       func(error) breaker.Outcome
 	idleTimeout    time.Duration
 	onChange       func(Event)
+	onInstances    func(string, []registry.Instance, bool)
 }
 
 // WithZone prefers the instances of a zone. All calls stay in the zone while its share of the capacity is close to that
@@ -49,18 +46,8 @@ func WithSubset(size int, clientID string) Option {
 	return func(o *options) { o.subsetSize, o.clientID = size, clientID }
 }
 
-// WithSlowStart increases the weight of a new or recovered instance over window. After time t, the instance has the
-// fraction (t/window)^(1/aggression) of its weight, but at least a tenth. An aggression of 1 is linear.
-func WithSlowStart(window time.Duration, aggression float64) Option {
-	return func(o *options) { o.slowStart, o.aggression = window, aggression }
-}
-
-// WithPanicThreshold ignores ejections if less than this share of the healthy instances would remain, to protect those
-// from overload. The default is 0.5; 0 never ignores ejections.
-func WithPanicThreshold(share float64) Option { return func(o *options) { o.panicThreshold = share } }
-
-// WithEjection enables outlier detection: it ejects instances for some time if they do worse than the others.
-func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = &e } }
+// WithEjection enables outlier detection: it ejects instances for some time if they keep failing while the others work.
+func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e } }
 
 // WithBreaker gives each instance a circuit breaker. An instance with an open breaker is not chosen. An instance with a
 // half-open breaker is chosen first, for as many probes as the breaker admits.
@@ -75,16 +62,27 @@ func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idleT
 // service.
 func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange = f } }
 
+// WithOnInstances sets a function for callers that keep connections. It receives the instances of a service just before the balancer uses
+// them; only the discoverable ones get calls. When the service is idle or the balancer closes, inUse is false. The function must not block,
+// change the instances, or call the balancer.
+func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {
+	return func(o *options) { o.onInstances = f }
+}
+
 func newOptions(opts []Option) (options, error) {
-	o := options{panicThreshold: 0.5, idleTimeout: 5 * time.Minute, aggression: 1, classify: breaker.Classify}
+	o := options{ejection: Ejection{ConsecutiveFailures: -1}, idleTimeout: 5 * time.Minute, classify: breaker.Classify}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if err := o.validate(); err != nil {
 		return options{}, err
 	}
-	if o.ejection != nil {
-		o.ejection = new(o.ejection.withDefaults())
+	o.ejection = o.ejection.withDefaults()
+	if o.onChange == nil {
+		o.onChange = func(Event) {}
+	}
+	if o.onInstances == nil {
+		o.onInstances = func(string, []registry.Instance, bool) {}
 	}
 	if o.breaker != nil && o.breaker.Classify != nil {
 		o.classify = o.breaker.Classify
@@ -107,16 +105,10 @@ func (o *options) validate() error {
 	}
 	check(o.subsetSize >= 0, "WithSubset", "size %d is negative: use 0 for no subset", o.subsetSize)
 	check(o.subsetSize <= 0 || o.clientID != "", "WithSubset", "empty client ID: all clients would use the same subset")
-	check(o.slowStart >= 0, "WithSlowStart", "window %v is negative: use 0 for no slow start", o.slowStart)
-	check(o.aggression > 0, "WithSlowStart", "aggression %v is not positive: use 1 for linear growth", o.aggression)
-	check(o.panicThreshold >= 0 && o.panicThreshold <= 1, "WithPanicThreshold", "%v is not from 0 to 1", o.panicThreshold)
 	check(o.idleTimeout > 0, "WithIdleTimeout", "%v is not positive", o.idleTimeout)
-	if e := o.ejection; e != nil {
-		check(min(e.Interval, e.Time, e.MaxTime) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
-		check(min(e.MinCalls, e.MinInstances) >= 0, "WithEjection", "a minimum is negative: use 0 for the default")
-		check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
-		check(!math.IsNaN(e.Deviations), "WithEjection", "Deviations is not a number")
-	}
+	e := o.ejection
+	check(min(e.Interval, e.Time, e.MaxTime) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
+	check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
 	if o.breaker != nil {
 		if err := o.breaker.Validate(); err != nil {
 			errs = append(errs, fmt.Errorf("%w: WithBreaker: %w", ErrInvalid, err))

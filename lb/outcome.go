@@ -1,6 +1,8 @@
 package lb
 
 import (
+	"errors"
+	"net"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
@@ -32,7 +34,10 @@ const FairTime = time.Second
 type Outcome struct {
 	Err    error // also the reason that later errors name if the circuit breaker opens
 	Result Result
-	Load   Load // the load that the server reported; zero if it reported none
+
+	// NoConnection says that the call got no connection. It need not be set if Err is the error of a [net.Dialer]. An instance that is
+	// kept despite its expired lease gets no more calls after that.
+	NoConnection bool
 }
 
 func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
@@ -52,52 +57,37 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 	}
 }
 
-// Call is a call to a chosen instance. It is not safe for concurrent use. Do not copy it after its first use.
-//
-// Its four words are returned in registers. With more words, choosing an instance took twice as long.
-type Call struct {
-	service  *Service
-	endpoint *endpoint
-	progress progress
-	permit   *permit // nil without a circuit breaker
+func (o *Outcome) noConnection() bool {
+	op, ok := errors.AsType[*net.OpError](o.Err)
+	return o.NoConnection || ok && op.Op == "dial"
 }
 
-// progress tells in one word how far a call is. If it is positive, the call has waited for its response since the time
-// progress-1.
-type progress time.Duration
+// Call is a call to a chosen instance. It is not safe for concurrent use. Do not copy it after its first use.
+type Call struct {
+	endpoint *endpoint
+	permit   breaker.Permit // zero without a circuit breaker, or if it was bypassed
+	route    string
+	start    time.Duration
+	stream   bool
 
-const (
-	ended     progress = 0  // or the end has no effect
-	streaming progress = -1 // a stream, whose response may begin at any time
-	responded progress = -2 // the response has begun
-)
-
-// unmeasured is the latency of a call whose duration says nothing about the instance.
-const unmeasured time.Duration = -1
-
-func (p progress) latency(now time.Duration) time.Duration {
-	if p > ended {
-		return now - time.Duration(p-1)
-	}
-	return unmeasured
+	running   bool // until Done
+	responded bool // the outcome was counted
 }
 
 // newCall counts a call to an endpoint.
-func (s *Service) newCall(e *endpoint, q *Query, now time.Duration, permit *permit) Call {
-	c := Call{service: s, endpoint: e, progress: progress(now) + 1, permit: permit}
-	if q.Stream {
-		c.progress = streaming
+func (e *endpoint) newCall(q Query, now time.Duration, permit breaker.Permit) Call {
+	e.inFlight.calls.Add(1)
+	e.session.inFlight.calls.Add(1)
+	if !q.Stream {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.recent.begin(now)
+		e.session.inFlight.waiting.Add(1)
+		if e.inFlight.waiting.Add(1) == 1 {
+			e.waitingSince = now
+		}
 	}
-	if !s.strategy.countsInFlight {
-		return c
-	}
-	if first := e.inFlight.begin(!q.Stream); first && s.strategy.measures {
-		e.waitingSince.Store(int64(now))
-	}
-	if s.strategy.countsTotal {
-		s.inFlight.value.begin(!q.Stream)
-	}
-	return c
+	return Call{endpoint: e, permit: permit, route: q.Route, start: now, stream: q.Stream, running: true}
 }
 
 // Instance returns the chosen instance. It is shared, so do not change it.
@@ -107,120 +97,120 @@ func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load()
 // now, however long the response is, and the call is no longer a load for its instance. The caller still has to call
 // [Call.Done].
 func (c *Call) ResponseStarted(o Outcome) {
-	p := c.progress
-	if p == ended || p == responded {
-		return
-	}
-	c.progress = responded
-	s, e := c.service, c.endpoint
-	if s.strategy.countsInFlight && p > ended {
-		e.inFlight.responded()
-		if s.strategy.countsTotal {
-			s.inFlight.value.responded()
-		}
-	}
-	if s.usesResults {
-		c.count(&o, p)
+	if c.running && !c.responded {
+		c.responded = true
+		c.count(&o)
 	}
 }
 
 // Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome is that of the rest of
 // the response: failures count as [ServerError]. After two of them, so does each response, until one ends with [Success].
 func (c *Call) Done(o Outcome) {
-	if c.progress != ended {
-		c.done(&o)
+	if !c.running {
+		return
+	}
+	c.running = false
+	e := c.endpoint
+	e.inFlight.calls.Add(-1)
+	e.session.inFlight.calls.Add(-1)
+	if c.responded {
+		e.countEndOfResponse(o.result(e.session.options.classify))
+	} else {
+		c.count(&o)
 	}
 }
 
-func (c *Call) done(o *Outcome) {
-	s, e, p := c.service, c.endpoint, c.progress
-	c.progress = ended
-	if s.strategy.countsInFlight {
-		e.inFlight.end(p > ended)
-		if s.strategy.countsTotal {
-			s.inFlight.value.end(p > ended)
-		}
+// count passes the outcome of a call to the measurements and to the circuit breaker.
+func (c *Call) count(o *Outcome) {
+	e, s := c.endpoint, c.endpoint.session
+	if !c.stream {
+		e.inFlight.waiting.Add(-1)
+		s.inFlight.waiting.Add(-1)
 	}
-	switch {
-	case !s.usesResults:
-	case p != responded:
-		c.count(o, p)
+	switch c.measure(o, o.result(s.options.classify)) {
+	case Failure:
+		c.permit.Fail(o.Err)
+		if o.noConnection() {
+			s.dropExpired(e)
+		}
+	case Success, ServerError:
+		c.permit.Report(breaker.Success)
 	default:
-		switch o.result(s.balancer.options.classify) {
-		case Success:
-			e.brokenResponses.Store(0)
-		case Neutral, Rejected:
-		default:
-			e.countBrokenResponse(s)
-		}
+		c.permit.Report(breaker.Neutral)
 	}
 }
 
-// count counts the outcome of a call that was at p.
-func (c *Call) count(o *Outcome, p progress) {
-	s, e := c.service, c.endpoint
-	now := s.balancer.now()
-	r := o.result(s.balancer.options.classify)
-	if r == Success && c.progress == responded && e.brokenResponses.Load() > 1 {
-		r = ServerError // This response will probably break off, too.
+// measure updates the measurements of the endpoint. It returns the result as it has counted, which is never a timeout.
+func (c *Call) measure(o *Outcome, r Result) Result {
+	e, s := c.endpoint, c.endpoint.session
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	now, latency := s.balancer.now(), unmeasured
+	if !c.stream {
+		latency = now - c.start
 	}
 	switch r {
 	case Success, ServerError, Rejected:
-		e.waitingSince.Store(int64(now))
+		e.waitingSince, e.unreachable = now, false
+		if r == Success && c.responded && e.brokenResponses > 1 {
+			r = ServerError // This response will probably break off, too.
+		}
 	case TimedOut, Expired:
-		r = e.classifyTimeout(r, p, now)
-		if p > ended {
-			e.reportedAt.Store(0) // The last load report would hide that the instance hangs.
-		}
+		r = c.classifyTimeout(r, latency)
 	}
-	failures := e.countFailures(r, o.Err)
-	if s.strategy.measures {
-		e.measure(now, p.latency(now), r, &s.strategy)
-		if (r == Success || r == Rejected) && o.Load != (Load{}) { // A server that fails every request would report that it is idle.
-			e.setReport(now, &o.Load)
-		}
+	e.measure(now, latency, r)
+	switch r {
+	case Success:
+		e.calls.Add(now, 1)
+		e.consecutiveFailures, e.failedRoutes = 0, nil
+	case ServerError:
+		e.countFailure(now, o.Err)
+		e.failedRoutes = nil
+	case Failure:
+		e.countFailure(now, o.Err)
+		e.recordFailure(c.route, o.Result == Expired, latency)
+		e.unreachable = e.unreachable || o.noConnection()
 	}
-	if ejection := s.balancer.options.ejection; ejection != nil {
-		e.countForEjection(r)
-		if limit := ejection.ConsecutiveFailures; limit > 0 && failures > 0 && failures%limit == 0 {
-			s.wakeMaintenance()
-		}
-	}
-	if c.permit != nil {
-		switch r {
-		case Failure:
-			e.recordFailure(c.permit.route, o.Result == Expired, p.latency(now))
-			c.permit.Fail(o.Err)
-		case Success, ServerError:
-			if e.failedRoutes.Load() != nil { // A needless write would slow down other CPUs.
-				e.failedRoutes.Store(nil)
-			}
-			c.permit.Report(breaker.Success)
-		default:
-			c.permit.Report(breaker.Neutral)
-		}
-		s.permits.Put(c.permit)
-		c.permit = nil
-	}
+	return r
 }
 
-// classifyTimeout decides what a call that was at p and got no response in time says about the endpoint.
-func (e *endpoint) classifyTimeout(r Result, p progress, now time.Duration) Result {
+// classifyTimeout decides what a call that got no response in time says about the endpoint. The caller must hold the endpoint's lock.
+func (c *Call) classifyTimeout(r Result, latency time.Duration) Result {
 	switch {
-	case r == Expired && p.latency(now) < FairTime: // This includes streams, which last as long as the caller wants.
+	case r == Expired && latency < FairTime: // This includes streams, which last as long as the caller wants.
 		return Neutral
-	case p > ended && time.Duration(e.waitingSince.Load()) > time.Duration(p-1):
+	case !c.stream && c.endpoint.waitingSince > c.start:
 		return ServerError
 	default:
 		return Failure
 	}
 }
 
-// countBrokenResponse counts a response that began, was counted, and then broke off.
-func (e *endpoint) countBrokenResponse(s *Service) {
-	if s.strategy.measures {
-		e.measure(s.balancer.now(), unmeasured, ServerError, &s.strategy)
+// countFailure counts a failed call. The caller must hold e.mu.
+func (e *endpoint) countFailure(now time.Duration, err error) {
+	e.calls.Add(now, 1)
+	e.failures.Add(now, 1)
+	e.consecutiveFailures++
+	if err != nil {
+		e.lastFailure = err
 	}
-	e.failures.Add(1)
-	e.brokenResponses.Add(1)
+	if limit := e.session.options.ejection.ConsecutiveFailures; limit > 0 && e.consecutiveFailures%limit == 0 {
+		e.session.wakeMaintenance()
+	}
+}
+
+// countEndOfResponse counts the end of a response whose beginning was counted.
+func (e *endpoint) countEndOfResponse(r Result) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch r {
+	case Success:
+		e.brokenResponses = 0
+	case Neutral, Rejected:
+	default:
+		now := e.session.balancer.now()
+		e.measure(now, unmeasured, ServerError)
+		e.failures.Add(now, 1)
+		e.brokenResponses++
+	}
 }

@@ -77,7 +77,7 @@ func TestErrorsEverywhereEjectNothing(t *testing.T) {
 				t.Errorf("%s: %s, want at most one ejection", strategy, &log)
 			}
 			for _, i := range instances(3) {
-				if calls[i.ID] < 600 && strategy != "peak-ewma" { // which prefers the instance that it knows to be fast
+				if calls[i.ID] < 600 {
 					t.Errorf("%s: calls went to %v, want at least 600 for each", strategy, calls)
 				}
 			}
@@ -104,7 +104,7 @@ func TestCallsWithoutResponse(t *testing.T) {
 		"canceled":                        {lb.Neutral, time.Minute, false, false, lb.Ready, true},
 		"stream without response in time": {lb.TimedOut, 15 * time.Second, true, false, lb.Open, false},
 	} {
-		for _, strategy := range []string{"adaptive", "round-robin", "p2c"} {
+		for _, strategy := range []string{"adaptive", "round-robin", "least-connections"} {
 			t.Run(name+" "+strategy, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := newService(t, strategy, instances(1), sensitiveBreaker())
@@ -249,7 +249,7 @@ func TestErrorsNameTheLastFailure(t *testing.T) {
 			t.Errorf("events: %s, want at least 2", &log)
 		}
 		for _, e := range log.events {
-			if e.Kind != lb.EventPanicBegan && !errors.Is(e.Cause, errDown) {
+			if !errors.Is(e.Cause, errDown) {
 				t.Errorf("%+v has no cause", e)
 			}
 		}
@@ -263,8 +263,8 @@ func TestErrorsNameTheLastFailure(t *testing.T) {
 	})
 }
 
-// TestHungInstanceIsAvoidedDespiteItsLoadReport: the deadlines are too short to count as failures.
-func TestHungInstanceIsAvoidedDespiteItsLoadReport(t *testing.T) {
+// TestHungInstanceIsAvoidedWithShortDeadlines: the deadlines are too short to count as failures.
+func TestHungInstanceIsAvoidedWithShortDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "adaptive", instances(2))
 		latencies := map[string]time.Duration{"i0000": time.Millisecond, "i0001": 2 * time.Millisecond}
@@ -277,7 +277,7 @@ func TestHungInstanceIsAvoidedDespiteItsLoadReport(t *testing.T) {
 				call.Done(lb.Outcome{Result: lb.Expired})
 			} else {
 				time.Sleep(latencies[id])
-				call.Done(lb.Outcome{Load: lb.Load{Latency: latencies[id]}})
+				call.Done(lb.Outcome{})
 			}
 		}
 		if lost > 2 {

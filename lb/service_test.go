@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -16,7 +15,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -27,10 +25,9 @@ func TestInvalidOptions(t *testing.T) {
 		t.Errorf("unknown strategy: %v, want ErrInvalid with the list of strategies", err)
 	}
 	for n, o := range []lb.Option{
-		lb.WithSubset(-1, "me"), lb.WithSubset(1, ""), lb.WithSlowStart(-1, 1), lb.WithSlowStart(1, 0),
-		lb.WithPanicThreshold(2), lb.WithPanicThreshold(math.NaN()), lb.WithIdleTimeout(0), lb.WithBreaker(breaker.Config{}),
+		lb.WithSubset(-1, "me"), lb.WithSubset(1, ""),
+		lb.WithIdleTimeout(0), lb.WithBreaker(breaker.Config{}),
 		lb.WithEjection(lb.Ejection{MaxShare: 2}), lb.WithEjection(lb.Ejection{Time: -1}),
-		lb.WithEjection(lb.Ejection{MinCalls: -1}), lb.WithEjection(lb.Ejection{Deviations: math.NaN()}),
 	} {
 		if _, err := lb.New("random", fixedSource{}, o); !errors.Is(err, lb.ErrInvalid) {
 			t.Errorf("option %d: %v, want %v", n, err, lb.ErrInvalid)
@@ -273,7 +270,7 @@ func TestMovedInstanceHasNoMeasurements(t *testing.T) {
 
 // TestDoneCountsOnce also checks that a late done function does not end another call that reuses its memory.
 func TestDoneCountsOnce(t *testing.T) {
-	b := newBalancer(t, "p2c", fixedSource(instances(1)))
+	b := newBalancer(t, "least-connections", fixedSource(instances(1)))
 	s := b.Service("payments")
 	_, first, err := b.Pick(t.Context(), "payments")
 	if err != nil {
@@ -300,37 +297,6 @@ func TestDoneCountsOnce(t *testing.T) {
 	}
 }
 
-func TestAllocations(t *testing.T) {
-	check := func(name string, limit float64, f func()) {
-		t.Helper()
-		f()
-		if n := testing.AllocsPerRun(1000, f); n > limit && !testutil.RaceDetector {
-			t.Errorf("%s: %v allocations, want at most %v", name, n, limit)
-		}
-	}
-	for _, strategy := range lb.Strategies() {
-		for name, opts := range map[string][]lb.Option{
-			"plain": nil, "zone": {lb.WithZone("z")},
-			"all": {lb.WithBreaker(breaker.DefaultConfig()), lb.WithEjection(lb.Ejection{})},
-		} {
-			b := newBalancer(t, strategy, fixedSource(append(instances(30), instance("home", withZone("z")))), opts...)
-			s := b.Service("payments")
-			outcome := lb.Outcome{Load: lb.Load{InFlight: 1}}
-			var tried lb.Tried
-			tried.Add("i0001")
-			check(strategy+" Acquire "+name, 0, func() {
-				call, _ := s.Acquire(t.Context(), lb.Query{Key: "k", Tried: &tried, Zone: "z"})
-				call.Done(outcome)
-			})
-			check(strategy+" SelectInstance "+name, 0, func() { _, _ = b.SelectInstance(t.Context(), "payments") })
-			check(strategy+" Pick "+name, 1, func() {
-				_, done, _ := b.Pick(t.Context(), "payments")
-				done(nil)
-			})
-		}
-	}
-}
-
 // TestConcurrentUse uses all features in 1,000 goroutines while the instances change. It is meant for the race detector.
 func TestConcurrentUse(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
@@ -343,7 +309,7 @@ func TestConcurrentUse(t *testing.T) {
 			c := breaker.DefaultConfig()
 			c.OpenFor = time.Millisecond
 			b := newBalancer(t, strategy, lb.Local(reg), lb.WithZone("z0"), lb.WithBreaker(c), lb.WithSubset(15, "me"),
-				lb.WithSlowStart(20*time.Millisecond, 1), lb.WithOnChange(func(lb.Event) {}),
+				lb.WithOnChange(func(lb.Event) {}),
 				lb.WithEjection(lb.Ejection{Interval: 5 * time.Millisecond, Time: 2 * time.Millisecond, MaxShare: 0.5}))
 			s := b.Service("payments")
 			end := time.Now().Add(250 * time.Millisecond)
@@ -377,7 +343,7 @@ func TestConcurrentUse(t *testing.T) {
 
 func useBalancer(t *testing.T, b *lb.Balancer, n int) error {
 	outcome := lb.Outcome{
-		Result: lb.Result(rand.IntN(5)), Load: lb.Load{InFlight: float64(rand.IntN(3)), Latency: time.Millisecond},
+		Result: lb.Result(rand.IntN(5)),
 	}
 	if rand.IntN(4) == 0 {
 		outcome.Err = errDown

@@ -2,7 +2,6 @@ package lb_test
 
 import (
 	"container/heap"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -22,7 +21,6 @@ type simulation struct {
 	servers []*simServer
 	events  eventQueue
 	now     time.Duration
-	reports bool // whether servers report their load
 
 	// The results, without the first three seconds.
 	latencies     []time.Duration // sorted
@@ -46,19 +44,6 @@ type simServer struct {
 	queue    []func()
 	slowdown func(now time.Duration) float64
 	fails    func(now time.Duration) bool
-
-	// For load reports; see the type serverLoad of package client/mesh.
-	updated         time.Duration
-	work, responses float64
-	latency         float64 // seconds
-}
-
-func (s *simServer) updateLoad(now time.Duration) {
-	decayTime := max(0.25, 4*s.latency)
-	keep := math.Exp(-(now - s.updated).Seconds() / decayTime)
-	s.work = s.work*keep + float64(s.busy+len(s.queue))*decayTime*(1-keep)
-	s.responses *= keep
-	s.updated = now
 }
 
 type event struct {
@@ -136,16 +121,14 @@ func (s *simulation) call(t *testing.T, client *lb.Service) {
 	}
 	s.after(simNetworkLatency, func() {
 		if server.fails(s.now) {
-			respond(lb.Outcome{Err: errDown, Load: s.load(server)})
+			respond(lb.Outcome{Err: errDown})
 			return
 		}
-		server.updateLoad(s.now)
 		work := func() {
 			server.busy++
 			serviceTime := s.random.ExpFloat64() * server.slowdown(s.now) * float64(simServiceTime)
 			s.after(time.Duration(serviceTime), func() {
-				respond(lb.Outcome{Load: s.load(server)})
-				server.responses++
+				respond(lb.Outcome{})
 				server.busy--
 				if len(server.queue) > 0 {
 					next := server.queue[0]
@@ -162,22 +145,10 @@ func (s *simulation) call(t *testing.T, client *lb.Service) {
 	})
 }
 
-func (s *simulation) load(server *simServer) lb.Load {
-	if !s.reports {
-		return lb.Load{}
-	}
-	server.updateLoad(s.now)
-	server.latency = server.work / (server.responses + 1)
-	return lb.Load{
-		InFlight: float64(max(1, server.busy+len(server.queue))),
-		Latency:  time.Duration(server.latency * float64(time.Second)),
-	}
-}
-
 func (s *simulation) p99() time.Duration { return s.latencies[int(0.99*float64(len(s.latencies)-1))] }
 
 // TestAdaptiveFollowsChangingLatencies makes each server three times slower for a fifth of the time. The 99th percentile
-// must be at most half of that of p2c if servers report their load, and two thirds otherwise.
+// must be at most 90% of that of least-connections.
 func TestAdaptiveFollowsChangingLatencies(t *testing.T) {
 	setUp := func(s *simulation) {
 		for _, server := range s.servers {
@@ -191,27 +162,22 @@ func TestAdaptiveFollowsChangingLatencies(t *testing.T) {
 		}
 	}
 	const duration = 9 * time.Second
-	p2c := simulate(t, "p2c", duration, setUp).p99()
-	measured := simulate(t, "adaptive", duration, setUp).p99()
-	reported := simulate(t, "adaptive", duration, func(s *simulation) { s.reports = true; setUp(s) }).p99()
-	t.Logf("p99 of p2c: %v, adaptive: %v, with load reports: %v", p2c, measured, reported)
-	if reported > p2c/2 || measured > p2c*2/3 {
+	other, adaptive := simulate(t, "least-connections", duration, setUp).p99(), simulate(t, "adaptive", duration, setUp).p99()
+	t.Logf("p99 of least-connections: %v, of adaptive: %v", other, adaptive)
+	if adaptive > other*9/10 {
 		t.Error("p99 of adaptive is too high")
 	}
 }
 
 // TestAdaptiveAvoidsServerThatFailsAtOnce: a server fails all calls for a third of the time.
 func TestAdaptiveAvoidsServerThatFailsAtOnce(t *testing.T) {
-	for _, reports := range []bool{false, true} {
-		s := simulate(t, "adaptive", 18*time.Second, func(s *simulation) {
-			s.reports = reports
-			s.servers[7].fails = func(now time.Duration) bool { return now > 5*time.Second && now < 10*time.Second }
-		})
-		share := float64(s.failed) / float64(s.calls)
-		t.Logf("load reports: %v: %.3f%% of the calls failed", reports, 100*share)
-		if share >= 0.001 {
-			t.Error("too many calls failed")
-		}
+	s := simulate(t, "adaptive", 18*time.Second, func(s *simulation) {
+		s.servers[7].fails = func(now time.Duration) bool { return now > 5*time.Second && now < 10*time.Second }
+	})
+	share := float64(s.failed) / float64(s.calls)
+	t.Logf("%.3f%% of the calls failed", 100*share)
+	if share >= 0.001 {
+		t.Error("too many calls failed")
 	}
 }
 

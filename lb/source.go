@@ -3,7 +3,9 @@ package lb
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -24,8 +26,7 @@ type Source interface {
 // error between snapshots means that the last snapshot may be out of date, unless it says that there are no instances; see
 // [Source]. The watch continues after it.
 //
-// The balancer uses a snapshot before it asks for the next one. So a request for the next snapshot confirms the last
-// one. If a consumer has several watches of a service, all of them must confirm.
+// The balancer uses a snapshot before it asks for the next one. So a request for the next snapshot acknowledges the last one.
 type Watcher interface {
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 }
@@ -37,6 +38,30 @@ type Watcher interface {
 // without asking Discover. A nil change means that the source does not support it.
 type Snapshotter interface {
 	CurrentSnapshot(service string) (snapshot registry.Snapshot, next *registry.Change)
+}
+
+// Cache is an optional interface of a [Watcher] that keeps a copy of a remote registry. The client of the SDK implements it, and so does
+// a source that embeds the client.
+type Cache interface {
+	// CacheError returns why the instances of a service may be outdated, or nil.
+	CacheError(service string) error
+
+	// DelayAcknowledgement takes over the acknowledgement of the snapshot that a watch of a service has just yielded.
+	DelayAcknowledgement(service string) (acknowledge func())
+
+	// Logger returns the logger for warnings about the instances.
+	Logger() *slog.Logger
+}
+
+// AddCacheError returns the error of a call together with the error of its source, if that is an outdated [Cache]. A call to an
+// instance that is long gone fails with "connection refused", but the cause may be an expired token.
+func AddCacheError(err error, source Source, service string) error {
+	if cache, ok := source.(Cache); ok {
+		if outdated := cache.CacheError(service); outdated != nil {
+			return fmt.Errorf("%w; %w", err, outdated)
+		}
+	}
+	return err
 }
 
 // pollInterval is the time between two requests to a source that is polled, and the pause before a watch is restarted.
@@ -92,7 +117,7 @@ func isEmpty(err error) bool {
 
 // asHealthy sets the status of an instance that Discover has returned. Custom sources may omit it.
 func asHealthy(i registry.Instance) registry.Instance {
-	i.Status, i.Maintenance = registry.Healthy, registry.Maintenance{}
+	i.Status, i.Expired, i.Maintenance = registry.Healthy, false, registry.Maintenance{}
 	return i
 }
 

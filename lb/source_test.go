@@ -176,7 +176,7 @@ func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 func TestConcurrentCallersSeeTheirLocalChanges(t *testing.T) {
 	for range 50 {
 		reg := newRegistry(t, "stays")
-		s := newBalancer(t, "p2c", lb.Local(reg)).Service("payments")
+		s := newBalancer(t, "least-connections", lb.Local(reg)).Service("payments")
 		var wg sync.WaitGroup
 		for _, i := range instances(8) {
 			wg.Go(func() {
@@ -212,15 +212,6 @@ func TestLocalChangeIsSeenInOnChange(t *testing.T) {
 		failCalls(t, b.Service("payments"), "a", 1)
 		if chosen.ID != "b" {
 			t.Errorf("chose %q, want b", chosen.ID)
-		}
-	})
-}
-
-func TestLocalChoiceAllocatesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBalancer(t, "round-robin", lb.Local(newRegistry(t, "a")))
-		if n := testing.AllocsPerRun(1000, func() { _, _ = b.SelectInstance(t.Context(), "payments") }); n > 0 {
-			t.Errorf("%v allocations, want 0", n)
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestRandomStrategiesAreFair(t *testing.T) {
-	for _, strategy := range []string{"random", "p2c", "least-connections", "adaptive", "peak-ewma", "rendezvous"} {
+	for _, strategy := range []string{"random", "least-connections", "adaptive", "rendezvous"} {
 		for _, n := range []int{2, 3, 7, 40} {
 			b := newBalancer(t, strategy, fixedSource(instances(n)))
 			calls := map[string]int{}
@@ -63,7 +63,7 @@ func TestRetryUsesAnotherInstance(t *testing.T) {
 // TestInstanceWithRunningCallIsAvoided: in grpc-java, both choices could be the same instance, so that a hanging one kept
 // its share (grpc-java #12237).
 func TestInstanceWithRunningCallIsAvoided(t *testing.T) {
-	for _, strategy := range []string{"p2c", "least-connections", "peak-ewma", "adaptive"} {
+	for _, strategy := range []string{"least-connections", "adaptive"} {
 		s := newService(t, strategy, instances(2))
 		running := acquire(t, s)
 		if calls := countCalls(t, s, 1000); calls[running.Instance().ID] > 0 {
@@ -74,7 +74,7 @@ func TestInstanceWithRunningCallIsAvoided(t *testing.T) {
 
 // TestNewInstanceIsNotOverloaded: by latency alone, a new instance would look like the fastest.
 func TestNewInstanceIsNotOverloaded(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "peak-ewma", "p2c", "least-connections"} {
+	for _, strategy := range []string{"adaptive", "least-connections"} {
 		t.Run(strategy, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegistry(t, "a", "b", "c", "d")
@@ -94,7 +94,7 @@ func TestNewInstanceIsNotOverloaded(t *testing.T) {
 }
 
 func TestLoadIsComparedByWeight(t *testing.T) {
-	for _, strategy := range []string{"p2c", "least-connections"} {
+	for _, strategy := range []string{"least-connections"} {
 		s := newService(t, strategy, []registry.Instance{
 			instance("big", withWeight(300)), instance("small", withWeight(100)),
 		})

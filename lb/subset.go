@@ -19,9 +19,9 @@ func rank(endpoints []*endpoint, clientID string) {
 
 // subset returns the best ranked endpoints that match a filter, which can be nil, sorted by ID. They become members.
 // The caller must hold s.mu.
-func (s *Service) subset(se *session, filter *registry.Filter) (list []*endpoint) {
-	size := cmp.Or(s.balancer.options.subsetSize, len(se.healthy))
-	for _, e := range se.healthy {
+func (s *session) subset(filter *registry.Filter) (list []*endpoint) {
+	size := cmp.Or(s.options.subsetSize, len(s.healthy))
+	for _, e := range s.healthy {
 		if len(list) < size && (filter == nil || filter.Match(e.instance.Load())) {
 			list = append(list, e)
 		}
@@ -29,9 +29,8 @@ func (s *Service) subset(se *session, filter *registry.Filter) (list []*endpoint
 	slices.SortFunc(list, func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) })
 	for _, e := range list {
 		if !e.member {
-			e.member, se.members = true, append(se.members, e)
-			e.updateWeight(s.balancer.now(), &s.balancer.options)
-			s.wakeMaintenance() // Its ejection or its slow start may end before the next deadline.
+			e.member, s.members = true, append(s.members, e)
+			s.wakeMaintenance() // Its ejection may end before the next deadline.
 		}
 	}
 	return list

@@ -1,11 +1,12 @@
 package lb
 
 import (
-	"math"
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -17,8 +18,8 @@ type view struct {
 	all  []*endpoint
 	err  error // why there are none
 	near pool
-	far  *pool  // nil without a preferred zone
-	stay uint32 // the share of the calls that use near, in units of 2^-32
+	far  *pool   // nil without a preferred zone
+	stay float64 // the share of the calls that use near
 }
 
 // maxOverload is how much more load than the average the instances of the preferred zone may get, before calls go
@@ -26,23 +27,23 @@ type view struct {
 const maxOverload = 1.4
 
 // newView returns the view for a key. Without instances in the zone, there is no preference. The caller must hold s.mu.
-func (s *Service) newView(se *session, key viewKey) *view {
-	endpoints := se.home
+func (s *session) newView(key viewKey) *view {
+	endpoints := s.home
 	if len(endpoints) == 0 {
-		return &view{err: se.emptyErr}
+		return &view{err: s.emptyErr}
 	}
 	if key.filter != "" {
 		filter, err := registry.CompileFilter(key.filter)
 		if err != nil {
 			return &view{err: err}
 		}
-		if endpoints = s.subset(se, filter); len(endpoints) == 0 {
-			return &view{err: s.noHealthyInstances(se.endpoints, filter)}
+		if endpoints = s.subset(filter); len(endpoints) == 0 {
+			return &view{err: s.noHealthyInstances(filter)}
 		}
 	}
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
-	if len(remaining) > 0 && !se.panicking { // An instance that is ejected is better than none.
-		endpoints = remaining
+	if slices.ContainsFunc(remaining, func(e *endpoint) bool { return e.breakerState() != breaker.Open }) {
+		endpoints = remaining // Otherwise an instance that is ejected is better than none.
 	}
 	zone := key.zone
 	var near, far []*endpoint
@@ -60,38 +61,41 @@ func (s *Service) newView(se *session, key viewKey) *view {
 		}
 	}
 	if zone == "" || len(near) == 0 || len(far) == 0 {
-		return &view{all: endpoints, near: s.newPool(se, poolKey{filter: key.filter}, endpoints)}
+		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter}, endpoints)}
 	}
-	v := &view{all: endpoints, near: s.newPool(se, poolKey{filter: key.filter, zone: zone}, near), stay: math.MaxUint32}
-	v.far = new(s.newPool(se, poolKey{filter: key.filter, zone: zone, elsewhere: true}, far))
+	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, zone: zone}, near)}
+	v.far = new(s.newPool(poolKey{filter: key.filter, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
-	if share := nearWeight / totalWeight * float64(len(zones)) * maxOverload; share < 1 {
-		v.stay = uint32(share * math.MaxUint32)
-	}
+	v.stay = nearWeight / totalWeight * float64(len(zones)) * maxOverload
 	return v
 }
 
-func (s *Service) viewOf(c *candidates, key viewKey) *view {
+// viewFor returns the view for the zone and the filter of a query.
+func (c *candidates) viewFor(q Query) *view {
+	if q.Zone == "" && q.Filter == "" {
+		return c.home
+	}
+	key := viewKey{cmp.Or(q.Zone, c.session.options.zone), q.Filter}
 	if v, ok := c.views.Load(key); ok {
 		return v.(*view)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	v, _ := c.views.LoadOrStore(key, s.newView(c.session, key))
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	v, _ := c.views.LoadOrStore(key, c.session.newView(key))
 	return v.(*view)
 }
 
 // pick chooses an endpoint that has not been tried. It returns nil if there is none.
-func (v *view) pick(key string, tried *Tried, now time.Duration, stream bool) *endpoint {
+func (v *view) pick(q Query, now time.Duration) *endpoint {
 	if v.far == nil {
-		return v.near.pick(key, tried, now, stream)
+		return v.near.pick(q, now)
 	}
 	first, second := &v.near, v.far
-	if rand.Uint32() >= v.stay {
+	if rand.Float64() >= v.stay {
 		first, second = second, first
 	}
-	if e := first.pick(key, tried, now, stream); e != nil {
+	if e := first.pick(q, now); e != nil {
 		return e
 	}
-	return second.pick(key, tried, now, stream)
+	return second.pick(q, now)
 }

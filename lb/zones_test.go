@@ -34,7 +34,7 @@ func TestCallsLeaveSmallZone(t *testing.T) {
 
 func TestQueryOverridesZone(t *testing.T) {
 	list := []registry.Instance{instance("a", withZone("a")), instance("b", withZone("b"))}
-	s := newService(t, "p2c", list, lb.WithZone("a"))
+	s := newService(t, "least-connections", list, lb.WithZone("a"))
 	for range 50 {
 		for zone, want := range map[string]string{"": "a", "a": "a", "b": "b"} {
 			call, err := s.Acquire(t.Context(), lb.Query{Zone: zone})

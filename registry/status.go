@@ -40,6 +40,14 @@ func (i *Instance) updateStatus() {
 // Discoverable reports whether a plain discovery returns the instance: it is healthy and not in maintenance.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
 
+// OnlyExpired reports whether the expired lease is the only reason why the instance is not discoverable.
+func (i *Instance) OnlyExpired() bool {
+	revived := *i
+	revived.Expired = false
+	revived.updateStatus()
+	return i.Expired && revived.Discoverable()
+}
+
 // Preserved reports whether self-preservation keeps the instance in discovery; see [Check.Preserved].
 func (i *Instance) Preserved() bool {
 	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })

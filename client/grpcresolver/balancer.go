@@ -1,12 +1,7 @@
 package grpcresolver
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"iter"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,7 +12,6 @@ import (
 	"google.golang.org/grpc/balancer/pickfirst"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -39,7 +33,7 @@ func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions)
 	if opts.Target.URL.Scheme != Scheme { // DialOptions selects this balancer for any target. The others get gRPC's default.
 		return pickFirst.Build(cc, opts)
 	}
-	b := &clientBalancer{ClientConn: cc, calls: sync.Pool{New: newPickedCall}}
+	b := &clientBalancer{ClientConn: cc}
 	b.Balancer = endpointsharding.NewBalancer(b, opts, pickFirst.Build, endpointsharding.Options{})
 	return b
 }
@@ -57,26 +51,21 @@ const (
 // clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of the connections: it
 // passes on the resolver's updates, and creates pickers for the ready connections.
 type clientBalancer struct {
-	balancer.ClientConn           // for the balancers of the connections, except for UpdateState
-	balancer.Balancer             // of the connections
-	calls               sync.Pool // of *pickedCall
-	streams             streamMethods
+	balancer.ClientConn             // for the balancers of the connections, except for UpdateState
+	balancer.Balancer               // of the connections
 	updatePending       atomic.Bool // whether a delayed publish is scheduled
 
-	mu            sync.Mutex // guards the fields below
-	closed        bool
-	lb            *lb.Balancer // nil until the resolver has sent instances
-	service       *lb.Service
-	source        *connSource
-	serviceName   string
-	recorder      traffic.Recorder // can be nil
-	picker        *picker          // the last one; can be nil
-	instanceConns []instanceConn   // as last passed to source
-	emptyErr      error            // why there are no instances
-	resolving     bool             // during UpdateClientConnState
-	state         connState
-	publishedAt   time.Time
-	publishedLen  int // ready connections in the last picker
+	mu           sync.Mutex // guards the fields below
+	closed       bool
+	lb           *lb.Balancer // nil until the resolver has sent instances
+	service      *lb.Service
+	resolver     *serviceResolver
+	picker       *picker // the last one; can be nil
+	emptyErr     error   // why there are no instances
+	resolving    bool    // during UpdateClientConnState
+	state        connState
+	publishedAt  time.Time
+	publishedLen int // ready connections in the last picker
 }
 
 // connState is the last state that the connections have reported.
@@ -84,12 +73,6 @@ type connState struct {
 	balancer.State
 	children []endpointsharding.ChildState
 	ready    int
-}
-
-// instanceConn is an instance with the state of its connection.
-type instanceConn struct {
-	instance *registry.Instance
-	ready    bool
 }
 
 // UpdateClientConnState implements [balancer.Balancer]. During the call, the connections call UpdateState.
@@ -117,11 +100,10 @@ func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.lb == nil {
-		b.source = newConnSource()
-		if b.lb, err = state.options.newBalancer(b.source); err != nil {
+		if b.lb, err = state.resolver.options.newBalancer(); err != nil {
 			return err
 		}
-		b.service, b.serviceName, b.recorder = b.lb.Service(state.service), state.service, state.options.recorder
+		b.service, b.resolver = b.lb.Service(state.resolver.service), state.resolver
 	}
 	b.emptyErr, b.resolving = state.emptyErr, true
 	return nil
@@ -136,10 +118,17 @@ func (b *clientBalancer) UpdateState(s balancer.State) {
 		return
 	}
 	next := connState{State: s, children: endpointsharding.ChildStatesFromPicker(s.Picker)}
-	for i := range next.children {
-		if next.children[i].State.ConnectivityState == connectivity.Ready {
+	var unreachable []*registry.Instance
+	for _, c := range next.children {
+		switch c.State.ConnectivityState {
+		case connectivity.Ready:
 			next.ready++
+		case connectivity.TransientFailure:
+			unreachable = append(unreachable, instanceOf(c.Endpoint))
 		}
+	}
+	if b.resolver != nil {
+		b.resolver.setUnreachable(unreachable)
 	}
 	canWait := s.ConnectivityState == connectivity.Ready && next.ready >= b.state.ready &&
 		next.ready > smallService && next.ready < 2*b.publishedLen
@@ -167,8 +156,8 @@ func (b *clientBalancer) publish() {
 		b.picker = newPicker(b, b.state.children)
 		s.Picker = b.picker
 	}
-	if b.recorder != nil {
-		s.Picker = &recordingPicker{s.Picker, b.recorder, b.serviceName, &b.streams}
+	if b.resolver != nil {
+		s.Picker = &reportingPicker{s.Picker, b.resolver}
 	}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt, b.publishedLen = time.Now(), b.state.ready
@@ -190,18 +179,16 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 	})
 }
 
-// updateInstances passes the instances to the [lb.Balancer] if they or their connections have changed. The caller must
-// hold b.mu.
+// updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are unhealthy. The caller must hold b.mu.
 func (b *clientBalancer) updateInstances() {
-	instanceConns := make([]instanceConn, 0, len(b.state.children))
-	for _, c := range b.state.children {
-		instanceConns = append(instanceConns, instanceConn{instanceOf(c.Endpoint), c.State.ConnectivityState == connectivity.Ready})
+	instances := make([]registry.Instance, len(b.state.children))
+	for n, c := range b.state.children {
+		instances[n] = *instanceOf(c.Endpoint)
+		if c.State.ConnectivityState != connectivity.Ready {
+			instances[n].Status, instances[n].Expired = registry.Unhealthy, false // With Expired, the balancer could keep it in use.
+		}
 	}
-	slices.SortFunc(instanceConns, func(x, y instanceConn) int { return strings.Compare(x.instance.ID, y.instance.ID) })
-	if b.instanceConns == nil || !slices.Equal(instanceConns, b.instanceConns) {
-		b.instanceConns = instanceConns
-		b.source.update(instanceConns, b.service)
-	}
+	b.service.SetInstances(instances)
 }
 
 func (b *clientBalancer) Close() {
@@ -210,68 +197,6 @@ func (b *clientBalancer) Close() {
 	defer b.mu.Unlock()
 	b.closed = true
 	if b.lb != nil {
-		close(b.source.closed)
 		_ = b.lb.Close()
-	}
-}
-
-// connSource is the source of the [lb.Balancer]. Instances without a ready connection are unhealthy. The balancer has only
-// one watch, which runs until the balancer is closed.
-type connSource struct {
-	closed    chan struct{}
-	snapshots chan registry.Snapshot
-	used      chan struct{} // the balancer uses the last snapshot
-	watched   bool          // whether the watch was started
-}
-
-func newConnSource() *connSource {
-	return &connSource{closed: make(chan struct{}), snapshots: make(chan registry.Snapshot, 1), used: make(chan struct{}, 1)}
-}
-
-// update replaces the instances. It returns when calls use them, or when the source is closed. It is not safe for
-// concurrent use.
-func (s *connSource) update(instanceConns []instanceConn, service *lb.Service) {
-	instances := make([]registry.Instance, 0, len(instanceConns))
-	for _, m := range instanceConns {
-		i := *m.instance
-		if !m.ready {
-			i.Status = registry.Unhealthy
-		}
-		instances = append(instances, i)
-	}
-	select {
-	case s.snapshots <- registry.Snapshot{Instances: instances}:
-	case <-s.closed:
-	}
-	if !s.watched { // The first call starts the watch, and calls of gRPC must not wait for it.
-		s.watched = true
-		if call, err := service.Acquire(context.Background(), lb.Query{}); err == nil {
-			call.Done(lb.Outcome{Result: lb.Neutral})
-		}
-	}
-	select {
-	case <-s.used:
-	case <-s.closed:
-	}
-}
-
-// Discover returns an error, so that the balancer uses the snapshots of Watch as they are.
-func (s *connSource) Discover(context.Context, string) ([]registry.Instance, error) {
-	return nil, errors.ErrUnsupported
-}
-
-func (s *connSource) Watch(ctx context.Context, _ string) iter.Seq2[registry.Snapshot, error] {
-	return func(yield func(registry.Snapshot, error) bool) {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case snapshot := <-s.snapshots:
-				if !yield(snapshot, nil) {
-					return
-				}
-				s.used <- struct{}{}
-			}
-		}
 	}
 }

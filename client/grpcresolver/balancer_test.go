@@ -2,9 +2,7 @@ package grpcresolver_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
 	"net"
 	"strings"
 	"sync"
@@ -16,9 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/grpcresolver"
@@ -276,7 +272,7 @@ func TestRecoveredServiceOfStreams(t *testing.T) {
 
 // TestIdleStreamsAreNoLoad: two servers have open streams, and a new one has none.
 func TestIdleStreamsAreNoLoad(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "p2c", "rendezvous"} {
+	for _, strategy := range []string{"adaptive", "least-connections", "rendezvous"} {
 		t.Run(strategy, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := registry.New()
@@ -328,72 +324,9 @@ func TestWaitForReadyWaitsForBreaker(t *testing.T) {
 	})
 }
 
-// loadReport returns an ORCA report with the number of requests in flight.
-func loadReport(inFlight float64) string {
-	entry := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "in_flight")
-	entry = protowire.AppendFixed64(protowire.AppendTag(entry, 2, protowire.Fixed64Type), math.Float64bits(inFlight))
-	return string(protowire.AppendBytes(protowire.AppendTag(nil, 8, protowire.BytesType), entry))
-}
-
-func TestLoadedInstanceGetsFewerCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		reg := registry.New()
-		servers := startServers(t, reg, "a", "b", "c")
-		for i, s := range servers {
-			report := loadReport(1)
-			if i == 0 {
-				report = loadReport(200)
-			}
-			s.handle(func(ctx context.Context) error {
-				time.Sleep(2 * time.Millisecond)
-				return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", report))
-			})
-		}
-		client := newClient(t, lb.Local(reg))
-		waitForServers(t, client, servers...)
-		before := servers[0].calls.Load()
-		callMany(t, client, 8, 600)
-		if n := servers[0].calls.Load() - before; n > 100 {
-			t.Errorf("the loaded instance got %d of 600 calls, want at most 100", n)
-		}
-	})
-}
-
-// TestLoadReportIsForOneHop: a proxy that copies the trailer must not report the load of another server.
-func TestLoadReportIsForOneHop(t *testing.T) {
-	reg := registry.New()
-	a := startServers(t, reg, "a")[0]
-	a.handle(func(ctx context.Context) error {
-		return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", loadReport(9), "sum", "10"))
-	})
-	conn := connect(t, lb.Local(reg), []grpc.DialOption{
-		grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor),
-		grpc.WithChainStreamInterceptor(grpcresolver.StreamInterceptor),
-	})
-	var unary metadata.MD
-	if _, err := call(t.Context(), healthpb.NewHealthClient(conn), grpc.WaitForReady(true), grpc.Trailer(&unary)); err != nil {
-		t.Fatal(err)
-	}
-	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
-	if err == nil {
-		err = errors.Join(stream.SendMsg(&healthpb.HealthCheckRequest{}), stream.CloseSend())
-	}
-	if err == nil {
-		err = stream.RecvMsg(&healthpb.HealthCheckResponse{})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, trailer := range []metadata.MD{unary, stream.Trailer()} {
-		if len(trailer) != 1 || trailer.Get("sum")[0] != "10" {
-			t.Errorf("the trailer is %v, want only sum=10", trailer)
-		}
-	}
-}
-
 // TestHangingInstanceDoesNotBlockAllClients: see grpc-java #12237.
 func TestHangingInstanceDoesNotBlockAllClients(t *testing.T) {
-	for _, strategy := range []string{"adaptive", "p2c", "least-connections"} {
+	for _, strategy := range []string{"adaptive", "least-connections"} {
 		t.Run(strategy, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := registry.New()

@@ -5,7 +5,7 @@
 // balancer chooses one of the ready connections for each call, with the strategies of package lb. Both work with any
 // [lb.Source], such as a client.Client.
 //
-// The balancer is itself the source of its [lb.Balancer]. It reports instances without a ready connection as unhealthy.
+// The balancer reports instances without a ready connection to its [lb.Balancer] as unhealthy.
 // So calls use only ready connections, but the measurements of an instance are kept while it reconnects.
 //
 // # Guarantees
@@ -13,7 +13,7 @@
 //   - When a watch of the source is asked for the next snapshot, no call chooses an instance that the last one removed.
 //     Running calls continue.
 //   - If the source fails, the last instances stay in use.
-//   - Choosing a connection takes no lock and, on average, allocates nothing.
+//   - If most leases of a service expire together, its instances stay in use until a connection to them fails; see package lb.
 //
 // Retries are configured in the service config of gRPC, see [WithServiceConfig].
 package grpcresolver

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -44,13 +43,7 @@ func UnaryInterceptor(
 	if !isService(cc) {
 		return invoker(ctx, method, req, reply, cc, opts...)
 	}
-	err := invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
-	for _, o := range opts {
-		if o, ok := o.(grpc.TrailerCallOption); ok {
-			o.TrailerAddr.Delete(loadTrailer)
-		}
-	}
-	return err
+	return invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
 }
 
 // StreamInterceptor is like [UnaryInterceptor], but for streams.
@@ -61,19 +54,5 @@ func StreamInterceptor(
 	if !isService(cc) {
 		return streamer(ctx, desc, cc, method, opts...)
 	}
-	s, err := streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
-	if err != nil {
-		return nil, err
-	}
-	return streamWithoutReport{s}, nil
-}
-
-// streamWithoutReport hides the load report of the server. A report is for one hop, and a proxy that passes the trailer
-// on must not report the load of another server as its own.
-type streamWithoutReport struct{ grpc.ClientStream }
-
-func (s streamWithoutReport) Trailer() metadata.MD {
-	trailer := s.ClientStream.Trailer()
-	trailer.Delete(loadTrailer)
-	return trailer
+	return streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
 }

@@ -15,15 +15,7 @@ import (
 // pushbackTrailer holds the time after which a server that is overloaded accepts a retry.
 const pushbackTrailer = "grpc-retry-pushback-ms"
 
-// outcome returns what the end of a call says about the instance. The deadline is that of the caller, or zero.
-func outcome(info *balancer.DoneInfo, deadline time.Time) lb.Outcome {
-	o := lb.Outcome{Err: info.Err, Result: resultOf(info, deadline)}
-	if reports := info.Trailer[loadTrailer]; len(reports) > 0 {
-		o.Load, _ = parseLoad(reports[len(reports)-1]) // An invalid report counts as none.
-	}
-	return o
-}
-
+// resultOf returns what the end of a call says about the instance. The deadline is that of the caller, or zero.
 func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	if !info.BytesSent { // For example, the caller has no credentials, or the connection broke and gRPC picks again.
 		return lb.Neutral
@@ -55,23 +47,24 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	}
 }
 
-// recordingPicker records the outcome of each try, even if no instance can be called.
-type recordingPicker struct {
+// reportingPicker records the outcome of each try, even if no instance can be called. Then it also adds the error of an outdated cache.
+type reportingPicker struct {
 	balancer.Picker
-	recorder traffic.Recorder
-	service  string
-	streams  *streamMethods
+	*serviceResolver
 }
 
-func (p *recordingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	picked, err := p.Picker.Pick(info)
-	if err != nil {
-		if !errors.Is(err, balancer.ErrNoSubConnAvailable) {
-			p.recorder.RecordCall(p.service, traffic.NotMeasured, true)
+	if err != nil && !errors.Is(err, balancer.ErrNoSubConnAvailable) {
+		if p.options.recorder != nil {
+			p.options.recorder.RecordCall(p.service, traffic.NotMeasured, true)
 		}
+		return picked, lb.AddCacheError(err, p.source, p.service)
+	}
+	if err != nil || p.options.recorder == nil {
 		return picked, err
 	}
-	stream := callOptionsOf(info.Ctx).stream || p.streams.has(info.FullMethodName)
+	stream := isStream(info)
 	start, done := time.Now(), picked.Done
 	picked.Done = func(end balancer.DoneInfo) {
 		latency := time.Since(start)
@@ -79,7 +72,7 @@ func (p *recordingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 			latency = traffic.NotMeasured
 		}
 		if result := resultOf(&end, time.Time{}); result != lb.Neutral {
-			p.recorder.RecordCall(p.service, latency, result != lb.Success)
+			p.options.recorder.RecordCall(p.service, latency, result != lb.Success)
 		}
 		if done != nil {
 			done(end)

@@ -1,9 +1,9 @@
 package grpcresolver
 
 import (
+	"context"
 	"errors"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -51,7 +51,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
 	query := lb.Query{
 		Key: o.key, Zone: o.zone, Filter: o.filter, Route: info.FullMethodName,
-		Tried: o.tried, Stream: o.stream || p.balancer.streams.has(info.FullMethodName),
+		Tried: o.tried, Stream: isStream(info),
 	}
 	call, err := p.service.Acquire(info.Ctx, query)
 	if err != nil && o.tried.Len() > 0 { // No other instance accepts the call.
@@ -77,13 +77,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if o.instance != nil {
 		*o.instance = *call.Instance()
 	}
-	deadline, _ := info.Ctx.Deadline()
-	c := p.balancer.calls.Get().(*pickedCall)
-	c.call, c.deadline, c.connDone, c.pool = call, deadline, result.Done, &p.balancer.calls
-	if query.Stream {
-		c.streamStart = time.Now()
-	}
-	result.Done = c.done
+	result.Done = doneFunc(info.Ctx, call, query.Stream, result.Done)
 	return result, nil
 }
 
@@ -101,56 +95,29 @@ func (p *picker) reject(err error) error {
 	return err
 }
 
-// pickedCall is a running call. It is reused together with its done function, which would otherwise be two allocations
-// for each call. gRPC calls done only once.
-type pickedCall struct {
-	call        lb.Call
-	streamStart time.Time               // zero unless the call is a stream
-	deadline    time.Time               // of the caller; can be zero
-	connDone    func(balancer.DoneInfo) // of the connection's picker; can be nil
-	pool        *sync.Pool              // nil after the call has ended
-	done        func(balancer.DoneInfo)
-}
-
-func newPickedCall() any {
-	c := &pickedCall{}
-	c.done = c.end
-	return c
-}
-
-func (c *pickedCall) end(info balancer.DoneInfo) {
-	pool, connDone := c.pool, c.connDone
-	if pool == nil {
-		return
-	}
-	o := outcome(&info, c.deadline)
-	if o.Result != lb.Success && !c.streamStart.IsZero() && time.Since(c.streamStart) >= lb.FairTime {
-		o.Result = lb.Neutral // All streams of a server break when it restarts. That says nothing about new ones.
-	}
-	c.call.Done(o)
-	c.call, c.streamStart, c.connDone, c.pool = lb.Call{}, time.Time{}, nil, nil
-	pool.Put(c)
-	if connDone != nil {
-		connDone(info)
+// doneFunc returns the function with which gRPC ends a call. connDone is that of the connection's picker, and can be nil.
+func doneFunc(ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo)) func(balancer.DoneInfo) {
+	start := time.Now()
+	return func(info balancer.DoneInfo) {
+		deadline, _ := ctx.Deadline()
+		result := resultOf(&info, deadline)
+		if result != lb.Success && stream && time.Since(start) >= lb.FairTime {
+			result = lb.Neutral // All streams of a server break when it restarts. That says nothing about new ones.
+		}
+		call.Done(lb.Outcome{Err: info.Err, Result: result})
+		if connDone != nil {
+			connDone(info)
+		}
 	}
 }
 
-// streamMethods finds out which methods are streams. gRPC does not tell balancers, but generated code describes its
-// methods.
-type streamMethods struct{ known sync.Map }
-
-// has returns false for methods without generated code.
-func (s *streamMethods) has(method string) bool {
-	if stream, ok := s.known.Load(method); ok {
-		return stream.(bool)
+// isStream reports whether a call is a stream. gRPC does not tell balancers, but the interceptors and generated code know it.
+func isStream(info balancer.PickInfo) bool {
+	if o := callOptionsOf(info.Ctx); o.stream || o.tried != nil { // Only the interceptors set tried.
+		return o.stream
 	}
-	name := strings.Replace(strings.TrimPrefix(method, "/"), "/", ".", 1)
+	name := strings.Replace(strings.TrimPrefix(info.FullMethodName, "/"), "/", ".", 1)
 	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	m, ok := d.(protoreflect.MethodDescriptor)
-	if !ok { // Do not cache the name: a proxy may pass on any number of them.
-		return false
-	}
-	stream := m.IsStreamingClient() || m.IsStreamingServer()
-	s.known.Store(method, stream)
-	return stream
+	return ok && (m.IsStreamingClient() || m.IsStreamingServer())
 }

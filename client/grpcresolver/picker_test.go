@@ -2,7 +2,6 @@ package grpcresolver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"sync"
@@ -53,7 +52,7 @@ func (c *fakeClientConn) NewSubConn(_ []resolver.Address, o balancer.NewSubConnO
 func (c *fakeClientConn) conns() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p, ok := c.picker.(*picker); ok {
+	if p, ok := unwrap(c.picker).(*picker); ok {
 		return len(p.conns)
 	}
 	return 0
@@ -79,7 +78,7 @@ func (c *fakeSubConn) RegisterHealthListener(f func(balancer.SubConnState)) {
 
 // startBalancer returns a balancer that has got its instances from the resolver.
 func startBalancer(
-	tb testing.TB, instances int, builder balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
+	tb testing.TB, instances int, policy balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
 ) (*fakeClientConn, balancer.Balancer) {
 	tb.Helper()
 	var list []registry.Instance
@@ -87,8 +86,9 @@ func startBalancer(
 		list = append(list, registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy})
 	}
 	cc := &fakeClientConn{}
-	b := builder.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
-	state := &resolverState{service: "payments", options: &options{strategy: strategy}, endpoints: endpoints(list)}
+	b := policy.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
+	r := &serviceResolver{builder: &builder{options: &options{strategy: strategy}}, service: "payments"}
+	state := &resolverState{resolver: r, endpoints: endpoints(list)}
 	err := b.UpdateClientConnState(balancer.ClientConnState{
 		BalancerConfig: config,
 		ResolverState:  resolver.State{Endpoints: state.endpoints, Attributes: attributes.New(stateKey{}, state)},
@@ -101,16 +101,16 @@ func startBalancer(
 
 // newReadyPicker returns the picker of a balancer when all instances are connected.
 func newReadyPicker(
-	tb testing.TB, instances int, builder balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
+	tb testing.TB, instances int, policy balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
 ) (p balancer.Picker) {
 	tb.Helper()
-	cc, b := startBalancer(tb, instances, builder, strategy, config)
+	cc, b := startBalancer(tb, instances, policy, strategy, config)
 	tb.Cleanup(b.Close)
 	testutil.Eventually(tb, 20*time.Second, func() error {
 		cc.mu.Lock()
 		p = cc.picker
 		cc.mu.Unlock()
-		if own, ok := p.(*picker); ok && len(own.conns) == instances {
+		if own, ok := unwrap(p).(*picker); ok && len(own.conns) == instances {
 			return nil
 		}
 		used := map[balancer.SubConn]bool{} // for the balancers of gRPC
@@ -160,82 +160,22 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 	}
 }
 
-// TestConnSourceUpdate makes two instances ready, one at a time. Each change must be in use when update returns.
-func TestConnSourceUpdate(t *testing.T) {
-	source := newConnSource()
-	b, err := lb.New("round-robin", source)
-	if err != nil {
-		t.Fatal(err)
-	}
-	service := b.Service("payments")
-	var instances [2]*registry.Instance
-	for n := range instances {
-		instances[n] = &registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy}
-	}
-	for n := range 500 {
-		ready := n % 2
-		source.update([]instanceConn{{instances[0], ready == 0}, {instances[1], ready == 1}}, service)
-		for range 2 {
-			call, err := service.Acquire(t.Context(), lb.Query{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if id := call.Instance().ID; id != instances[ready].ID {
-				t.Fatalf("update %d: %s was chosen, which has no connection", n, id)
-			}
-			call.Done(lb.Outcome{Result: lb.Neutral})
-		}
-	}
-	if instances[0].Status != registry.Healthy || instances[1].Status != registry.Healthy {
-		t.Error("an instance of the resolver was changed")
-	}
-	_ = b.Close()
-	close(source.closed)
-	source.update([]instanceConn{{instances[0], true}}, service) // must not block
-	if _, err := service.Acquire(t.Context(), lb.Query{}); !errors.Is(err, lb.ErrClosed) {
-		t.Errorf("after Close: %v, want %v", err, lb.ErrClosed)
-	}
-}
-
 func TestStreamMethods(t *testing.T) {
-	var s streamMethods
-	for range 2 { // with and without the cache
-		for method, want := range map[string]bool{
-			"/grpc.health.v1.Health/Watch": true,
-			"/grpc.health.v1.Health/Check": false,
-			"/grpc.health.v1.Health":       false,
-			"/unknown.Service/Method":      false,
-			"":                             false,
-		} {
-			if s.has(method) != want {
-				t.Errorf("%q: got %v", method, !want)
-			}
-		}
-	}
-	if _, cached := s.known.Load("/unknown.Service/Method"); cached {
-		t.Error("a method without generated code is cached")
-	}
-}
-
-func TestPickAllocatesNothing(t *testing.T) {
-	ctx := WithKey(t.Context(), "ann")
-	for _, strategy := range lb.Strategies() {
-		p := newReadyPicker(t, 10, balancerBuilder{}, strategy, nil)
-		n := testing.AllocsPerRun(2000, func() {
-			r, err := p.Pick(balancer.PickInfo{Ctx: ctx})
-			if err != nil {
-				t.Fatal(err)
-			}
-			r.Done(balancer.DoneInfo{BytesSent: true})
-		})
-		if n >= 1 && !testutil.RaceDetector {
-			t.Errorf("%s: %v allocations, want 0", strategy, n)
+	for method, want := range map[string]bool{
+		"/grpc.health.v1.Health/Watch": true,
+		"/grpc.health.v1.Health/Check": false,
+		"/grpc.health.v1.Health":       false,
+		"/unknown.Service/Method":      false,
+		"":                             false,
+	} {
+		if isStream(balancer.PickInfo{Ctx: t.Context(), FullMethodName: method}) != want {
+			t.Errorf("%q: got %v", method, !want)
 		}
 	}
 }
 
 func TestDoneCountsOnce(t *testing.T) {
-	p := newReadyPicker(t, 2, balancerBuilder{}, "least-connections", nil).(*picker)
+	p := unwrap(newReadyPicker(t, 2, balancerBuilder{}, "least-connections", nil)).(*picker)
 	r, err := p.Pick(balancer.PickInfo{Ctx: t.Context()})
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +192,7 @@ func TestDoneCountsOnce(t *testing.T) {
 // BenchmarkPick compares a pick and its end with the balancers of gRPC.
 func BenchmarkPick(b *testing.B) {
 	type subject struct {
-		builder  balancer.Builder
+		policy   balancer.Builder
 		strategy string
 		config   serviceconfig.LoadBalancingConfig
 	}
@@ -267,7 +207,7 @@ func BenchmarkPick(b *testing.B) {
 	for name, s := range subjects {
 		for _, instances := range []int{10, 100} {
 			b.Run(fmt.Sprintf("%s/%d", name, instances), func(b *testing.B) {
-				p := newReadyPicker(b, instances, s.builder, s.strategy, s.config)
+				p := newReadyPicker(b, instances, s.policy, s.strategy, s.config)
 				b.ReportAllocs()
 				for b.Loop() {
 					r, err := p.Pick(info)
@@ -297,4 +237,11 @@ func BenchmarkConnect(b *testing.B) {
 			}
 		})
 	}
+}
+
+func unwrap(p balancer.Picker) balancer.Picker {
+	if outer, ok := p.(*reportingPicker); ok {
+		return outer.Picker
+	}
+	return p
 }

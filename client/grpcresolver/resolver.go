@@ -6,11 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/expired"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -45,13 +47,12 @@ type options struct {
 const defaultStrategy = "adaptive"
 
 // newBalancer returns a balancer with the same defaults as that of package mesh.
-func (o *options) newBalancer(source lb.Source) (*lb.Balancer, error) {
+func (o *options) newBalancer() (*lb.Balancer, error) {
 	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig())}
 	if o.strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
 		opts = append(opts, lb.WithEjection(lb.Ejection{}))
 	}
-	opts = append(opts, o.balancing...)
-	return lb.New(o.strategy, source, append(opts, lb.WithIdleTimeout(math.MaxInt64/4))...)
+	return lb.New(o.strategy, nil, append(opts, o.balancing...)...)
 }
 
 // WithStrategy sets the load balancing strategy, one of [lb.Strategies]. The default is adaptive. If nearly all calls
@@ -102,7 +103,7 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	b, err := o.newBalancer(source) // only to check the options
+	b, err := o.newBalancer() // only to check the options, and for the filter
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +127,7 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &builder{source: source, options: o, serviceConfig: string(text)}, nil
+	return &builder{source: source, options: o, filter: b.Filter(), serviceConfig: string(text)}, nil
 }
 
 // Register registers the scheme for all gRPC clients of the process. Call it before the first client is created, or use
@@ -143,6 +144,7 @@ func Register(source lb.Source, opts ...Option) error {
 type builder struct {
 	source            lb.Source
 	options           *options
+	filter            *registry.Filter // can be nil
 	serviceConfig     string
 	balancerIsDefault bool // whether gRPC's default service config selects the balancer
 }
@@ -164,6 +166,10 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 		return nil, config.Err
 	}
 	r := &serviceResolver{builder: b, service: service, cc: cc, config: config}
+	r.keeper = expired.Keeper{Service: service, Filter: b.filter}
+	if cache, ok := b.source.(lb.Cache); ok {
+		r.keeper.Logger = cache.Logger()
+	}
 	r.stop = concurrent.Start(context.Background(), r.run)
 	return r, nil
 }
@@ -186,8 +192,14 @@ type serviceResolver struct {
 	service string
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
-	known   bool // whether gRPC has got the instances
 	stop    func()
+
+	unreachable atomic.Pointer[[]*registry.Instance] // the instances whose last connection has failed
+
+	mu        sync.Mutex          // held during an update
+	instances []registry.Instance // as the source has reported them
+	emptyErr  error               // why the source has none; can be nil
+	keeper    expired.Keeper
 }
 
 func (r *serviceResolver) Close() { r.stop() }
@@ -199,14 +211,16 @@ func (r *serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}
 const restartDelay = time.Second
 
 func (r *serviceResolver) run(ctx context.Context) {
+	known := false
 	for ctx.Err() == nil {
 		for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
 			switch {
-			case err == nil:
-				r.update(r.healthy(snapshot.Instances))
-			case errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
-				r.update(nil, err)
-			case !r.known && ctx.Err() == nil: // Later, the last instances stay in use.
+			case err == nil, errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
+				r.mu.Lock()
+				r.instances, r.emptyErr, known = snapshot.Instances, err, true
+				r.mu.Unlock()
+				r.update()
+			case !known && ctx.Err() == nil: // Later, the last instances stay in use.
 				r.cc.ReportError(fmt.Errorf("the instances of service %q are not known yet: %w", r.service, err))
 			}
 		}
@@ -214,10 +228,26 @@ func (r *serviceResolver) run(ctx context.Context) {
 	}
 }
 
-// healthy returns the instances that can be called, or why there are none.
-func (r *serviceResolver) healthy(all []registry.Instance) ([]registry.Instance, error) {
+// setUnreachable records which instances can't be reached, and drops those of them whose lease has expired. The balancer calls it.
+func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
+	r.unreachable.Store(&instances)
+	if slices.ContainsFunc(instances, func(i *registry.Instance) bool { return i.Expired }) {
+		go r.update() // It waits for the balancer.
+	}
+}
+
+func (r *serviceResolver) isUnreachable(id string) bool {
+	instances := r.unreachable.Load()
+	return instances != nil && slices.ContainsFunc(*instances, func(i *registry.Instance) bool { return i.ID == id })
+}
+
+// healthy returns the instances that can be called, or why there are none. The caller must hold r.mu.
+func (r *serviceResolver) healthy() ([]registry.Instance, error) {
+	all := r.keeper.Apply(r.instances, r.isUnreachable)
 	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
 	switch _, watched := r.source.(lb.Watcher); {
+	case r.emptyErr != nil:
+		return nil, r.emptyErr
 	case len(all) == 0 && !watched: // A source that is polled leaves out the unhealthy instances.
 		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, r.service)
 	case len(all) == 0:
@@ -230,8 +260,7 @@ func (r *serviceResolver) healthy(all []registry.Instance) ([]registry.Instance,
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.
 type resolverState struct {
-	service   string
-	options   *options
+	resolver  *serviceResolver
 	endpoints []resolver.Endpoint
 	emptyErr  error // why there are no instances
 }
@@ -244,9 +273,11 @@ type (
 
 // update passes the instances to gRPC. When it returns, the balancer uses them. UpdateState returns an error only if
 // the balancer rejects the instances, and then calls fail with that error, too.
-func (r *serviceResolver) update(instances []registry.Instance, emptyErr error) {
-	r.known = true
-	state := &resolverState{r.service, r.options, endpoints(instances), emptyErr}
+func (r *serviceResolver) update() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	instances, emptyErr := r.healthy()
+	state := &resolverState{r, endpoints(instances), emptyErr}
 	_ = r.cc.UpdateState(resolver.State{
 		Endpoints: state.endpoints, ServiceConfig: r.config, Attributes: attributes.New(stateKey{}, state),
 	})

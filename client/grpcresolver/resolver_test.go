@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
@@ -150,7 +149,7 @@ func TestInvalidOptions(t *testing.T) {
 	source := lb.Local(registry.New())
 	for name, o := range map[string]grpcresolver.Option{
 		"strategy":       grpcresolver.WithStrategy("best"),
-		"balancing":      grpcresolver.WithBalancer(lb.WithPanicThreshold(2)),
+		"balancing":      grpcresolver.WithBalancer(lb.WithSubset(-1, "")),
 		"JSON":           grpcresolver.WithServiceConfig("{"),
 		"other balancer": grpcresolver.WithServiceConfig(`{"loadBalancingConfig":[{"pick_first":{}}]}`),
 	} {
@@ -181,22 +180,21 @@ func dialWithOptions(
 	return healthpb.NewHealthClient(conn)
 }
 
-// TestDialOptionsDoNotChangeOtherTargets: calls use one of the addresses, have no timeout, and get the whole trailer.
+// TestDialOptionsDoNotChangeOtherTargets: calls use one of the addresses, and have no timeout.
 func TestDialOptionsDoNotChangeOtherTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startServer(t, "a"), startServer(t, "b")
-		a.handle(func(ctx context.Context) error {
+		a.handle(func(context.Context) error {
 			time.Sleep(2 * time.Second)
-			return grpc.SetTrailer(ctx, metadata.Pairs("endpoint-load-metrics-bin", loadReport(1)))
+			return nil
 		})
 		other := manual.NewBuilderWithScheme("other")
 		other.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: a.address}, {Addr: b.address}}})
 		client := dialWithOptions(t, "other:///host", polledSource{}, []grpc.DialOption{inMemory, grpc.WithResolvers(other)},
 			grpcresolver.WithServiceConfig(`{"methodConfig":[{"name":[{}],"timeout":"1s"}]}`))
 		for range 10 {
-			var trailer metadata.MD
-			if address, err := call(t.Context(), client, grpc.Trailer(&trailer)); err != nil || address != a.address || len(trailer) != 1 {
-				t.Fatalf("got %v from %q with the trailer %v, want success from %s with a load report", err, address, trailer, a.address)
+			if address, err := call(t.Context(), client); err != nil || address != a.address {
+				t.Fatalf("got %v from %q, want success from %s", err, address, a.address)
 			}
 		}
 	})

@@ -21,6 +21,7 @@ import (
 // with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
 // reached is avoided by a circuit breaker. Its methods are safe for concurrent use.
 type Dialer struct {
+	source   lb.Source
 	balancer *lb.Balancer
 	dialer   net.Dialer
 }
@@ -34,7 +35,7 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	return &Dialer{balancer: b}, nil
+	return &Dialer{source: source, balancer: b}, nil
 }
 
 // DialContext connects to an address, which is a host with or without a port. [WithServices] tells which hosts are
@@ -99,6 +100,7 @@ func (d *Dialer) dialService(ctx context.Context, network, service string) (net.
 			}
 			failed = r.err
 			failed.Service, failed.Tries = service, q.Tried.Len()
+			failed.Err = lb.AddCacheError(failed.Err, d.source, service)
 			if ctx.Err() != nil {
 				return nil, failed
 			}

@@ -2,8 +2,7 @@
 // service payments.
 //
 // [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on other instances, and
-// records traces and metrics. [Handler] is the server side: it records traces and metrics and reports
-// the load of the server, which clients use to choose an instance.
+// records traces and metrics. [Handler] is the server side: it records traces and metrics, too.
 //
 // The URL keeps the name of the service, and only the connection goes to the address of the instance. So the Host
 // header, the TLS server name, cookies and telemetry do not depend on the instance.
@@ -20,7 +19,6 @@
 //     there was no response at all.
 //   - A call is a load for its instance until the response headers arrive. The instance also counts as failing if the
 //     body breaks off.
-//   - The load report of a server is for one hop: it is not in the headers that the caller gets.
 //
 // The package does not follow redirects or keep cookies; that is the task of [net/http.Client].
 package mesh

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"math"
+	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,118 +19,35 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// confirmingSource knows which index all its watches have confirmed. The client does the same: a drain waits for that.
+// confirmingSource knows which index its watch has acknowledged. The client does the same: a drain waits for that.
 type confirmingSource struct {
 	lb.Source
-
-	mu      sync.Mutex
-	watches map[*uint64]bool // their confirmed indexes
+	handled atomic.Uint64
+	delayed atomic.Int64
 }
 
 func (s *confirmingSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
-		confirmed := new(uint64)
-		defer s.update(func() { delete(s.watches, confirmed) })
 		for snapshot, err := range s.Source.(lb.Watcher).Watch(ctx, service) {
-			s.update(func() {
-				if !s.watches[confirmed] {
-					s.watches[confirmed], *confirmed = true, snapshot.Index-1
-				}
-			})
 			if !yield(snapshot, err) {
 				return
 			}
-			s.update(func() { *confirmed = snapshot.Index })
+			s.handled.Store(snapshot.Index)
 		}
 	}
 }
 
-func (s *confirmingSource) update(f func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.watches == nil {
-		s.watches = map[*uint64]bool{}
-	}
-	f()
+func (s *confirmingSource) DelayAcknowledgement(string) func() {
+	s.delayed.Add(1)
+	return func() { s.delayed.Add(-1) }
 }
 
-func (s *confirmingSource) confirmed() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	lowest := uint64(math.MaxUint64)
-	for index := range s.watches {
-		lowest = min(lowest, *index)
-	}
-	return lowest
-}
+func (s *confirmingSource) CacheError(string) error { return nil }
 
-// TestRemovalIsConfirmedAfterRunningRequests: meanwhile, later changes are used immediately.
-func TestRemovalIsConfirmedAfterRunningRequests(t *testing.T) {
-	for _, latency := range []time.Duration{50 * time.Millisecond, time.Hour} {
-		t.Run(latency.String(), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s, pools := newTestService(t), newPools(defaultBase())
-				id := s.register("10.0.0.1:80")
-				source := &confirmingSource{Source: lb.Local(s.registry)}
-				var known atomic.Int64
-				ctx, cancel := context.WithCancel(t.Context())
-				var watching sync.WaitGroup
-				watching.Go(func() {
-					for snapshot := range (poolSource{source, pools}).Watch(ctx, "payments") {
-						known.Store(int64(len(snapshot.Instances)))
-					}
-				})
-				request := pools.acquire(endpoint{"payments", "10.0.0.1", 80})
-				synctest.Wait()
-				s.deregister(id)
-				removal := s.registry.Index()
-				time.AfterFunc(latency, request.responded)
-				start := time.Now()
-				for n := range int64(3) {
-					synctest.Wait()
-					if known.Load() != n {
-						t.Errorf("%d instances are known, want %d", known.Load(), n)
-					}
-					s.register(fmt.Sprintf("10.0.1.%d:80", n))
-				}
-				for source.confirmed() < removal {
-					time.Sleep(time.Millisecond)
-					synctest.Wait()
-				}
-				if d := time.Since(start); d != min(latency, maxDrainTime) {
-					t.Errorf("confirmed after %v, want %v", d, min(latency, maxDrainTime))
-				}
-				synctest.Wait()
-				if index := source.confirmed(); index != s.registry.Index() {
-					t.Errorf("confirmed up to %d, want %d", index, s.registry.Index())
-				}
-				if known.Load() != 3 || len(source.watches) != 1 {
-					t.Errorf("%d instances are known, want 3; %d watches, want 1", known.Load(), len(source.watches))
-				}
-				cancel()
-				watching.Wait()
-				request.release()
-			})
-		})
-	}
-}
+func (s *confirmingSource) Logger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// TestDrainWaitsForNextWatch: otherwise changes between the two watches would be confirmed too early.
-func TestDrainWaitsForNextWatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		stopped := false
-		w, next := &watchSession{stop: func() { stopped = true }}, &watchSession{current: make(chan struct{})}
-		go w.drain(t.Context(), nil, next)
-		synctest.Wait()
-		if stopped {
-			t.Error("the watch was stopped too early")
-		}
-		close(next.current)
-		synctest.Wait()
-		if !stopped {
-			t.Error("the watch was not stopped")
-		}
-	})
+func (s *confirmingSource) confirmed(index uint64) bool {
+	return s.handled.Load() >= index && s.delayed.Load() == 0
 }
 
 // shutDown stops a server gracefully, and kills it if that takes too long.
@@ -148,7 +66,7 @@ func TestRollingRestartLosesNoPost(t *testing.T) {
 		testRollingRestart(t, p, func(s *testService, server *testServer, source *confirmingSource) {
 			s.deregister(server.id)
 			removal := s.registry.Index()
-			eventually(t, "the removal is confirmed", func() bool { return source.confirmed() >= removal })
+			eventually(t, "the removal is confirmed", func() bool { return source.confirmed(removal) })
 			if err := server.shutDown(t); err != nil {
 				t.Errorf("a drained server did not shut down: %v", err)
 			}
@@ -236,28 +154,6 @@ type polledFunc func() ([]registry.Instance, error)
 
 func (f polledFunc) Discover(context.Context, string) ([]registry.Instance, error) { return f() }
 
-// A source like DNS may return other instances each time.
-func TestRemovalDoesNotShortenThePauseBetweenPolls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		polls, pools, began := 0, newPools(defaultBase()), time.Now()
-		source := polledFunc(func() ([]registry.Instance, error) {
-			if polls > 0 {
-				pools.acquire(endpoint{"payments", "127.0.0.1", polls}) // A request waits for the instance that is removed now.
-			}
-			polls++
-			return []registry.Instance{{Address: "127.0.0.1", Port: polls}}, nil
-		})
-		for range (poolSource{source, pools}).Watch(t.Context(), "payments") {
-			if polls == 5 {
-				break
-			}
-		}
-		if took := time.Since(began); took != 4*time.Second {
-			t.Errorf("five polls took %s, want 4s", took)
-		}
-	})
-}
-
 func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServiceInMemory(t)
@@ -275,5 +171,26 @@ func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 				t.Fatal("a call after Deregister has reached the instance")
 			}
 		}
+	})
+}
+
+func TestUnusedServicesAreFreed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		s.serve(new(counter).respond(200))
+		tr := s.transport()
+		c := &http.Client{Transport: tr}
+		get(t, c, 200, "200 ")
+		for n := range 100 {
+			if response, err := c.Get(fmt.Sprint("http://unknown", n)); err == nil {
+				response.Body.Close()
+			}
+		}
+		time.Sleep(11 * time.Minute)
+		synctest.Wait()
+		if n := len(slices.Collect(tr.calledServices)) + len(tr.pools.instances) + len(tr.pools.pools); n > 0 {
+			t.Errorf("%d entries are left, want none", n)
+		}
+		get(t, c, 200, "200 ")
 	})
 }

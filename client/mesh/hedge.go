@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -17,47 +16,8 @@ type Hedging struct {
 	// After is the time to wait for a response before each additional try.
 	After time.Duration
 
-	// Percentile, in [0, 1), sets the delay to this percentile of recent response times. After is then the minimum delay.
-	// Calls are not hedged until some response times are known.
-	Percentile float64
-
 	// Max is the maximum number of additional tries. The default is 1.
 	Max int
-}
-
-// delay returns the time before the next try, or the constant never if the percentile is not known yet.
-func (h *Hedging) delay(l *latencies) time.Duration {
-	if l == nil {
-		return h.After
-	}
-	return max(cmp.Or(time.Duration(l.value.Load()), never), h.After)
-}
-
-const (
-	latencyWindow = 256 // response times in the window
-	latencyUpdate = 32  // responses between two updates of the percentile
-)
-
-// latencies computes a percentile of the latest response times. It is safe for concurrent use.
-type latencies struct {
-	percentile float64
-	value      atomic.Int64 // the percentile; 0 if there are not enough response times yet
-
-	mu     sync.Mutex
-	window [latencyWindow]time.Duration
-	count  int
-}
-
-func (l *latencies) add(d time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.window[l.count%latencyWindow] = d
-	if l.count++; l.count%latencyUpdate != 0 {
-		return
-	}
-	sorted := slices.Clone(l.window[:min(l.count, latencyWindow)])
-	slices.Sort(sorted)
-	l.value.Store(int64(sorted[int(l.percentile*float64(len(sorted)))]))
 }
 
 // A try is slow if it has used half of the time until the deadline of its call, or has reached one of these limits.
@@ -175,7 +135,7 @@ func (g *tryGroup) responseDelay() time.Duration {
 
 func (g *tryGroup) hedgeDelay() time.Duration {
 	if c := g.call; c.hedging != nil && g.hedges < cmp.Or(c.hedging.Max, 1) && c.canHedge() {
-		return c.hedging.delay(c.service.latencies)
+		return c.hedging.After
 	}
 	return never
 }

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -174,39 +173,6 @@ func TestRunningHedgeIsUsedAfterFailure(t *testing.T) {
 			get(t, c, 200, "200 ")
 		}
 	})
-}
-
-func TestHedgingDelay(t *testing.T) {
-	l := &latencies{percentile: 0.9}
-	h := Hedging{Percentile: 0.9, After: 5}
-	for i := range latencyUpdate - 1 {
-		l.add(time.Duration(i))
-		if h.delay(l) != never {
-			t.Fatalf("the delay is known after %d response times", i+1)
-		}
-	}
-	l.add(latencyUpdate - 1)
-	if d := h.delay(l); d != 28 {
-		t.Errorf("the 90th percentile of 0 to 31 is %d, want 28", d)
-	}
-	for range 2 * latencyWindow {
-		l.add(1)
-	}
-	if d := h.delay(l); d != h.After {
-		t.Errorf("the delay is %d, less than the minimum of %d", d, h.After)
-	}
-}
-
-func TestHedgingMeasuresResponseTimes(t *testing.T) {
-	s := newTestService(t)
-	s.serve(new(counter).respond(200))
-	tr := s.transport(WithHedging(Hedging{Percentile: 0.99}))
-	for range latencyUpdate {
-		get(t, &http.Client{Transport: tr}, 200, "200 ")
-	}
-	if d := time.Duration(tr.service("payments").latencies.value.Load()); d == 0 || d > time.Second {
-		t.Errorf("the 99th percentile is %v, want up to 1 s", fmt.Sprint(d))
-	}
 }
 
 func TestTriesShareTheDeadline(t *testing.T) {

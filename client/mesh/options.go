@@ -27,7 +27,6 @@ type options struct {
 	tryTimeout    time.Duration
 	retries       int
 	statusRetries int // how many of the retries may follow an error status
-	throttling    bool
 	budget        Budget
 	hedging       *Hedging
 	base          *http.Transport
@@ -64,12 +63,8 @@ func (o *options) validate() error {
 		return fmt.Errorf("%w: WithTLSConfig has no effect if the base transport dials TLS itself: remove one", ErrInvalid)
 	case o.tryTimeout < 0:
 		return fmt.Errorf("%w: WithTryTimeout: %v is negative: use 0 for no limit", ErrInvalid, o.tryTimeout)
-	case h == nil:
-		return nil
-	case h.After < 0 || h.Percentile < 0 || h.Percentile >= 1 || h.Max < 0:
-		return fmt.Errorf("%w: WithHedging: %+v is out of range", ErrInvalid, *h)
-	case h.After == 0 && h.Percentile == 0:
-		return fmt.Errorf("%w: WithHedging: set After, Percentile or both", ErrInvalid)
+	case h != nil && (h.After <= 0 || h.Max < 0):
+		return fmt.Errorf("%w: WithHedging: %+v: After must be positive, and Max must not be negative", ErrInvalid, *h)
 	}
 	return nil
 }
@@ -78,7 +73,7 @@ func (o *options) validate() error {
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
 // WithBalancer adds options of package lb, for example for filters, zones, subsets, ejection or another circuit breaker.
-// By default, each instance has a circuit breaker with breaker.DefaultConfig.
+// By default, each instance has a circuit breaker with breaker.DefaultConfig. lb.WithOnInstances has no effect.
 func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
@@ -107,10 +102,6 @@ func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTim
 func WithRetries(n int) Option {
 	return func(o *options) { o.retries, o.statusRetries = max(0, n), n }
 }
-
-// WithThrottling drops calls with [ErrThrottled] while their service rejects more than half of all calls with status 429, or
-// with 503 and Retry-After. Do not use it for a service that rejects the calls of single users: it drops those of all.
-func WithThrottling() Option { return func(o *options) { o.throttling = true } }
 
 // WithBudget limits the retries and hedges of each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }

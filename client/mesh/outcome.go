@@ -12,9 +12,6 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// loadHeader is the canonical form of [lb.LoadHeader], which would otherwise be computed for each call.
-const loadHeader = "Endpoint-Load-Metrics"
-
 // statusError is the error that circuit breakers report for a response.
 type statusError string
 
@@ -69,14 +66,9 @@ func isLocal(err error) bool {
 	return wrongNetwork || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// outcomeOf returns what a response says about the instance. It removes the load report from the headers: a report is
-// for one hop, and a gateway that passes the headers on must not report the load of another server as its own.
+// outcomeOf returns what a response says about the instance.
 func outcomeOf(r *http.Response) lb.Outcome {
 	o := lb.Outcome{Result: lb.Success}
-	if report := r.Header[loadHeader]; len(report) > 0 {
-		o.Load, _ = lb.ParseLoad(report[0]) // An invalid report counts as none.
-		delete(r.Header, loadHeader)
-	}
 	switch code := statusOf(r); {
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
 		o.Result = lb.Rejected
@@ -133,3 +125,7 @@ func grpcStatus(h http.Header) int {
 }
 
 func grpcError(h http.Header) error { return statusError(h.Get(grpcStatusHeader) + " of gRPC") }
+
+func isFailure(status int) bool {
+	return status >= http.StatusInternalServerError || status == http.StatusTooManyRequests
+}

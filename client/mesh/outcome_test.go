@@ -217,9 +217,8 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		is      error
 		cause   string
 	}{
-		"TLS":       {"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client"},
-		"status":    {"http://payments/", new(counter).respond(503), []Option{sensitiveBreaker}, breaker.ErrOpen, "status 503 Service Unavailable"},
-		"throttled": {"http://payments/", new(counter).respond(429), []Option{WithThrottling()}, ErrThrottled, "429 Too Many Requests"},
+		"TLS":    {"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client"},
+		"status": {"http://payments/", new(counter).respond(503), []Option{sensitiveBreaker}, breaker.ErrOpen, "status 503 Service Unavailable"},
 		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 			[]Option{noBreaker, WithBudget(Budget{Floor: -1, Share: -1})}, io.EOF, "retry budget is exhausted"},
 	} {

@@ -132,6 +132,9 @@ func (c *call) errorOf(r result) error {
 	if r.try == nil {
 		return fmt.Errorf("mesh: service %s: %w", c.service.name, err)
 	}
+	if !errors.Is(err, breaker.ErrOpen) { // The errors of the balancer have it already.
+		err = lb.AddCacheError(err, c.transport.source, c.service.name)
+	}
 	return &TryError{Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address, Tries: c.tries, Err: err}
 }
 

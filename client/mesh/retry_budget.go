@@ -2,9 +2,10 @@ package mesh
 
 import (
 	"cmp"
-	"math"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/window"
 )
 
 // Budget limits the retries and hedges of a service, so that they do not overload a service that has problems. In each
@@ -18,79 +19,43 @@ type Budget struct {
 // retryBudget is the state of a [Budget]. It is safe for concurrent use.
 type retryBudget struct {
 	share, base float64
-	window      *windowCounter
+	start       time.Time
+
+	mu             sync.Mutex
+	calls, retries window.Counter
 }
 
 func newRetryBudget(b Budget) *retryBudget {
-	window := cmp.Or(max(0, b.Window), 10*time.Second)
+	span := cmp.Or(max(0, b.Window), 10*time.Second)
 	return &retryBudget{
-		share:  max(0, cmp.Or(b.Share, 0.2)),
-		base:   max(0, cmp.Or(b.Floor, 1)) * window.Seconds(),
-		window: newWindowCounter(window),
+		share: max(0, cmp.Or(b.Share, 0.2)),
+		base:  max(0, cmp.Or(b.Floor, 1)) * span.Seconds(),
+		start: time.Now(), calls: window.New(span), retries: window.New(span),
 	}
 }
 
-func (b *retryBudget) addCall() { b.window.add(windowCounts{calls: 1}) }
+func (b *retryBudget) addCall() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.calls.Add(time.Since(b.start), 1)
+}
 
 // spend takes a retry or hedge from the budget. It returns false if the budget is exhausted.
-func (b *retryBudget) spend() (ok bool) {
+func (b *retryBudget) spend() bool {
 	const rounding = 1e-9 // so that a fifth of five calls allows one retry
-	b.window.update(func(c windowCounts) windowCounts {
-		if ok = float64(c.retries+1) <= math.Floor(b.base+b.share*float64(c.calls)+rounding); ok {
-			return windowCounts{retries: 1}
-		}
-		return windowCounts{}
-	})
-	return ok
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Since(b.start)
+	if float64(b.retries.Sum(now)+1) > b.base+b.share*float64(b.calls.Sum(now))+rounding {
+		return false
+	}
+	b.retries.Add(now, 1)
+	return true
 }
 
 // refund returns a retry or hedge that was not sent.
-func (b *retryBudget) refund() { b.window.add(windowCounts{retries: -1}) }
-
-const windowSlots = 10
-
-// windowCounts are the counts of a [windowCounter]. Each user needs only some of them.
-type windowCounts struct{ calls, retries, accepted, rejected int }
-
-func (c *windowCounts) add(d windowCounts, sign int) {
-	c.calls += sign * d.calls
-	c.retries += sign * d.retries
-	c.accepted += sign * d.accepted
-	c.rejected += sign * d.rejected
-}
-
-// windowCounter adds up counts in a sliding time window. It is safe for concurrent use.
-type windowCounter struct {
-	slotTime time.Duration
-	start    time.Time
-
-	mu      sync.Mutex
-	slots   [windowSlots]windowCounts
-	sum     windowCounts
-	current int64 // number of the current slot since start
-}
-
-func newWindowCounter(window time.Duration) *windowCounter {
-	return &windowCounter{slotTime: max(window/windowSlots, 1), start: time.Now()}
-}
-
-func (w *windowCounter) add(c windowCounts) {
-	w.update(func(windowCounts) windowCounts { return c })
-}
-
-// update calls f with the current sum and adds the result, as one atomic operation.
-func (w *windowCounter) update(f func(sum windowCounts) windowCounts) {
-	slot := int64(time.Since(w.start) / w.slotTime)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.current = max(w.current, slot-windowSlots) // Clearing each slot once is enough.
-	for w.current < slot {
-		w.current++
-		oldest := &w.slots[w.current%windowSlots]
-		w.sum.add(*oldest, -1)
-		*oldest = windowCounts{}
-	}
-	c := f(w.sum)
-	w.slots[w.current%windowSlots].add(c, 1)
-	w.sum.add(c, 1)
+func (b *retryBudget) refund() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.retries.Add(time.Since(b.start), -1)
 }

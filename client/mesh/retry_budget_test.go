@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"pgregory.net/rapid"
 )
 
 func (b *retryBudget) spendAll() (n int) {
@@ -60,49 +58,6 @@ func TestBudgetRefund(t *testing.T) {
 		}
 		b.refund()
 	}
-}
-
-// TestWindowCounter compares the sum with a list of all counts.
-func TestWindowCounter(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		steps := rapid.SliceOf(rapid.IntRange(0, 40)).Draw(rt, "steps") // in tenths of a slot
-		synctest.Test(t, func(*testing.T) {
-			w := newWindowCounter(10 * time.Second)
-			start := time.Now()
-			var slots []int // of all counts
-			for _, step := range steps {
-				time.Sleep(time.Duration(step) * 100 * time.Millisecond)
-				w.add(windowCounts{calls: 1, rejected: 2})
-				now := int(time.Since(start) / time.Second)
-				slots = append(slots, now)
-				n := 0
-				for _, slot := range slots {
-					if now-slot < 10 {
-						n++
-					}
-				}
-				w.update(func(got windowCounts) windowCounts {
-					if want := (windowCounts{calls: n, rejected: 2 * n}); got != want {
-						rt.Errorf("sum %+v, want %+v", got, want)
-					}
-					return windowCounts{}
-				})
-			}
-		})
-	})
-}
-
-// dropProbability returns the probability that the throttle drops the next request.
-func (t *throttle) dropProbability() float64 {
-	for p := 0.0; p < 1; p += 1.0 / 1024 {
-		t.random = func() float64 { return p }
-		ok := t.admit()
-		t.window.add(windowCounts{calls: -1})
-		if ok {
-			return p
-		}
-	}
-	return 1
 }
 
 // TestBudgetLimitsRetries: failsafe-go also canceled running tries when the budget was exhausted (issue #141).

@@ -49,9 +49,9 @@ type telemetry struct {
 	onChange     func(lb.Event)
 	unregister   func() error
 
-	duration                               metric.Float64Histogram
-	picks, rejected, exhausted, throttles  metric.Int64Counter
-	ejections, panics, breakerStateChanges metric.Int64Counter
+	duration                       metric.Float64Histogram
+	picks, rejected, exhausted     metric.Int64Counter
+	ejections, breakerStateChanges metric.Int64Counter
 }
 
 func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
@@ -68,9 +68,7 @@ func newTelemetry(o *options, services iter.Seq[*service]) (*telemetry, error) {
 		picks:               counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
 		rejected:            counter("breaker.rejected", "{pick}", "Picks that found only open circuit breakers."),
 		exhausted:           counter("retry.budget.exhausted", "{try}", "Retries and hedges that the budget did not allow."),
-		throttles:           counter("throttle.rejected", "{try}", "Tries not sent because of too many rejections."),
 		ejections:           counter("lb.ejections", "{ejection}", "Instances ejected as outliers."),
-		panics:              counter("lb.panic", "{panic}", "Times that ejections began to be ignored."),
 		breakerStateChanges: counter("breaker.transitions", "{transition}", "New states of circuit breakers."),
 	}
 	var err error
@@ -134,8 +132,6 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 	switch e.Kind {
 	case lb.EventEjected:
 		increment(ctx, t.ejections, service, reasonKey.String(e.Reason))
-	case lb.EventPanicBegan:
-		increment(ctx, t.panics, service)
 	case lb.EventBreaker:
 		increment(ctx, t.breakerStateChanges, service, stateKey.String(e.Reason))
 	}

@@ -146,24 +146,24 @@ func TestRejectionMetrics(t *testing.T) {
 	s := newTestService(t)
 	s.serve(new(counter).respond(503, "Retry-After", "1"))
 	m := newMeter()
-	tr := s.transport(WithMeterProvider(m), WithThrottling(), WithBudget(Budget{Share: -1, Floor: -1}))
+	tr := s.transport(WithMeterProvider(m), WithBudget(Budget{Share: -1, Floor: -1}))
 	for range 50 {
 		if r, err := (&http.Client{Transport: tr}).Get("http://payments/"); err == nil {
 			r.Body.Close()
 		}
 	}
 	got := m.read(t)
-	if got["retry.budget.exhausted{muster.service=payments}"] == 0 || got["throttle.rejected{muster.service=payments}"] == 0 {
-		t.Errorf("got %v, want counts for the budget and the throttle", got)
+	if got["retry.budget.exhausted{muster.service=payments}"] == 0 {
+		t.Errorf("got %v, want counts for the budget", got)
 	}
 	for _, e := range []lb.Event{
-		{Kind: lb.EventEjected, Service: "payments", Reason: "low success rate"}, {Kind: lb.EventPanicBegan, Service: "payments"},
-		{Kind: lb.EventPanicEnded, Service: "payments"}, {Kind: lb.EventReturned, Service: "payments"},
+		{Kind: lb.EventEjected, Service: "payments", Reason: "consecutive failures"},
+		{Kind: lb.EventReturned, Service: "payments"},
 	} {
 		tr.telemetry.balancerChanged(e)
 	}
 	m.check(t, map[string]int64{
-		"lb.ejections{muster.service=payments,reason=low success rate}": 1, "lb.panic{muster.service=payments}": 1,
+		"lb.ejections{muster.service=payments,reason=consecutive failures}": 1,
 	})
 }
 

@@ -19,10 +19,6 @@ import (
 
 // The errors of this package. Calls also return the errors of packages lb and registry.
 var (
-	// ErrThrottled means that a call was not sent because its service rejects too many calls; see
-	// [WithThrottling].
-	ErrThrottled = errors.New("not sent: the service rejects too many calls")
-
 	// ErrClosed means that the transport is closed.
 	ErrClosed = errors.New("mesh: transport is closed")
 
@@ -63,23 +59,22 @@ func (e *TryError) Timeout() bool {
 // for concurrent use.
 type Transport struct {
 	options   options
+	source    lb.Source
 	balancer  *lb.Balancer
 	pools     *pools
 	direct    *http.Transport // for hosts that are not services
 	telemetry *telemetry
 	recorder  traffic.Recorder // nil unless the source is one
 
-	services sync.Map // name to *service
+	services sync.Map // name to *service, for the services that are in use
 	closed   atomic.Bool
 }
 
 // service holds what all calls to a service share.
 type service struct {
-	name      string
-	balancer  *lb.Service
-	budget    *retryBudget
-	throttle  *throttle  // nil unless throttling is on
-	latencies *latencies // nil unless hedging uses a percentile
+	name     string
+	balancer *lb.Service
+	budget   *retryBudget
 }
 
 // NewTransport is like [New], but panics if an option is invalid.
@@ -98,7 +93,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	t := &Transport{options: o, direct: o.base}
+	t := &Transport{options: o, source: source, direct: o.base}
 	if o.tls != nil {
 		t.direct = o.base.Clone()
 		t.direct.TLSClientConfig = o.tls.Clone()
@@ -114,7 +109,8 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	if o.strategy != lb.Strategies()[0] { // The others do not avoid an instance that responds with errors, however many.
 		balancing = append(balancing, lb.WithEjection(lb.Ejection{}))
 	}
-	t.balancer, err = lb.New(o.strategy, poolSource{source, t.pools}, append(balancing, o.balancing...)...)
+	balancing = append(balancing, o.balancing...)
+	t.balancer, err = lb.New(o.strategy, source, append(balancing, lb.WithOnInstances(t.instancesChanged))...)
 	if err != nil {
 		t.telemetry.close()
 		return nil, fmt.Errorf("mesh: %w", err)
@@ -123,7 +119,8 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 }
 
 // RoundTrip makes a call. It returns a [*TryError] if an instance was called. Otherwise nothing was sent, and the error
-// is [ErrThrottled], [ErrClosed] or one of packages lb and registry. A response with an error status is not an error.
+// is [ErrClosed] or one of packages lb and registry. A response with an error status is not an error. If the cache of the
+// source may be outdated, the error also says why; see [lb.AddCacheError].
 //
 // RoundTrip returns when the context of the request ends, even while the request body is being read: it closes the body
 // then, as documented for [http.Request]. Over HTTP/1, this works only if Close unblocks a pending Read of the body.
@@ -198,17 +195,11 @@ func (t *Transport) service(name string) *service {
 		return s.(*service)
 	}
 	s := &service{name: name, balancer: t.balancer.Service(name), budget: newRetryBudget(t.options.budget)}
-	if t.options.throttling {
-		s.throttle = newThrottle()
-	}
-	if h := t.options.hedging; h != nil && h.Percentile > 0 {
-		s.latencies = &latencies{percentile: h.Percentile}
-	}
 	actual, _ := t.services.LoadOrStore(name, s)
 	return actual.(*service)
 }
 
-// calledServices yields the services that were called so far.
+// calledServices yields the services that are in use.
 func (t *Transport) calledServices(yield func(*service) bool) {
 	t.services.Range(func(_, s any) bool { return yield(s.(*service)) })
 }

@@ -84,11 +84,11 @@ func TestUnknownServiceClosesTheBody(t *testing.T) {
 
 func TestInvalidOptions(t *testing.T) {
 	for name, opt := range map[string]Option{
-		"strategy":   WithStrategy("best"),
-		"timeout":    WithTryTimeout(-1),
-		"no delay":   WithHedging(Hedging{}),
-		"percentile": WithHedging(Hedging{Percentile: 1}),
-		"max":        WithHedging(Hedging{After: 1, Max: -1}),
+		"strategy": WithStrategy("best"),
+		"timeout":  WithTryTimeout(-1),
+		"no delay": WithHedging(Hedging{}),
+		"hedges":   WithHedging(Hedging{After: 1, Max: -1}),
+		"max":      WithHedging(Hedging{After: 1, Max: -1}),
 	} {
 		if _, err := New(lb.Local(registry.New()), opt); !errors.Is(err, ErrInvalid) && !errors.Is(err, lb.ErrInvalid) {
 			t.Errorf("%s: %v, want ErrInvalid", name, err)
@@ -164,22 +164,6 @@ func TestCancelBeforeInstancesAreKnown(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || !body.closed.Load() {
 		t.Errorf("%v; body closed: %v, want Canceled and a closed body", err, body.closed.Load())
 	}
-}
-
-func TestServerLoadReachesBalancer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newServiceInMemory(t)
-		var busy, idle counter
-		s.serve(busy.respond(200, lb.LoadHeader, lb.Load{InFlight: 70, Latency: time.Second}.String()))
-		s.serve(idle.respond(200, lb.LoadHeader, lb.Load{InFlight: 1, Latency: time.Millisecond}.String()))
-		c := s.client(WithStrategy("adaptive"))
-		for range 50 {
-			get(t, c, 200, "200 ")
-		}
-		if busy.Load() > 5 {
-			t.Errorf("the busy instance got %d of 50 calls, want at most 5", busy.Load())
-		}
-	})
 }
 
 // TestLatencyEndsWithHeaders compares an instance with slow bodies to one with slow headers.

@@ -50,14 +50,9 @@ type try struct {
 
 // startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
 func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err error) {
-	if !c.service.throttle.admit() {
-		increment(c.ctx, c.transport.telemetry.throttles, c.service.name)
-		return nil, c.service.throttle.err()
-	}
 	t := &try{call: c, group: g}
 	for t.pool == nil { // It is nil if the instance was removed after it was chosen.
 		if t.picked, err = pick(); err != nil {
-			c.service.throttle.count(lb.Outcome{})
 			return nil, err
 		}
 		if t.pool = c.transport.pools.acquire(endpointOf(c.service.name, t.picked.Instance())); t.pool == nil {
@@ -95,18 +90,12 @@ func (t *try) send() result {
 			// The connection may be dead. Over HTTP/1, a canceled request closes it. Over HTTP/2, it would be used until TCP gives up.
 			t.call.transport.pools.replace(t.pool)
 		}
-		t.call.service.throttle.count(lb.Outcome{})
 		t.end(err, judged)
 		return r
 	}
 	t.pool.responses.Add(1)
 	t.response = response
-	o := outcomeOf(response)
-	t.picked.ResponseStarted(o)
-	t.call.service.throttle.count(o)
-	if l := t.call.service.latencies; l != nil && o.Result == lb.Success {
-		l.add(time.Since(t.start))
-	}
+	t.picked.ResponseStarted(outcomeOf(response))
 	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // An upgraded connection can be written after the last Read.
 		response.Body = &upgradedBody{conn, t}
 	} else if response.Body == http.NoBody {
@@ -140,7 +129,7 @@ func (t *try) roundTrip() (*http.Response, error) {
 // end ends the try. Only the first call has an effect.
 func (t *try) end(err error, r lb.Result) {
 	t.once.Do(func() {
-		t.picked.Done(lb.Outcome{Err: err, Result: r})
+		t.picked.Done(lb.Outcome{Err: err, Result: r, NoConnection: !t.sending.connected})
 		t.call.transport.telemetry.endTry(t, err)
 		t.pool.release()
 		t.cancel(nil)

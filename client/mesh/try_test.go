@@ -467,8 +467,8 @@ func TestInformationalResponses(t *testing.T) {
 			ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
 				Got1xxResponse: func(status int, header textproto.MIMEHeader) error {
 					got = append(got, status)
-					if header.Get("Link") == "" || header.Get(lb.LoadHeader) != "" {
-						t.Errorf("%d with headers %v, want Link and no load report", status, header)
+					if header.Get("Link") == "" {
+						t.Errorf("%d with headers %v, want Link", status, header)
 					}
 					return nil
 				},

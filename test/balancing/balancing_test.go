@@ -168,9 +168,9 @@ func BenchmarkAllStrategies(b *testing.B) {
 				rows, results[strategy] = append(rows, m), m
 			}
 			fmt.Print(table(s, rows...)) // without the indentation of b.Log
-			adaptive, p2c := results["adaptive"], results["p2c"]
-			if s == changingSlow && adaptive.calls > 0 && p2c.calls > 0 && adaptive.p99 > p2c.p99/2 {
-				b.Errorf("the p99 of adaptive is %s, more than half of the %s of p2c", adaptive.p99, p2c.p99)
+			adaptive, least := results["adaptive"], results["least-connections"]
+			if s == changingSlow && adaptive.calls > 0 && least.calls > 0 && adaptive.p99 > least.p99*4/5 {
+				b.Errorf("the p99 of adaptive is %s, more than 80%% of the %s of least-connections", adaptive.p99, least.p99)
 			}
 			if s == oneFails && adaptive.failed >= 0.001 {
 				b.Errorf("%.2f%% of the calls failed with adaptive, want less than 0.1%%", 100*adaptive.failed)
@@ -179,7 +179,7 @@ func BenchmarkAllStrategies(b *testing.B) {
 	}
 }
 
-// selectStrategies parses a selection such as "changes: adaptive, p2c; fails: adaptive". Each part has a word from the names of
+// selectStrategies parses a selection such as "changes: adaptive, least-connections; fails: adaptive". Each part has a word from the names of
 // scenarios, and the strategies to run in them. No strategy means all, and an empty selection means everything.
 func selectStrategies(selection string) (map[scenario][]string, error) {
 	selected := map[scenario][]string{}
@@ -217,9 +217,9 @@ func TestSelectStrategies(t *testing.T) {
 		{"", oneFails, lb.Strategies()},
 		{"changes", changingSlow, lb.Strategies()},
 		{"changes", someSlow, nil},
-		{"changes: adaptive, p2c", changingSlow, []string{"adaptive", "p2c"}},
-		{"changes: adaptive, p2c; fails: adaptive", oneFails, []string{"adaptive"}},
-		{"fails: adaptive; fails: p2c", oneFails, []string{"adaptive", "p2c"}},
+		{"changes: adaptive, least-connections", changingSlow, []string{"adaptive", "least-connections"}},
+		{"changes: adaptive, least-connections; fails: adaptive", oneFails, []string{"adaptive"}},
+		{"fails: adaptive; fails: least-connections", oneFails, []string{"adaptive", "least-connections"}},
 		{": adaptive", oneFails, []string{"adaptive"}},
 	} {
 		selected, err := selectStrategies(test.selection)
@@ -234,16 +234,16 @@ func TestSelectStrategies(t *testing.T) {
 	}
 }
 
-// A server that fails immediately has no calls in flight, so p2c sends it more calls than other servers.
+// A server that fails immediately has no calls in flight, so least-connections sends it more calls than other servers.
 func BenchmarkAdaptiveAvoidsFailingServer(b *testing.B) {
 	for b.Loop() {
-		p2c, adaptive := smallSetup.measure(b, "p2c", oneFails), smallSetup.measure(b, "adaptive", oneFails)
-		b.Log(table(oneFails, p2c, adaptive))
-		if p2c.failed == 0 {
-			b.Error("no call failed with p2c, so no server failed")
+		least, adaptive := smallSetup.measure(b, "least-connections", oneFails), smallSetup.measure(b, "adaptive", oneFails)
+		b.Log(table(oneFails, least, adaptive))
+		if least.failed == 0 {
+			b.Error("no call failed with least-connections, so no server failed")
 		}
-		if adaptive.failed >= p2c.failed/2 {
-			b.Errorf("%.2f%% of the calls failed with adaptive, want less than half of the %.2f%% with p2c", 100*adaptive.failed, 100*p2c.failed)
+		if adaptive.failed >= least.failed/2 {
+			b.Errorf("%.2f%% of the calls failed with adaptive, want less than half of the %.2f%% with least-connections", 100*adaptive.failed, 100*least.failed)
 		}
 	}
 }

@@ -136,7 +136,7 @@ func runCaller(in *json.Decoder, out *json.Encoder) error {
 	noBreaker := breaker.DefaultConfig()
 	noBreaker.ConsecutiveFailures, noBreaker.FailureRate = 1<<30, 0
 	transport, err := mesh.New(instances(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0), mesh.WithTryTimeout(0),
-		mesh.WithBalancer(lb.WithBreaker(noBreaker), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1, Deviations: -1})))
+		mesh.WithBalancer(lb.WithBreaker(noBreaker), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1})))
 	if err != nil {
 		return err
 	}

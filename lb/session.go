@@ -1,0 +1,292 @@
+package lb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/expired"
+	"github.com/musterhq/muster/registry"
+)
+
+// session is the state of a service from its first use until it is idle.
+type session struct {
+	balancer *Balancer
+	options  *options
+	name     string
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	ready  chan struct{} // closed when the instances are known
+	failed chan struct{} // closed when the source has failed before that
+	wake   chan struct{} // wakes the maintenance loop
+
+	candidates atomic.Pointer[candidates] // nil until the instances are known, and after the end
+	used       atomic.Bool                // since the last idle check
+	inFlight   inFlight
+
+	mu        sync.Mutex
+	err       error               // why the instances are not known yet
+	instances []registry.Instance // as the source has reported them
+	next      *registry.Change    // from the last snapshot of a [Snapshotter]
+	keeper    expired.Keeper
+	endpoints map[string]*endpoint // all registered instances by ID
+	healthy   []*endpoint          // ranked for the subset, if there is one
+	home      []*endpoint          // the subset for calls without a filter
+	members   []*endpoint          // home, and the subsets of the filters that calls have used since the last change
+	emptyErr  error                // why there are no members
+	rotations map[poolKey]*rotation
+	events    []Event // for the maintenance loop to deliver
+}
+
+// candidatesOf returns the candidates for a call. If the service is not in use, it starts a session and waits until the instances are known.
+func (b *Balancer) candidatesOf(ctx context.Context, service string) (*candidates, error) {
+	for {
+		s, err := b.sessionOf(service)
+		if err != nil {
+			return nil, err
+		}
+		s.used.Store(true)
+		if c := s.current(); c != nil {
+			return c, nil
+		}
+		if err := s.awaitInstances(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// sessionOf returns the session of a service, and starts it if there is none.
+func (b *Balancer) sessionOf(service string) (*session, error) {
+	if s, ok := b.sessions.Load(service); ok {
+		return s.(*session), nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	if s, ok := b.sessions.Load(service); ok {
+		return s.(*session), nil
+	}
+	s := &session{
+		balancer: b, options: &b.options, name: service,
+		ready: make(chan struct{}), failed: make(chan struct{}), wake: make(chan struct{}, 1),
+		keeper: expired.Keeper{Service: service, Filter: b.Filter()}, rotations: map[poolKey]*rotation{},
+	}
+	if cache, ok := b.source.(Cache); ok {
+		s.keeper.Logger = cache.Logger()
+	}
+	s.ctx, s.cancel = context.WithCancel(b.ctx)
+	b.sessions.Store(service, s)
+	if b.source != nil {
+		b.running.Go(s.follow)
+	}
+	b.running.Go(s.maintain)
+	return s, nil
+}
+
+// end frees the session. The next call starts a new one.
+func (s *session) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.candidates.Store(nil)
+	s.options.onInstances(s.name, nil, false)
+	s.balancer.sessions.Delete(s.name)
+	s.cancel()
+}
+
+// current returns the candidates, or nil. It updates them first if a [Snapshotter] has changed.
+func (s *session) current() *candidates {
+	if c := s.candidates.Load(); c != nil && c.next.Happened() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.next.Happened() { // Another call may have been faster.
+			s.setInstances(nil, nil)
+		}
+	}
+	return s.candidates.Load()
+}
+
+// awaitInstances waits until the instances are known, or the session has ended.
+func (s *session) awaitInstances(ctx context.Context) error {
+	failed := s.failed
+	if _, ok := ctx.Deadline(); ok {
+		failed = nil // The source may recover until then.
+	}
+	select {
+	case <-s.ready:
+		return nil
+	case <-s.ctx.Done():
+		if s.balancer.ctx.Err() != nil {
+			return ErrClosed
+		}
+		return nil
+	case <-failed:
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return fmt.Errorf("the instances of service %q are not known yet: %w", s.name, errors.Join(context.Cause(ctx), s.err))
+}
+
+// follow applies the changes that the source reports, until the session ends.
+func (s *session) follow() {
+	for s.ctx.Err() == nil {
+		for snapshot, err := range Watch(s.ctx, s.balancer.source, s.name) {
+			s.apply(snapshot.Instances, err)
+		}
+		concurrent.Sleep(s.ctx, pollInterval)
+	}
+}
+
+// apply takes over what the watch has yielded. If the source has failed, the instances stay in use.
+func (s *session) apply(instances []registry.Instance, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case err == nil || isEmpty(err):
+		s.setInstances(instances, err)
+	case s.candidates.Load() == nil && s.ctx.Err() == nil:
+		if s.err == nil {
+			close(s.failed)
+		}
+		s.err = err
+	}
+}
+
+// dropExpired removes an instance with an expired lease from the candidates, after a connection to it has failed.
+func (s *session) dropExpired(e *endpoint) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := e.instance.Load(); i.Expired && i.Discoverable() {
+		s.setInstances(s.instances, nil)
+	}
+}
+
+// setInstances replaces the instances of the service. If there are none, calls fail with emptyErr or an error that
+// describes why. A [Snapshotter] is asked for the instances, because those of the watch may be older than those that a call
+// has fetched. The caller must hold s.mu.
+func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
+	if s.ctx.Err() != nil {
+		return
+	}
+	if source, ok := s.balancer.source.(Snapshotter); ok {
+		if snapshot, next := source.CurrentSnapshot(s.name); next != nil {
+			instances, s.next = snapshot.Instances, next
+		}
+	}
+	s.instances = instances
+	instances = s.keeper.Apply(instances, func(id string) bool { return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable })
+	s.options.onInstances(s.name, instances, true)
+	s.setEndpoints(instances)
+	s.emptyErr = cmp.Or(emptyErr, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name))
+	if len(instances) > 0 {
+		s.emptyErr = s.noHealthyInstances(s.options.compiledFilter)
+	}
+	first := s.candidates.Load() == nil
+	s.publish()
+	if first {
+		close(s.ready)
+	}
+	s.wakeMaintenance() // The next deadline may be earlier, and there may be events.
+}
+
+// setEndpoints gives each instance an endpoint, and finds the members among them.
+func (s *session) setEndpoints(instances []registry.Instance) {
+	old, filter := s.endpoints, s.options.compiledFilter
+	s.endpoints, s.healthy, s.members = make(map[string]*endpoint, len(instances)), nil, nil
+	for n := range instances {
+		i := &instances[n]
+		id := endpointID(i)
+		if s.endpoints[id] != nil {
+			continue
+		}
+		e := old[id]
+		if e == nil || !sameProcess(e.instance.Load(), i) {
+			e = s.newEndpoint(id)
+		}
+		e.instance.Store(i)
+		s.endpoints[id], e.member = e, false
+		if i.Discoverable() && (filter == nil || filter.Match(i)) {
+			s.healthy = append(s.healthy, e)
+		}
+	}
+	if s.options.subsetSize > 0 {
+		rank(s.healthy, s.options.clientID)
+	}
+	s.home = s.subset(nil)
+}
+
+// noHealthyInstances returns why none of the endpoints that match a filter can be called.
+func (s *session) noHealthyInstances(filter *registry.Filter) error {
+	var example *registry.Instance
+	matching := 0
+	for _, e := range s.endpoints {
+		if i := e.instance.Load(); filter == nil || filter.Match(i) {
+			matching++
+			if example == nil || i.ID < example.ID {
+				example = i
+			}
+		}
+	}
+	if matching == 0 {
+		return fmt.Errorf("%w: service %q, none of %d registered matches the filter %s",
+			registry.ErrNoHealthyInstances, s.name, len(s.endpoints), filter)
+	}
+	return registry.NoHealthyInstances(s.name, matching, example)
+}
+
+// maintain does what is due by time or because of failed calls: it updates ejections and the pools of circuit breakers, and ends the
+// session if the service is idle. It also delivers the events, so that calls do not wait for that.
+func (s *session) maintain() {
+	defer s.end()
+	idleCheck := time.Tick(s.options.idleTimeout)
+	var ejectionEnds <-chan time.Time
+	for {
+		select {
+		case <-s.ctx.Done():
+			return
+		case <-s.wake:
+		case <-ejectionEnds:
+		case <-idleCheck:
+			if !s.used.Swap(false) && s.balancer.source != nil {
+				return
+			}
+			s.mu.Lock() // The filters and zones of calls may be ever new. Those that are in use start again at a random instance.
+			maps.DeleteFunc(s.rotations, func(p poolKey, _ *rotation) bool { return p.filter != "" || p.zone != "" && p.zone != s.options.zone })
+			s.mu.Unlock()
+		}
+		events, next := s.update()
+		if ejectionEnds = nil; next != forever {
+			ejectionEnds = time.After(next - s.balancer.now())
+		}
+		for _, e := range events {
+			s.options.onChange(e)
+		}
+	}
+}
+
+// update publishes the candidates again. It returns the new events, and when the next ejection ends.
+func (s *session) update() (events []Event, next time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.candidates.Load() != nil {
+		s.publish()
+	}
+	events, s.events, next = s.events, nil, forever
+	for _, e := range s.members {
+		if e.ejected {
+			next = min(next, e.ejectedUntil)
+		}
+	}
+	return events, next
+}
+
+func (s *session) wakeMaintenance() { concurrent.Notify(s.wake) }

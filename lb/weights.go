@@ -1,0 +1,141 @@
+package lb
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"sort"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+func (e *endpoint) weight() float64 {
+	return float64(cmp.Or(max(0, e.instance.Load().Weight), registry.DefaultWeight))
+}
+
+// shares divides the numbers from 0 to 1 among endpoints, in proportion to their weights.
+type shares struct {
+	endpoints []*endpoint
+	sums      []float64 // of the weights, up to and including each endpoint
+}
+
+func newShares(endpoints []*endpoint) shares {
+	sums, sum := make([]float64, len(endpoints)), 0.0
+	for i, e := range endpoints {
+		sum += e.weight()
+		sums[i] = sum
+	}
+	return shares{endpoints, sums}
+}
+
+// indexAt returns the index of the endpoint whose share contains a number from 0 to 1.
+func (s *shares) indexAt(point float64) int {
+	return sort.SearchFloat64s(s.sums, point*s.sums[len(s.sums)-1])
+}
+
+// drawReliable draws an endpoint by weight. If it is less reliable than the best one, the call probably goes to another. That
+// does not depend on the weights, so a heavy endpoint loses its calls as fast as a light one. It returns nil if all were tried.
+func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
+	drawn, chance := s.endpoints[s.indexAt(rand.Float64())], rand.Float64()
+	keeps := func(best float64) bool {
+		return !tried.Has(drawn.id) && chance < keptShare(drawn.reliability(now), best)
+	}
+	if keeps(1) { // Usually the others need not be looked at.
+		return drawn
+	}
+	best := 0.0
+	for _, e := range s.endpoints {
+		if !tried.Has(e.id) {
+			best = max(best, e.reliability(now))
+		}
+	}
+	if keeps(best) {
+		return drawn
+	}
+	var other *endpoint
+	sum := 0.0
+	for _, e := range s.endpoints {
+		if !tried.Has(e.id) && rand.Float64() < keptShare(e.reliability(now), best) {
+			if sum += e.weight(); rand.Float64()*sum < e.weight() { // Each one replaces the choice so far with its share of the sum.
+				other = e
+			}
+		}
+	}
+	return other
+}
+
+// keptShare returns which part of its calls an endpoint keeps. Small differences are noise: errors that all instances have must not move
+// the shares. Beside an instance without errors, one that fails 30% of its calls keeps a quarter, and one that fails half keeps 3%.
+func keptShare(reliability, best float64) float64 {
+	const noise, steepness = 0.15, 8
+	if reliability+noise >= best {
+		return 1
+	}
+	return math.Pow((reliability+noise)/best, steepness)
+}
+
+// The constants of [recentCalls].
+const (
+	callWeight    = 0.05                  // of each call in the failure rate
+	failureDecay  = 10 * time.Second      // the time in which the failure rate falls to a third
+	downCalls     = 5                     // an endpoint is down after this many calls without a success,
+	downLatencies = 5                     // if they have failed, or if the first one is this many latencies old,
+	minDownTime   = 50 * time.Millisecond // and at least this old
+	maxDownPause  = 30 * time.Second      // between two calls to an endpoint that is down
+)
+
+// recentCalls tells whether an endpoint deserves its share. The averages of [measurements] can't: they depend on the rate of calls, so they
+// are comparable only between equal weights.
+type recentCalls struct {
+	failureRate float64
+	ratedAt     time.Duration
+
+	sinceSuccess int           // calls that have begun since the last success
+	first, last  time.Duration // when they began
+}
+
+func (r *recentCalls) begin(now time.Duration) {
+	if r.sinceSuccess == 0 {
+		r.first = now
+	}
+	r.sinceSuccess++
+	r.last = now
+}
+
+func (r *recentCalls) end(now time.Duration, success bool) {
+	r.failureRate, r.ratedAt = r.failureRateAt(now)*(1-callWeight), now
+	if success {
+		r.sinceSuccess = 0
+	} else {
+		r.failureRate += callWeight
+	}
+}
+
+func (r *recentCalls) failureRateAt(now time.Duration) float64 {
+	if r.failureRate < 1e-3 {
+		return 0
+	}
+	return r.failureRate * decay(now-r.ratedAt, failureDecay)
+}
+
+// isDown reports whether the last calls of an endpoint have all failed or hang.
+func (e *endpoint) isDown(now time.Duration) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	waited := now - e.recent.first
+	hangs := waited > minDownTime && waited.Seconds() > downLatencies*e.latency
+	return e.recent.sinceSuccess >= downCalls && (hangs || e.consecutiveFailures >= downCalls)
+}
+
+// reliability returns the share of successful calls, or 0 for an endpoint that is down. Such an endpoint gets one call after a pause that
+// is as long as it has been down. So a few failures by chance cost it only a few calls.
+func (e *endpoint) reliability(now time.Duration) float64 {
+	down := e.isDown(now)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if r := &e.recent; down && now-r.last <= min(r.last-r.first, maxDownPause) {
+		return 0
+	}
+	return 1 - e.recent.failureRateAt(now)
+}

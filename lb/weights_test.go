@@ -1,0 +1,136 @@
+package lb_test
+
+import (
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/lb"
+)
+
+// behavior returns how long a call to the instance with a number takes, and how it ends.
+type behavior func(n int) (time.Duration, lb.Result)
+
+func weightedService(t *testing.T, weights ...int) *lb.Service {
+	list := instances(len(weights))
+	for n, weight := range weights {
+		list[n].Weight = weight
+	}
+	return newService(t, "adaptive", list)
+}
+
+// percentages makes 10,000 calls, and returns the percentage of each instance.
+func percentages(t *testing.T, s *lb.Service, callers int, behave behavior) map[int]float64 {
+	var mu sync.Mutex
+	var running sync.WaitGroup
+	got := map[int]float64{}
+	for range callers {
+		running.Go(func() {
+			for range 10_000 / callers {
+				call := acquire(t, s)
+				n := number(call.Instance().ID)
+				latency, result := behave(n)
+				time.Sleep(latency)
+				call.Done(lb.Outcome{Result: result})
+				mu.Lock()
+				got[n] += 0.01
+				mu.Unlock()
+			}
+		})
+	}
+	running.Wait()
+	return got
+}
+
+func succeeding(milliseconds ...time.Duration) behavior {
+	return func(n int) (time.Duration, lb.Result) { return milliseconds[n] * time.Millisecond, lb.Success }
+}
+
+func TestWeightIsAShare(t *testing.T) {
+	for name, behave := range map[string]behavior{
+		"equal":            succeeding(10, 10),
+		"ten times faster": succeeding(100, 10),
+		"ten times slower": succeeding(10, 100),
+		"varying latencies": func(int) (time.Duration, lb.Result) {
+			return time.Duration(rand.ExpFloat64() * float64(50*time.Millisecond)), lb.Success
+		},
+		"a few long calls": func(int) (time.Duration, lb.Result) {
+			if rand.IntN(100) == 0 {
+				return 2 * time.Second, lb.Success
+			}
+			return time.Millisecond, lb.Success
+		},
+		"one URL fails everywhere": func(int) (time.Duration, lb.Result) {
+			if rand.IntN(20) == 0 {
+				return time.Millisecond, lb.ServerError
+			}
+			return time.Millisecond, lb.Success
+		},
+	} {
+		for _, callers := range []int{1, 20} {
+			synctest.Test(t, func(t *testing.T) {
+				if got := percentages(t, weightedService(t, 95, 5), callers, behave)[1]; got < 3.5 || got > 7 {
+					t.Errorf("%s, %d callers: the weight 5 of 100 got %.1f%%", name, callers, got)
+				}
+			})
+		}
+	}
+}
+
+func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := percentages(t, weightedService(t, 45, 45, 10), 1, succeeding(100, 10, 100))
+		if got[0] > 2 || got[2] < 8 || got[2] > 12 {
+			t.Errorf("got %.1f, want about 0, 90 and 10%%", got)
+		}
+	})
+}
+
+func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		latency time.Duration
+		result  lb.Result
+		rate    float64 // of the bad calls
+		most    float64 // percent
+	}{
+		"fails":                  {0, lb.Failure, 1, 1},
+		"responds with errors":   {time.Millisecond, lb.ServerError, 1, 1},
+		"rejects":                {time.Millisecond, lb.Rejected, 1, 1},
+		"fails half":             {time.Millisecond, lb.ServerError, 0.5, 15},
+		"hangs":                  {5 * time.Second, lb.TimedOut, 1, 2},
+		"hangs, short deadlines": {200 * time.Millisecond, lb.Expired, 1, 2},
+	} {
+		for _, callers := range []int{1, 20} {
+			synctest.Test(t, func(t *testing.T) {
+				s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)
+				percentages(t, s, callers, works)
+				got := percentages(t, s, callers, func(n int) (time.Duration, lb.Result) {
+					if n == 0 && rand.Float64() < c.rate {
+						return c.latency, c.result
+					}
+					return works(n)
+				})
+				if ratio := got[1] / got[2]; got[0] > c.most || ratio < 2.5 || ratio > 3.5 {
+					t.Errorf("%s, %d callers: got %.1f, want at most %v%% for the first, and 3 to 1 for the others", name, callers, got, c.most)
+				}
+				callUntil(t, s, time.Now().Add(35*time.Second), always(10*time.Millisecond))
+				if got := percentages(t, s, callers, works); got[0] < 99 {
+					t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name, callers, got)
+				}
+			})
+		}
+	}
+}
+
+// In Envoy, each new client began with the heavy instance (envoyproxy/envoy#31378).
+func TestSharesHoldForTheFirstCallsOfManyClients(t *testing.T) {
+	light := 0
+	for range 400 {
+		light += countCalls(t, weightedService(t, 90, 10), 5)["i0001"]
+	}
+	if light < 120 || light > 280 {
+		t.Errorf("the weight 10 of 100 got %d of 2,000 calls", light)
+	}
+}
