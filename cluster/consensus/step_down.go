@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
@@ -42,6 +43,7 @@ type stepDownMonitor struct {
 	stuck atomic.Bool // this node is the leader, can't lead, and found no successor
 
 	// Used only by run.
+	pauses    backoff.Backoff
 	pause     time.Duration
 	lastTried time.Time
 }
@@ -65,10 +67,9 @@ func (m *stepDownMonitor) check(ctx context.Context) {
 		m.stuck.Store(true)
 		return
 	case since > m.pause+maxStepDownPause:
-		m.pause = minStepDownPause
-	default:
-		m.pause = min(2*m.pause, maxStepDownPause)
+		m.pauses = backoff.New(minStepDownPause, maxStepDownPause).WithJitter(0)
 	}
+	m.pause = m.pauses.Next()
 	err := m.stepDown(ctx, reason)
 	m.lastTried = time.Now()
 	if err != nil && !m.stuck.Swap(true) {

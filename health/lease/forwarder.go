@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/rpc"
@@ -122,7 +122,8 @@ func (f *Forwarder) send(ctx context.Context, all []sentHeartbeat) error {
 	for n := range all {
 		open[n] = &all[n]
 	}
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+	delays := backoff.New(minRetryDelay, maxRetryDelay).WithJitter(0)
+	for {
 		for some := range slices.Chunk(open, batchSize) {
 			if err := f.submit(ctx, some); err != nil {
 				return err
@@ -132,7 +133,7 @@ func (f *Forwarder) send(ctx context.Context, all []sentHeartbeat) error {
 		if len(open) == 0 {
 			return nil
 		}
-		if !concurrent.Sleep(ctx, delay) {
+		if !delays.Wait(ctx) {
 			return context.Cause(ctx)
 		}
 	}

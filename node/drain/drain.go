@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/rpc"
 )
@@ -89,7 +90,8 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 	}
 	found := map[string]bool{} // names that have acknowledged the index on another node than the one that lost them
 	var missing []string       // names that were lost and not found yet
-	for delay := minPause; ; delay = min(2*delay, maxPause) {
+	pauses := backoff.New(minPause, maxPause).WithJitter(0)
+	for {
 		left := max(0, time.Until(deadline))
 		d.askAll(ctx, nodes, progressRequest{Service: service, Index: index, Wait: min(left, maxWait), Names: missing})
 		missing = nil
@@ -104,7 +106,7 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 			missing = append(missing, s.progress.Lost...)
 			complete = complete && s.complete()
 		}
-		if complete || left == 0 || !concurrent.Sleep(ctx, min(delay, time.Until(deadline))) {
+		if complete || left == 0 || !concurrent.Sleep(ctx, min(pauses.Next(), time.Until(deadline))) {
 			return result(nodes)
 		}
 	}
