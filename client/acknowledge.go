@@ -3,52 +3,61 @@ package client
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// maxAckDelay is the maximum delay before a failed acknowledgement is retried. Drains wait for it.
-const maxAckDelay = 2 * time.Second
+// maxAckPause limits the pause after a slow acknowledgement. Drains wait for the next one.
+const maxAckPause = 5 * time.Second
 
 // endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.
 const endWatchTimeout = time.Second
 
-// acknowledge tells the node of the stream what all consumers have handled, until ctx ends. It always sends the
+// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It always sends the
 // newest index, and one request at a time.
 func (c *Client) acknowledge(ctx context.Context) {
-	var watch string
 	var acknowledged uint64
-	failures := 0
-	for {
-		select {
-		case <-c.cache.ackReady:
-		case <-ctx.Done():
-			return
-		}
-		node, id, index := c.cache.nextAck()
-		if id != watch {
-			watch, acknowledged, failures = id, 0, 0
-		}
-		if id == "" || index <= acknowledged {
+	delays := backoff.New(minRetryDelay, maxRetryDelay)
+	for concurrent.Receive(ctx, c.cache.ackReady) {
+		node, watch, index := c.cache.nextAck()
+		if watch == "" || index <= acknowledged {
 			continue
 		}
-		err := apiclient.Acknowledge(ctx, c.calls, node, id, index)
-		switch {
+		start := time.Now()
+		switch err := apiclient.Acknowledge(ctx, c.calls, node, watch, index); {
 		case err == nil:
-			acknowledged, failures = index, 0
-		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict):
-			// The stream has ended. The next one has an id of its own.
-		default:
-			if !concurrent.Sleep(ctx, backoff(failures, maxAckDelay)) {
-				return
-			}
-			failures++
+			acknowledged = index
+			delays.Reset()
+			concurrent.Sleep(ctx, min(3*time.Since(start), maxAckPause)) // A busy node gets fewer, and has time for heartbeats.
+		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict): // The stream has ended.
+		case delays.Wait(ctx):
 			concurrent.Notify(c.cache.ackReady)
 		}
+	}
+}
+
+// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the snapshot that it has just received. Drains wait
+// until the returned function is called. Use it if calls to a removed instance are still running. Call the function within seconds, because
+// later changes of all services are not acknowledged either.
+func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	handled := new(uint64(math.MaxUint64))
+	if s := c.cache.services[service]; s != nil {
+		*handled = s.handledIndex()
+	}
+	c.cache.delayedAcks[handled] = struct{}{}
+	return func() {
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		delete(c.cache.delayedAcks, handled)
+		concurrent.Notify(c.cache.ackReady)
 	}
 }
 
@@ -60,7 +69,28 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 	if sub == nil {
 		return "", "", 0
 	}
-	return sub.node, sub.watch, c.handledIndex(sub.received)
+	index = sub.received
+	for _, s := range c.services {
+		index = min(index, s.handledIndex())
+	}
+	for handled := range c.delayedAcks {
+		index = min(index, *handled)
+	}
+	return sub.node, sub.watch, index
+}
+
+// handledIndex returns the index before the first change that a consumer has not handled yet, or the highest number if there is none. The
+// caller must hold the lock of the cache.
+func (s *cachedService) handledIndex() uint64 {
+	index := uint64(math.MaxUint64)
+	for w := range s.watchers {
+		for _, pending := range [...]uint64{w.waiting, w.handling} {
+			if pending != 0 {
+				index = min(index, pending-1)
+			}
+		}
+	}
+	return index
 }
 
 // endWatch tells the node of the stream that the client stops using its data, so that drains do not wait for the
@@ -75,19 +105,4 @@ func (c *Client) endWatch() {
 	if err := apiclient.EndWatch(ctx, c.calls, node, watch); err != nil {
 		c.config.Logger.Debug("could not end the watch", "node", node, "error", err)
 	}
-}
-
-// handledIndex returns the index up to which all consumers have handled all changes, if the cache has received them
-// up to the index received. The caller must hold c.mu.
-func (c *cache) handledIndex(received uint64) uint64 {
-	for _, s := range c.services {
-		for w := range s.watchers {
-			for _, pending := range [...]uint64{w.waiting, w.handling} {
-				if pending != 0 {
-					received = min(received, pending-1)
-				}
-			}
-		}
-	}
-	return received
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -84,6 +85,7 @@ type version struct {
 // newer data.
 type cache struct {
 	linger time.Duration
+	logger *slog.Logger
 
 	// Signals, which have a buffer of one.
 	subscriptionsChanged chan struct{} // services may have to join or leave the stream
@@ -93,8 +95,10 @@ type cache struct {
 
 	mu           sync.Mutex
 	services     map[string]*cachedService
-	subscription *subscription // nil until a service is subscribed
-	unavailable  error         // why no node responds; nil if one does
+	subscription *subscription        // nil until a service is subscribed
+	unavailable  error                // why no node responds; nil if one does
+	outdated     error                // why all data may be outdated; nil if it is current
+	delayedAcks  map[*uint64]struct{} // the highest index to acknowledge, for each [Client.DelayAcknowledgement]
 }
 
 type cachedService struct {
@@ -105,15 +109,17 @@ type cachedService struct {
 	subscribed bool         // the stream includes the service
 	streamed   bool         // data is from the current stream
 	overdue    bool         // a watch has waited too long for the stream, so data is used without it
-	forbidden  error        // why the token may not read the service; nil if it may
+	refresh    *refresh     // the latest one that is running; can be nil
+	excluded   error        // why the stream can't carry the service: [ErrForbidden] or [ErrTooLarge]; nil if it can
+	retryAt    time.Time    // when an excluded service is fetched again
 	watchers   map[*watcher]struct{}
 	lastUsed   time.Time
 }
 
-func newCache(linger time.Duration) *cache {
+func newCache(linger time.Duration, logger *slog.Logger) *cache {
 	signal := func() chan struct{} { return make(chan struct{}, 1) }
 	return &cache{
-		linger: linger, services: map[string]*cachedService{},
+		linger: linger, logger: logger, services: map[string]*cachedService{}, delayedAcks: map[*uint64]struct{}{},
 		subscriptionsChanged: signal(), resubscribed: signal(), unsaved: signal(), ackReady: signal(),
 	}
 }
@@ -164,7 +170,7 @@ func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *servic
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	upToDate := (s.streamed || s.overdue) && s.version.cluster == cluster && s.version.index >= max(written, s.minIndex)
-	return s.data, s.data != nil && s.forbidden == nil && (upToDate || c.unavailable != nil)
+	return s.data, s.data != nil && s.excluded == nil && (upToDate || c.unavailable != nil)
 }
 
 func (c *cache) age(service string) (time.Duration, bool) {
@@ -196,7 +202,7 @@ func (c *cache) directRead(service, cluster string, index, serviceIndex uint64) 
 func (c *cache) store(s *cachedService, d *serviceData, v version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.forbidden = nil
+	s.excluded = nil
 	if s.version.cluster != "" && s.version.cluster != v.cluster {
 		if s.subscribed {
 			return // The stream will detect the change of the cluster for all services.

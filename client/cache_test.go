@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -28,7 +29,7 @@ func knownOf(index uint64, ids ...string) *serviceData {
 }
 
 func TestCacheIncludesOwnWrites(t *testing.T) {
-	cache := newCache(time.Minute)
+	cache := newCache(time.Minute, slog.Default())
 	e, _ := cache.use("payments")
 	cache.store(e, knownOf(5, "p1"), version{index: 5, cluster: "C1"})
 	e.streamed = true
@@ -46,7 +47,7 @@ func TestCacheIncludesOwnWrites(t *testing.T) {
 
 // A delayed response, or one of a node that is behind, must not restore removed instances.
 func TestOlderDataDoesNotReplaceNewerData(t *testing.T) {
-	cache := newCache(time.Minute)
+	cache := newCache(time.Minute, slog.Default())
 	cache.load(savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1"})
 	e, _ := cache.use("payments")
 	cache.store(e, knownOf(5, "gone"), version{index: 8, cluster: "C1"})
@@ -62,7 +63,7 @@ func TestOlderDataDoesNotReplaceNewerData(t *testing.T) {
 // Indexes of two clusters cannot be compared.
 func TestDataOfAnotherClusterIsANewHistory(t *testing.T) {
 	for _, carried := range []bool{true, false} {
-		cache := newCache(time.Minute)
+		cache := newCache(time.Minute, slog.Default())
 		watch, err := cache.addWatcher("payments")
 		if err != nil {
 			t.Fatal(err)
@@ -83,7 +84,7 @@ func TestDataOfAnotherClusterIsANewHistory(t *testing.T) {
 
 // A replaced stream may still deliver events for services that have left.
 func TestReplacedSubscriptionChangesNothing(t *testing.T) {
-	cache := newCache(time.Minute)
+	cache := newCache(time.Minute, slog.Default())
 	e, _ := cache.use("payments")
 	e.subscribed = true
 	cache.resubscribe(t.Context())
@@ -104,7 +105,7 @@ func TestReplacedSubscriptionChangesNothing(t *testing.T) {
 
 // The stream starts at the lowest version of its services, so for the others it repeats older events.
 func TestOlderEventsAreIgnored(t *testing.T) {
-	cache := newCache(time.Minute)
+	cache := newCache(time.Minute, slog.Default())
 	payments, _ := cache.use("payments")
 	orders, _ := cache.use("orders")
 	payments.subscribed, orders.subscribed = true, true

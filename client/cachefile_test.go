@@ -74,7 +74,7 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 	end()
 	for range 20 { // select chooses one of two signals at random
 		file := filepath.Join(t.TempDir(), "cache")
-		cache := newCache(time.Minute)
+		cache := newCache(time.Minute, slog.Default())
 		e, _ := cache.use("payments")
 		cache.store(e, knownOf(5, "p1"), version{index: 5, cluster: "C1"})
 		c := &Client{config: Config{CacheFile: file, Logger: slog.New(slog.DiscardHandler)}, cache: cache}

@@ -12,7 +12,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -56,6 +55,10 @@ var (
 
 	// ErrTooMany is returned if the client watches as many services as one stream can carry.
 	ErrTooMany = errors.New("client: too many services are watched")
+
+	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is 64 MiB for a watch. The client asks for
+	// the service again every 30 s. Its other services are not affected.
+	ErrTooLarge = apiclient.ErrTooLarge
 
 	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for 30 s at an address in
 	// [Config.Addrs], the client switches to that cluster. It does not wait for one that was recovered from its own.
@@ -122,7 +125,8 @@ type Config struct {
 	// Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. A transport with HTTP/2
+	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. Only that one limits the
+	// dials to each node, which helps if many clients start together. A transport with HTTP/2
 	// needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
@@ -193,7 +197,6 @@ type Client struct {
 	calls         *apiclient.Client
 	tracer        callTracer
 	cache         *cache
-	cacheIsOld    atomic.Bool // according to the log
 	registrations *registrations
 	callCounter   traffic.Counter
 	newCallee     chan struct{} // a service was called for the first time
@@ -222,7 +225,7 @@ func New(config Config) (*Client, error) {
 	tracer := callTracer{config.TracerProvider.Tracer(span.Scope)}
 	c := &Client{
 		config: config, calls: calls, tracer: tracer,
-		cache:         newCache(config.Linger),
+		cache:         newCache(config.Linger, config.Logger),
 		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
 		newCallee:     make(chan struct{}, 1),
 	}
@@ -235,7 +238,6 @@ func New(config Config) (*Client, error) {
 	c.running.Go(func() { apiclient.KeepEndpointsFresh(ctx, calls) })
 	c.running.Go(func() { c.manageSubscriptions(ctx) })
 	c.running.Go(func() { c.stream(ctx) })
-	c.running.Go(func() { c.acknowledge(ctx) })
 	c.running.Go(func() { c.reportCalls(ctx) })
 	return c, nil
 }
@@ -248,11 +250,16 @@ func New(config Config) (*Client, error) {
 func (c *Client) Close() error {
 	c.registrations.close()
 	c.endWatch()
+	c.cache.mu.Lock() // so that no refresh starts after this
 	c.stop(ErrClosed)
+	c.cache.mu.Unlock()
 	c.running.Wait()
 	c.calls.Close()
 	return nil
 }
+
+// Logger returns the logger of the configuration, or one that logs nothing. Packages lb, mesh and grpcresolver use it.
+func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 
 // callTracer records the calls of the application. Package apiclient adds a child for each request to a node.
 type callTracer struct{ tracer trace.Tracer }

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -34,24 +37,79 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 		return old.discover()
 	}
 	if old != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
-		defer cancel()
+		return c.discoverOutdated(ctx, s, old)
 	}
 	data, v, err := c.fetch(ctx, service)
-	switch {
-	case err != nil && old != nil && !errors.Is(err, ErrForbidden):
-		if !errors.Is(err, context.Canceled) {
-			c.logCacheState(err)
-		}
-		return old.discover()
-	case err != nil:
+	if err != nil {
 		return nil, err
 	}
 	if cached {
 		c.cache.store(s, data, v)
 	}
 	return data.discover()
+}
+
+// discoverOutdated asks a node for a service whose cached data may be outdated. It uses that data if no node responds in time.
+func (c *Client) discoverOutdated(ctx context.Context, s *cachedService, old *serviceData) ([]registry.Instance, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout, fmt.Errorf("no node has responded within %s", refreshTimeout))
+	defer cancel()
+	switch r := c.refresh(ctx, s); {
+	case !concurrent.Receive(ctx, r.done):
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.cache.setOutdated(context.Cause(ctx))
+		}
+	case r.err == nil:
+		return r.data.discover()
+	case excludesService(r.err):
+		return nil, r.err
+	default:
+		c.cache.setOutdated(r.err)
+	}
+	return old.discover()
+}
+
+// refresh is a fetch of a cached service in the background. Callers share it, and it continues when they stop waiting. Otherwise a
+// slow cluster would get a request for each call of Discover, and could finish none.
+type refresh struct {
+	seen uint64        // the index that the client had seen at the start
+	done chan struct{} // closed when data or err are set
+	data *serviceData
+	err  error
+}
+
+// refresh returns a refresh whose result includes the writes and the direct reads of the client. It uses ctx only for the trace.
+func (c *Client) refresh(ctx context.Context, s *cachedService) *refresh {
+	_, written := c.calls.LastWrite()
+	_, seen := c.calls.LastSeen()
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	if s.refresh != nil && s.refresh.seen >= max(written, s.minIndex) {
+		return s.refresh
+	}
+	r := &refresh{seen: seen, done: make(chan struct{}), err: context.Cause(c.ctx)}
+	if r.err == nil && time.Now().Before(s.retryAt) {
+		r.err = s.excluded
+	}
+	if r.err != nil {
+		close(r.done)
+		return r
+	}
+	s.refresh = r
+	c.running.Go(func() {
+		defer close(r.done)
+		var v version
+		if r.data, v, r.err = c.fetch(trace.ContextWithSpan(c.ctx, trace.SpanFromContext(ctx)), s.name); r.err == nil {
+			c.cache.store(s, r.data, v)
+		} else if excludesService(r.err) {
+			c.cache.exclude(c.ctx, s, r.err)
+		}
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		if s.refresh == r {
+			s.refresh = nil
+		}
+	})
+	return r
 }
 
 // fetch asks a node for all instances of a service. If the service does not exist, the result has no instances.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -57,7 +58,8 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 	ctx, end := r.group.tracer.start(ctx, "muster.Drain", r.name.Service, r.name.ID)
 	defer end(&err)
 	var result *DrainError // nil until the instance is deregistered
-	wait := minDrainWait
+	waits := backoff.New(minDrainWait, maxDrainWait).WithJitter(0)
+	wait := waits.Next()
 	deadline, _ := ctx.Deadline()
 	err = r.retryDeregistration(ctx, func() error {
 		for {
@@ -79,7 +81,7 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 			if len(result.Unconfirmed) == 0 {
 				return nil
 			}
-			if wait = min(2*wait, maxDrainWait); !concurrent.Sleep(ctx, minBackoff) {
+			if wait = waits.Next(); !concurrent.Sleep(ctx, minRetryDelay) {
 				return nil
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -20,7 +21,7 @@ const (
 	// be long and the size of the body is limited.
 	maxHeartbeats = 2_500
 
-	// maxFirstRetry limits the first [heartbeatLoop.retryDelay] of long leases.
+	// maxFirstRetry limits the delay after the first failed round, for long leases.
 	maxFirstRetry = 2 * time.Second
 
 	// Limits of [heartbeatLoop.timeout].
@@ -58,19 +59,14 @@ func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
 }
 
-// retryDelay returns the random delay after a failed round, given the number of failed rounds before. The delay soon
-// reaches the usual interval, because in an outage all clients of the registry retry at the same time.
-func (l *heartbeatLoop) retryDelay(failures int) time.Duration {
-	first := min(l.interval()/4, maxFirstRetry)
-	return jitter(min(first<<min(failures, 16), l.interval()))
-}
-
 // run sends heartbeats until the last registration is removed or ctx ends.
 func (l *heartbeatLoop) run(ctx context.Context) {
 	// The first delay is random, so that processes that start together spread their heartbeats.
 	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
 	defer timer.Stop()
-	failures := 0 // in a row
+	// The delay soon reaches the usual interval, because in an outage all clients of the registry retry at the same time.
+	retryDelays := backoff.New(min(l.interval()/4, maxFirstRetry), l.interval()).WithJitter(0.1)
+	failing := false
 	for {
 		heartbeatsDue := false
 		select {
@@ -99,14 +95,25 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 			l.failedAt = time.Now()
 		}
 		switch {
-		case err != nil && (heartbeatsDue || failures == 0):
-			timer.Reset(l.retryDelay(failures))
-			failures++
+		case err != nil && (heartbeatsDue || !failing):
+			timer.Reset(retryDelays.Next())
+			failing = true
 		case err == nil && heartbeatsDue:
-			timer.Reset(jitter(l.interval()) - time.Since(sent))
-			failures = 0
+			timer.Reset(jitter(l.interval()) - min(time.Since(sent), l.oldestRenewal()))
+			retryDelays.Reset()
+			failing = false
 		}
 	}
+}
+
+// oldestRenewal returns the longest time since a lease was renewed. A registration renews it, too.
+func (l *heartbeatLoop) oldestRenewal() (age time.Duration) {
+	l.group.mu.Lock()
+	defer l.group.mu.Unlock()
+	for r := range l.registrations {
+		age = max(age, time.Since(r.status.LastHeartbeat))
+	}
+	return age
 }
 
 // sendHeartbeats sends a heartbeat for each registration that is neither superseded nor waiting to be registered.

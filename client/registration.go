@@ -237,10 +237,10 @@ func (r *Registration) setState(state State, err error) {
 		return
 	}
 	r.status.Since = time.Now()
-	log := r.group.logger.With("service", r.name.Service, "id", r.name.ID, "state", state)
+	attributes := []any{"service", r.name.Service, "id", r.name.ID, "state", state}
 	if err != nil {
-		log.Warn("registration state changed", "error", err)
+		r.group.logger.Warn("registration state changed", append(attributes, "error", err)...)
 	} else {
-		log.Info("registration state changed")
+		r.group.logger.Info("registration state changed", attributes...)
 	}
 }

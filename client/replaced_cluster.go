@@ -28,7 +28,7 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 	ctx, cancel := context.WithDeadline(sub.ctx, c.calls.ReplacedAt().Add(registrationTime))
 	defer cancel()
 	for ctx.Err() == nil {
-		c.logCacheState(errNotRegisteredAgain)
+		c.cache.setOutdated(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
 		response, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
 		missing := c.cache.healthyCounts(sub)

@@ -8,20 +8,24 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
-// minBackoff is the delay after the first failure. It doubles with each failure.
-const minBackoff = 100 * time.Millisecond
+// The average delays between the tries of a write or an acknowledgement.
+const (
+	minRetryDelay = 75 * time.Millisecond
+	maxRetryDelay = 1500 * time.Millisecond
+)
 
 // retry calls write until it succeeds or is refused, the credentials are refused, or ctx ends. In the last two cases, the outcome is
 // unknown if that of any call was.
 func retry(ctx context.Context, write func() error) error {
 	var last error
 	unknown := false
-	for failures := 0; ; failures++ {
+	delays := backoff.New(minRetryDelay, maxRetryDelay)
+	for {
 		err := write()
 		if err == nil || isRefused(err) {
 			return err
@@ -30,7 +34,7 @@ func retry(ctx context.Context, write func() error) error {
 			last = err
 		}
 		unknown = unknown || fault.IsUnknown(err)
-		if errors.Is(err, ErrUnauthorized) || !concurrent.Sleep(ctx, backoff(failures, time.Second)) {
+		if errors.Is(err, ErrUnauthorized) || !delays.Wait(ctx) {
 			break
 		}
 	}
@@ -46,12 +50,6 @@ func retry(ctx context.Context, write func() error) error {
 // jitter returns a random duration that differs from d by up to a tenth.
 func jitter(d time.Duration) time.Duration {
 	return d - d/10 + rand.N(d/5+1)
-}
-
-// backoff returns the random delay after a failure, given the number of failures before.
-func backoff(failures int, limit time.Duration) time.Duration {
-	d := min(minBackoff<<min(failures, 16), limit)
-	return d/2 + rand.N(d/2+1)
 }
 
 // isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says nothing about the call: it

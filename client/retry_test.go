@@ -37,23 +37,13 @@ func TestNoRefusalStopsRegistering(t *testing.T) {
 
 // Without random delays, clients that lose the registry together would return together.
 func TestDelaysAreRandom(t *testing.T) {
-	for name, c := range map[string]struct {
-		draw        func() time.Duration
-		least, most time.Duration
-	}{
-		"between heartbeats":      {func() time.Duration { return jitter(time.Second) }, 900 * time.Millisecond, 1100 * time.Millisecond},
-		"after the first failure": {func() time.Duration { return backoff(0, time.Second) }, minBackoff / 2, minBackoff},
-		"after the third failure": {func() time.Duration { return backoff(2, time.Second) }, 2 * minBackoff, 4 * minBackoff},
-		"after many":              {func() time.Duration { return backoff(1000, time.Second) }, 500 * time.Millisecond, time.Second},
-	} {
-		least, most := c.draw(), c.draw()
-		for range 1000 {
-			d := c.draw()
-			least, most = min(least, d), max(most, d)
-		}
-		if least < c.least || most > c.most || most-least < (c.most-c.least)*9/10 {
-			t.Errorf("%s: 1,000 delays are between %s and %s, want them spread from %s to %s", name, least, most, c.least, c.most)
-		}
+	least, most := time.Hour, time.Duration(0)
+	for range 1000 {
+		d := jitter(time.Second)
+		least, most = min(least, d), max(most, d)
+	}
+	if least < 900*time.Millisecond || most > 1100*time.Millisecond || most-least < 180*time.Millisecond {
+		t.Errorf("1,000 delays are between %s and %s, want them spread from 0.9 to 1.1 s", least, most)
 	}
 }
 

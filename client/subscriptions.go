@@ -2,10 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
-	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/apiclient"
@@ -47,25 +44,42 @@ type subscription struct {
 
 // manageSubscriptions adds services to the stream when they are used, and removes unused ones, until ctx ends.
 func (c *Client) manageSubscriptions(ctx context.Context) {
-	cleanup := time.NewTicker(max(c.config.Linger/4, subscribeDelay))
-	defer cleanup.Stop()
+	cleanup := time.Tick(max(c.config.Linger/4, subscribeDelay))
+	var retry <-chan time.Time // not nil while services wait for their next fetch
 	for {
 		select {
 		case <-c.cache.subscriptionsChanged:
-		case <-cleanup.C:
+		case <-cleanup:
+		case <-retry:
+			retry = nil
+			for _, s := range c.cache.watchedButExcluded() {
+				c.refresh(ctx, s) // The other services do not wait for it.
+			}
 		case <-ctx.Done():
 			return
 		}
 		if !concurrent.Sleep(ctx, subscribeDelay) {
 			return
 		}
-		if !c.updateSubscriptions(ctx) {
-			if !concurrent.Sleep(ctx, fetchRetryDelay/2+rand.N(fetchRetryDelay)) {
-				return
-			}
+		if retry == nil && len(c.cache.watchedButExcluded()) > 0 {
+			retry = time.After(jitter(fetchRetryDelay))
+		}
+		if !c.updateSubscriptions(ctx) && concurrent.Sleep(ctx, jitter(fetchRetryDelay)) {
 			concurrent.Notify(c.cache.subscriptionsChanged)
 		}
 	}
+}
+
+// watchedButExcluded returns the excluded services that have a watcher. For the others, the next call of Discover asks again.
+func (c *cache) watchedButExcluded() (services []*cachedService) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.services {
+		if s.excluded != nil && len(s.watchers) > 0 {
+			services = append(services, s)
+		}
+	}
+	return services
 }
 
 // updateSubscriptions replaces the subscription if services join or leave. It returns false if some could not join,
@@ -75,24 +89,18 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 	if empty {
 		c.endWatch()
 	}
-	var mu sync.Mutex
 	var fetched []*cachedService
-	slots := make(chan struct{}, maxFetches)
-	concurrent.ForEach(outdated, func(s *cachedService) {
-		slots <- struct{}{}
-		defer func() { <-slots }()
-		data, v, err := c.fetch(ctx, s.name)
-		if errors.Is(err, ErrForbidden) {
-			c.cache.forbid(ctx, s, err)
+	for some := range slices.Chunk(outdated, maxFetches) {
+		refreshes := map[*cachedService]*refresh{}
+		for _, s := range some {
+			refreshes[s] = c.refresh(ctx, s)
 		}
-		if err != nil {
-			return
+		for s, r := range refreshes {
+			if concurrent.Receive(ctx, r.done) && r.err == nil {
+				fetched = append(fetched, s)
+			}
 		}
-		c.cache.store(s, data, v)
-		mu.Lock()
-		defer mu.Unlock()
-		fetched = append(fetched, s)
-	})
+	}
 	if changed || len(fetched) > 0 {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
@@ -131,8 +139,8 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 			empty = false
 		case unused(s, c.linger):
 			s.overdue = false
-		case s.forbidden != nil && len(s.watchers) == 0: // The next call of Discover asks again.
-		case s.forbidden != nil, started && time.Since(s.version.verifiedAt) > recentlyVerified:
+		case s.excluded != nil:
+		case started && time.Since(s.version.verifiedAt) > recentlyVerified:
 			outdated, empty = append(outdated, s), false
 		default:
 			s.subscribed, joined, empty = true, true, false
@@ -163,22 +171,6 @@ func (c *cache) resubscribe(ctx context.Context) {
 	}
 	c.subscription = sub
 	concurrent.Notify(c.resubscribed)
-}
-
-// forbid removes a service that the token may not read from the stream, so that the stream can carry the others. The service joins
-// again after it was fetched.
-func (c *cache) forbid(ctx context.Context, s *cachedService, refusal error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s.forbidden, s.streamed, s.overdue = refusal, false, false
-	for w := range s.watchers {
-		concurrent.Notify(w.wake)
-	}
-	if s.subscribed {
-		s.subscribed = false
-		c.resubscribe(ctx)
-		concurrent.Notify(c.subscriptionsChanged)
-	}
 }
 
 func (c *cache) currentSubscription() *subscription {

@@ -18,7 +18,7 @@ import (
 //
 //   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If there was none, the watch
 //     first yields what the cache holds.
-//   - [ErrForbidden] if the token may not read the service.
+//   - [ErrForbidden] if the token may not read the service, and [ErrTooLarge] if the service is too large.
 //   - [ErrNewHistory] if the next snapshot may be older than the last one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
@@ -57,7 +57,7 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			case <-w.wake:
 			case <-overdue:
 				if _, written := c.calls.LastWrite(); c.cache.stopWaiting(w.service, written) {
-					c.logCacheState(fmt.Errorf("no node has responded for %q within %s", service, refreshTimeout))
+					c.cache.setOutdated(fmt.Errorf("no node has responded for %q within %s", service, refreshTimeout))
 				}
 			case <-ctx.Done():
 			case <-c.ctx.Done():
@@ -145,9 +145,9 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
 		w.changed, w.handling, w.waiting = false, w.waiting, 0
 		return s.data.copySnapshot(), true, nil
-	case s.forbidden != nil && !w.refusalReported:
+	case s.excluded != nil && !w.refusalReported:
 		w.refusalReported = true
-		return registry.Snapshot{}, true, s.forbidden
+		return registry.Snapshot{}, true, s.excluded
 	case c.unavailable != nil && !w.lossReported:
 		w.lossReported = true
 		return registry.Snapshot{}, true, fmt.Errorf("%w: %w", ErrLost, c.unavailable)

@@ -20,53 +20,63 @@ var errReplaced = errors.New("the subscription was replaced")
 
 // stream keeps the event stream of the current subscription open until ctx ends.
 func (c *Client) stream(ctx context.Context) {
-	w := apiclient.NewWatcher(c.calls, apiclient.WatchRequest{Ack: c.config.Name})
+	w := &apiclient.Watcher{Client: c.calls, Request: apiclient.WatchRequest{Ack: c.config.Name}}
 	for ctx.Err() == nil {
-		sub := c.cache.currentSubscription()
-		if sub == nil || len(sub.names) == 0 {
-			select {
-			case <-c.cache.resubscribed:
-			case <-ctx.Done():
-			}
-			continue
+		if sub := c.cache.currentSubscription(); sub != nil && len(sub.names) > 0 {
+			c.follow(w, sub)
+		} else {
+			concurrent.Receive(ctx, c.cache.resubscribed)
 		}
-		cluster, seen := c.calls.LastSeen()
-		c.awaitRegistrations(sub)
-		c.cache.start(sub, cluster, seen)
-		w.Request.Services, w.Request.MinIndex, w.At = sub.names, sub.minIndex, sub.after
-		w.Request.Caller = c.caller()
-		err := w.Run(sub.ctx, func(e api.Event) error { return c.handleEvent(w, sub, e) })
-		if sub.ctx.Err() != nil || errors.Is(err, errReplaced) {
-			continue
-		}
-		if n, ok := failedItem(err, len(sub.names)); ok && errors.Is(err, ErrForbidden) {
-			c.config.Logger.Warn("the token may not watch a service", "service", sub.names[n], "error", err)
-			c.cache.forbid(ctx, sub.services[sub.names[n]], err)
-			continue
-		}
-		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", err)
-		if errors.Is(err, fault.ErrTimeout) {
-			c.logCacheState(err) // The stream has been silent for so long that the cache is old already.
-		}
-		if w.AllFailed() || w.IsPermanent(err) {
-			c.logCacheState(err)
-			c.cache.setUnavailable(err)
-			if errors.Is(err, fault.ErrIndexNotReached) {
-				c.checkHistory(sub)
-			}
-		}
-		concurrent.Sleep(sub.ctx, w.Delay())
 	}
 }
 
-// logCacheState logs when the cache becomes old, with the reason, and when it is current again. Then the reason is nil.
-func (c *Client) logCacheState(reason error) {
-	switch wasOld := c.cacheIsOld.Swap(reason != nil); {
-	case reason != nil && !wasOld:
-		c.config.Logger.Warn("the cache may be outdated", "error", reason)
-	case reason == nil && wasOld:
-		c.config.Logger.Info("the cache is current again")
+// follow reads the events of a subscription until it is replaced.
+func (c *Client) follow(w *apiclient.Watcher, sub *subscription) {
+	stopAcks := func() {}
+	defer func() { stopAcks() }()
+	w.Prepare = func() error {
+		stopAcks()
+		cluster, seen := c.calls.LastSeen()
+		c.awaitRegistrations(sub)
+		c.cache.start(sub, cluster, seen)
+		w.Request.Services, w.Request.MinIndex, w.Request.Caller, w.At = sub.names, sub.minIndex, c.caller(), sub.after
+		stopAcks = concurrent.Start(sub.ctx, c.acknowledge)
+		return nil
 	}
+	w.Handle = func(e api.Event) error { return c.handleEvent(w, sub, e) }
+	w.Interrupted = func(i apiclient.Interruption) error {
+		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", i.Err)
+		c.handleInterruption(sub, i)
+		return nil
+	}
+	_ = w.Run(sub.ctx)
+}
+
+func (c *Client) handleInterruption(sub *subscription, i apiclient.Interruption) {
+	switch s := sub.failedService(i.Err); {
+	case errors.Is(i.Err, errReplaced):
+	case s != nil:
+		c.cache.exclude(c.ctx, s, i.Err)
+	case i.AllFailed || i.Permanent:
+		c.cache.setOutdated(i.Err)
+		c.cache.setUnavailable(i.Err)
+		if errors.Is(i.Err, fault.ErrIndexNotReached) {
+			c.checkHistory(sub)
+		}
+	case errors.Is(i.Err, fault.ErrTimeout): // The stream has been silent for so long that the cache is old already.
+		c.cache.setOutdated(i.Err)
+	}
+}
+
+// failedService returns the service because of which the stream has failed, or nil.
+func (sub *subscription) failedService(err error) *cachedService {
+	if tooLarge, ok := errors.AsType[*apiclient.TooLargeError](err); ok {
+		return sub.services[tooLarge.Service]
+	}
+	if n, ok := failedItem(err, len(sub.names)); ok && errors.Is(err, ErrForbidden) {
+		return sub.services[sub.names[n]]
+	}
+	return nil
 }
 
 // checkHistory asks a majority for its index, because no node has reached the index that the client has seen. If the
@@ -121,7 +131,7 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 	if time.Duration(decoded.Age) > apiclient.MaxWatchAge {
 		err = fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), decoded.Age)
 	}
-	c.logCacheState(err)
+	c.cache.setOutdated(err)
 	return nil
 }
 

@@ -149,7 +149,10 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	tracers, stopTracing := flags.startTracing(ctx, instance.Service, log)
 	defer stopTracing()
-	sdk, err := p.connection.sdkClient(client.Config{Caller: instance.Service, CacheFile: flags.proxy.cacheFile, TracerProvider: tracers})
+	sdk, err := p.connection.sdkClient(client.Config{
+		Caller: instance.Service, CacheFile: flags.proxy.cacheFile, TracerProvider: tracers,
+		Logger: slog.New(withoutRegistrationState{log.Handler()}),
+	})
 	if err != nil {
 		return err
 	}
@@ -194,4 +197,14 @@ func proxyVariables(listening *net.TCPAddr) []string {
 		address.IP = net.IPv4(127, 0, 0, 1)
 	}
 	return []string{"http_proxy=http://" + address.String(), "HTTP_PROXY=http://" + address.String()}
+}
+
+// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems] prints in its own words.
+type withoutRegistrationState struct{ slog.Handler }
+
+func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == "registration state changed" {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
 }

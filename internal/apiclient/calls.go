@@ -46,7 +46,7 @@ func (q Query) read(path string) request {
 		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true,
 	}
 	if q.Linearizable {
-		r.timeout, r.hedgeDelay = leaderTimeout, leaderHedgeDelay
+		return r.throughLeader()
 	}
 	return r
 }
@@ -96,7 +96,7 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 // ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
-	r.timeout = localTimeout
+	r.timeout, r.kind = localTimeout, heartbeat
 	return Call[api.HeartbeatResponse]{r}
 }
 
@@ -214,14 +214,14 @@ func registrationOf(i registry.Instance) registration {
 // shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
-	r.idempotent = true
+	r.idempotent, r.kind = true, heartbeat
 	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }
 
 // GetCluster returns the members of the cluster and the state of Raft.
 func GetCluster() Call[api.Cluster] {
-	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster, timeout: leaderTimeout, hedgeDelay: leaderHedgeDelay}}
+	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster}.throughLeader()}
 }
 
 // getAddresses returns the addresses of the nodes. The node serves them from memory. It is a background call, so it is not hedged.

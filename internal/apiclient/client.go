@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -17,7 +16,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -38,9 +36,10 @@ type Client struct {
 	hedge       bool
 	http        *http.Client
 	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
-	closed      atomic.Bool
-
-	localLatency, leaderLatency atomic.Int64 // see [Client.latencyOf]
+	dialer      *dialer         // nil unless the client hedges and has its own transport
+	open        context.Context // ends with Close
+	markClosed  func()
+	latencies   latencies
 }
 
 // Options configure a [Client]. Only Addresses is required.
@@ -48,7 +47,7 @@ type Options struct {
 	Addresses []string          // see [New]
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Session   bool              // reads never show older data than the client has already seen, on any node
-	Hedge     bool              // calls that are safe to retry also ask the next node while one is unresponsive
+	Hedge     bool              // for the SDK: calls also ask the next node while one is unresponsive, and share their dials
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -105,6 +104,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
+	c.open, c.markClosed = context.WithCancel(context.Background())
 	nodes := &c.endpoints.configured
 	for _, address := range o.Addresses {
 		node, err := parseAddress(address, credentials.scheme())
@@ -131,10 +131,14 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		c.base, _ = o.Transport.(*http.Transport)
 		return c, nil
 	}
+	if o.Hedge {
+		c.dialer = newDialer(c.endpoints.mayBeBalancer())
+	}
 	c.base = newTransport(o.TLS)
-	c.http.Transport = c.base
 	if slices.ContainsFunc(*nodes, func(n *endpoint) bool { return n.url.Scheme == "https" }) {
-		c.http.Transport = &tlsTransport{base: c.base, credentials: credentials, configured: configured}
+		c.http.Transport = &tlsTransport{base: c.base, credentials: credentials, configured: configured, dialer: c.dialer}
+	} else {
+		c.http.Transport = c.dialer.attach(c.base)
 	}
 	return c, nil
 }
@@ -155,7 +159,7 @@ func userAgent() string {
 
 // Close closes idle connections. Later calls still work, but keep no connections open.
 func (c *Client) Close() {
-	c.closed.Store(true)
+	c.markClosed()
 	c.http.CloseIdleConnections()
 }
 
@@ -203,7 +207,12 @@ func (c *Client) roundTrip(
 func (c *Client) roundTripWith(
 	ctx context.Context, token auth.Secret, node *url.URL, call request, read func(*http.Response) error,
 ) (http.Header, error) {
-	r, err := call.httpRequest(ctx, node)
+	if ctx.Err() != nil {
+		return nil, &notSentError{rootCause(ctx, ctx.Err())}
+	}
+	followed, conn, release := c.followConnection(ctx)
+	defer release()
+	r, err := call.httpRequest(followed, node)
 	if err != nil {
 		return nil, err
 	}
@@ -213,11 +222,9 @@ func (c *Client) roundTripWith(
 		r.Header.Set("Authorization", "Bearer "+string(token))
 	}
 	required := c.session.prepare(r, call)
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
-	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	response, err := c.http.Do(r)
 	switch {
-	case err != nil && !connected.Load():
+	case err != nil && !conn.connected.Load():
 		return nil, &notSentError{c.nameProxy(r, rootCause(ctx, err))}
 	case err != nil:
 		return nil, c.nameProxy(r, noResponse(ctx, node, call, err))
@@ -225,7 +232,7 @@ func (c *Client) roundTripWith(
 	defer func() {
 		_ = response.Body.Close()
 		// If no node of the client's cluster has responded, the name must be resolved again: it may have another address by now.
-		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(api.HeaderCluster) != cluster {
+		if cluster, _ := c.LastSeen(); c.open.Err() != nil || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}
 	}()
@@ -237,7 +244,7 @@ func (c *Client) roundTripWith(
 	} else {
 		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
-	if err == nil || !isNodeFailure(call, err) {
+	if !errors.Is(context.Cause(ctx), errOvertaken) && (err == nil || !isNodeFailure(call, err)) {
 		c.endpoints.responded(node, response.Header.Get(api.HeaderLeader))
 		c.session.responded(call, required, response)
 	}

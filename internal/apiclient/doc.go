@@ -6,7 +6,7 @@
 // node.
 //
 // A client with a session never reads older data than it has already seen, on any node. The client caches nothing, and
-// no goroutine of it outlives a call. The caller runs [KeepEndpointsFresh] to update the list of nodes.
+// only dials and overtaken tries outlive their call. The caller runs [KeepEndpointsFresh] to update the list of nodes.
 //
 // The SDK is public, so this package must not import Raft, bbolt or memberlist.
 package apiclient

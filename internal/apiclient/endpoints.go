@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -25,7 +26,8 @@ const (
 // endpoint is a node that the client can ask.
 type endpoint struct {
 	url          *url.URL
-	failures     int // in a row
+	failing      bool // since its last response
+	penalties    backoff.Backoff
 	penaltyUntil time.Time
 	unproven     bool // the address was discovered, and has never responded
 
@@ -45,6 +47,7 @@ type endpoints struct {
 	configured []*endpoint // never removed
 	discovered []*endpoint // from responses of the cluster
 	leader     string      // base URL; empty if unknown
+	stay       *endpoint   // see [endpoints.stayAt]; can be nil
 }
 
 // all returns all endpoints in the order in which they are asked by default. The caller must hold e.mu.
@@ -59,28 +62,42 @@ func (e *endpoints) order(leaderFirst bool, timeout time.Duration) []*endpoint {
 	now := time.Now()
 	nodes := e.all()
 	penalty := func(n *endpoint) time.Time {
-		if n.failures > 0 && (n.unproven || now.Before(n.penaltyUntil)) {
+		if n.failing && (n.unproven || now.Before(n.penaltyUntil)) {
 			return n.penaltyUntil
 		}
 		return time.Time{}
 	}
 	slices.SortStableFunc(nodes, func(a, b *endpoint) int {
-		if c := penalty(a).Compare(penalty(b)); c != 0 || !leaderFirst {
+		if c := penalty(a).Compare(penalty(b)); c != 0 {
 			return c
 		}
-		return cmp.Compare(e.rank(a), e.rank(b))
+		return cmp.Compare(e.rank(a, leaderFirst), e.rank(b, leaderFirst))
 	})
-	if first := nodes[0]; first.failures > 0 && !now.Before(first.penaltyUntil) {
+	if first := nodes[0]; first.failing && !now.Before(first.penaltyUntil) {
 		first.penaltyUntil = now.Add(timeout)
 	}
 	return nodes
 }
 
-func (e *endpoints) rank(n *endpoint) int {
-	if n.url.String() == e.leader {
+func (e *endpoints) rank(n *endpoint, leaderFirst bool) int {
+	switch {
+	case n == e.stay:
 		return 0
+	case leaderFirst && n.url.String() == e.leader:
+		return 1
+	default:
+		return 2
 	}
-	return 1
+}
+
+// stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an overloaded
+// cluster can't afford more handshakes.
+func (e *endpoints) stayAt(n *endpoint, slow bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.stay = nil; slow {
+		e.stay = n
+	}
 }
 
 // failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
@@ -88,10 +105,11 @@ func (e *endpoints) rank(n *endpoint) int {
 func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	penalty := min(minPenalty<<min(n.failures, 10), maxPenalty)
-	n.failures++
+	if !n.failing {
+		n.failing, n.penalties = true, backoff.New(minPenalty, maxPenalty)
+	}
 	n.lastFailure = err
-	n.penaltyUntil = time.Now().Add(penalty/2 + rand.N(penalty))
+	n.penaltyUntil = time.Now().Add(n.penalties.Next())
 	if n.url.String() == e.leader {
 		e.leader = "" // The next response of another node names the new leader.
 	}
@@ -112,7 +130,7 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	defer e.mu.Unlock()
 	for _, n := range e.all() {
 		if n.url == node {
-			n.failures, n.unproven = 0, false
+			n.failing, n.unproven = false, false
 		}
 		if leader != "" {
 			n.lastFailure = nil
@@ -122,7 +140,7 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 		return
 	}
 	// If the named leader has just failed, the node that responded may not have noticed yet.
-	if n := e.add(leader); n != nil && (n.failures == 0 || time.Now().After(n.penaltyUntil)) {
+	if n := e.add(leader); n != nil && (!n.failing || time.Now().After(n.penaltyUntil)) {
 		e.leader = n.url.String()
 	}
 }
@@ -161,6 +179,9 @@ func (e *endpoints) setDiscovered(addresses []string) {
 	e.discovered = slices.DeleteFunc(e.discovered, func(n *endpoint) bool { return !slices.Contains(current, n) })
 }
 
+// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads to another node.
+func (e *endpoints) mayBeBalancer() bool { return len(e.configured) == 1 }
+
 func (e *endpoints) first() *url.URL { return e.configured[0].url }
 
 func (e *endpoints) configuredURLs() (urls []*url.URL) {
@@ -186,7 +207,7 @@ const (
 
 // refresher tells [KeepEndpointsFresh] when to update the endpoints.
 type refresher struct {
-	used   chan struct{} // has an element if a call was made since the last refresh
+	used   chan struct{} // has an element if a node has responded to a call since the last refresh
 	failed chan struct{} // has an element if a node failed and another one responded
 }
 
@@ -195,7 +216,7 @@ type refresher struct {
 func RefreshEndpoints(ctx context.Context, c *Client) error {
 	// The leader comes first, because a client that sends heartbeats has a connection to it.
 	call := getAddresses().request
-	result, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
+	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
 	if err != nil {
 		return err
 	}
@@ -213,13 +234,8 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 // KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
 // ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
-	delay, afterFailure := rand.N(minRefreshDelay), minRefreshDelay
-	for refreshed := false; concurrent.Sleep(ctx, delay); {
-		select {
-		case <-c.refresher.used:
-		case <-ctx.Done():
-			return
-		}
+	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, refreshInterval)
+	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {
 		switch err := RefreshEndpoints(ctx, c); {
 		case err == nil:
 			refreshed = true
@@ -232,13 +248,27 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 		}
 		select {
 		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):
-			delay, afterFailure = 0, minRefreshDelay
+			delay = 0
+			afterFailure.Reset()
+			if refreshed && len(c.refresher.used) > 0 {
+				<-c.refresher.used // Right after the next response, its connection is idle.
+			}
 		case <-c.refresher.failed:
-			delay = afterFailure + rand.N(afterFailure)
-			afterFailure = min(2*afterFailure, refreshInterval)
+			delay = afterFailure.Next()
 		case <-ctx.Done():
 		}
 	}
+}
+
+// awaitQuickResponse waits until the client is used, and for longer if the cluster is slow. It returns false if ctx ends first.
+func (c *Client) awaitQuickResponse(ctx context.Context) bool {
+	for start := time.Now(); concurrent.Receive(ctx, c.refresher.used); {
+		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > refreshInterval {
+			c.endpoints.stayAt(nil, false) // The refresh finds out whether the leader has recovered.
+			return true
+		}
+	}
+	return false
 }
 
 // Leader returns the base URL of the leader according to the latest responses, or "" if it is unknown.

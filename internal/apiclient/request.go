@@ -61,6 +61,14 @@ func (c Call[T]) Again(again bool) Call[T] {
 	return c
 }
 
+// Hedged returns the call without hedged tries, if hedged is false.
+func (c Call[T]) Hedged(hedged bool) Call[T] {
+	if !hedged {
+		c.hedgeDelay = 0
+	}
+	return c
+}
+
 // request is the part of a [Call] that does not depend on the type of the response.
 type request struct {
 	method  string
@@ -72,6 +80,7 @@ type request struct {
 	ifMatch uint64 // the modify index that the instance must have; 0 for any
 	timeout time.Duration
 
+	kind       callKind
 	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call must not be at two nodes at the same time
 
 	snapshot     io.Reader // uploaded in place of body; can be nil
@@ -88,6 +97,12 @@ func (r request) isRead() bool { return r.method == http.MethodGet }
 func (r request) isLinearizable() bool { return r.query.Get(api.ParamConsistency) == api.Linearizable }
 
 func (r request) isSafeToRetry() bool { return r.isRead() || r.idempotent || r.key != "" }
+
+// throughLeader returns a read with the times of one for which the node asks the leader.
+func (r request) throughLeader() request {
+	r.kind, r.timeout, r.hedgeDelay = leaderCall, leaderTimeout, leaderHedgeDelay
+	return r
+}
 
 func (r request) url(node *url.URL) string {
 	u := node.String() + r.path
@@ -156,7 +171,7 @@ func write(method, path string, body any) request {
 
 // writeWithoutKey returns a write that the server does not remember by a key.
 func writeWithoutKey(method, path string, body any) request {
-	return request{method: method, path: path, body: body, timeout: writeTimeout}
+	return request{method: method, path: path, body: body, timeout: writeTimeout, kind: leaderCall}
 }
 
 // validated returns a call that checks the body of successful responses. A proxy may send an error with status 200.
@@ -194,7 +209,7 @@ func indexOf(h http.Header) uint64 {
 
 // send sends a call to one node.
 func send[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
-	ctx, cancel := context.WithTimeout(ctx, call.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.tryTimeout(call))
 	defer cancel()
 	return exchange[T](ctx, c, node, call)
 }
@@ -258,7 +273,7 @@ func readBody(ctx context.Context, node *url.URL, call request, response *http.R
 		return nil, noResponse(ctx, node, call, err)
 	}
 	if len(body) > maxResponseSize {
-		return nil, withUnknownOutcome(call, fmt.Errorf("%s sent more than %d bytes", node, maxResponseSize))
+		return nil, withUnknownOutcome(call, newTooLargeError(body, maxResponseSize))
 	}
 	return body, nil
 }

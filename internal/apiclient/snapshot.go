@@ -21,7 +21,7 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	saveErr, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (saveErr, err error) {
+	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (saveErr, err error) {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
 		defer idle.stop()
 		_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
@@ -56,7 +56,7 @@ func RestoreSnapshot(
 ) (Response[api.RestoreResponse], error) {
 	call := restoreRequest(tokens)
 	call.snapshotSize = size
-	return tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
+	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
 		upload := io.NewSectionReader(snapshot, 0, size)
@@ -70,6 +70,7 @@ func RestoreSnapshot(
 		})
 		return exchange[api.RestoreResponse](ctx, c, node.url, call)
 	})
+	return response, err
 }
 
 func restoreRequest(tokens string) request {

@@ -23,6 +23,7 @@ const (
 	handshakeTimeout = 10 * time.Second // long, because many clients may connect at the same time; each call has its own limit
 	continueTimeout  = 2 * time.Second  // for the response to Expect: 100-continue
 	idleConnTimeout  = 90 * time.Second
+	maxIdleConns     = 8 // for each node, so that concurrent calls do not need new handshakes all the time
 )
 
 // newTransport returns a transport that uses only HTTP/1, where a request that times out closes its connection. So it needs no pings.
@@ -34,6 +35,7 @@ func newTransport(secure *tls.Config) *http.Transport {
 		TLSHandshakeTimeout:   handshakeTimeout,
 		ExpectContinueTimeout: continueTimeout,
 		IdleConnTimeout:       idleConnTimeout,
+		MaxIdleConnsPerHost:   maxIdleConns,
 	}
 }
 
@@ -46,6 +48,7 @@ type tlsTransport struct {
 	base        *http.Transport
 	credentials *credentials
 	configured  []*url.URL
+	dialer      *dialer // can be nil
 
 	mu                 sync.Mutex
 	files              tlsFiles        // with which the transports were made
@@ -84,7 +87,7 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return files.keyPair, nil }
 	}
 	t.byName.TLSClientConfig, t.byIdentity.TLSClientConfig = config, t.verifyingIdentity(config)
-	return t.byName, t.byIdentity
+	return t.dialer.attach(t.byName), t.dialer.attach(t.byIdentity)
 }
 
 // verifyingIdentity returns a configuration that compares the identity of a server instead of its name.

@@ -1,24 +1,18 @@
 package apiclient
 
 import (
-	"bufio"
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"iter"
 	"maps"
-	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -37,7 +31,8 @@ const (
 	minWatchDelay = 100 * time.Millisecond
 	maxWatchDelay = 5 * time.Second
 
-	// stableAfter is how long a watch must last before the delay starts at minWatchDelay again.
+	// stableAfter is how long after the last stream a stream must end, so that the delay starts at minWatchDelay again. A proxy may accept
+	// each stream and close it immediately.
 	stableAfter = maxWatchDelay
 
 	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
@@ -90,22 +85,29 @@ func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	return Call[struct{}]{query.read(api.PathService(w.Services[0]))}
 }
 
-// Watcher reads the event stream of one node after the other. The caller decides when to continue, and may change
-// Request and At in between. A Watcher is not safe for concurrent use.
+// Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK and of the command line. It is not safe for
+// concurrent use.
 type Watcher struct {
+	Client  *Client
 	Request WatchRequest
 	At      Position // updated by events with an id
 
-	client   *Client
-	node     *endpoint // the last one tried
-	next     *endpoint // the next one, if already chosen
+	Prepare     func() error             // called before each try; may change Request and At; an error ends Run
+	Handle      func(api.Event) error    // an error ends the try
+	Interrupted func(Interruption) error // called after each try; an error ends Run
+
+	node     *endpoint // of the current try
 	cluster  string    // of node
 	failures int       // since the last event with an id
-	unstable int       // number of watches in a row that ended before stableAfter
 }
 
-// NewWatcher returns a watcher at the start of the event stream.
-func NewWatcher(c *Client, w WatchRequest) *Watcher { return &Watcher{Request: w, client: c} }
+// Interruption describes why a watch continues on another node.
+type Interruption struct {
+	Err       error
+	Next      string // base URL of the next node
+	AllFailed bool   // no node has served the watch since the last event
+	Permanent bool   // every node would fail in the same way
+}
 
 // Node returns the base URL of the last node.
 func (w *Watcher) Node() string { return w.node.url.String() }
@@ -113,208 +115,77 @@ func (w *Watcher) Node() string { return w.node.url.String() }
 // Cluster returns the id of the cluster whose events Run reads.
 func (w *Watcher) Cluster() string { return w.cluster }
 
-// Run reads events from one node until the connection fails, handle returns an error, or ctx ends. It returns the
-// reason.
-func (w *Watcher) Run(ctx context.Context, handle func(api.Event) error) error {
-	concurrent.Notify(w.client.refresher.used)
-	w.node, w.next = w.nextNode(), nil
-	var started time.Time
-	err := w.readPastUnresponsiveNode(ctx, func(e api.Event) error {
-		concurrent.Notify(w.client.refresher.used)
-		if started.IsZero() {
-			started = time.Now()
-		}
-		if err := handle(e); err != nil {
+// Run reads events until ctx ends, or until Prepare or Interrupted return an error. It returns the reason.
+func (w *Watcher) Run(ctx context.Context) error {
+	var delays watchDelays
+	w.node = w.Client.endpoints.order(false, localTimeout)[0]
+	for {
+		if err := w.Prepare(); err != nil {
 			return err
 		}
-		if e.ID != nil && w.failures > 0 {
-			w.failures = 0
-			concurrent.Notify(w.client.refresher.failed) // A node has failed, and the registry responds again.
+		start := time.Now()
+		opened, err := w.readPastUnresponsiveNode(ctx)
+		if ctx.Err() != nil || errors.Is(err, errStopped) {
+			return err
 		}
-		return w.checkAge(ctx, e)
-	})
-	if ctx.Err() != nil || errors.Is(err, errStopped) {
-		return err
-	}
-	w.failures++
-	if !started.IsZero() {
-		w.unstable++
-		if time.Since(started) >= stableAfter {
-			w.unstable = 0
+		nodes := w.Client.endpoints.count()
+		w.failures++
+		if !opened && time.Since(start) >= slowClusterTimeout { // The other nodes were asked in the meantime.
+			w.failures += nodes
 		}
+		next := w.nextNode(err)
+		if err := w.Interrupted(w.interruption(err, next)); err != nil {
+			return err
+		}
+		if !concurrent.Sleep(ctx, delays.next(opened, nodes)) {
+			return ctx.Err()
+		}
+		w.node = next
 	}
-	w.next = w.client.nodeFailed(w.node, err)
-	return err
 }
 
-// checkAge returns an error if an event says that the state of the node is old, and another node has a recent one. Without
-// such a node the watch stays where it is, because all nodes have lost the leader.
-func (w *Watcher) checkAge(ctx context.Context, e api.Event) error {
-	var bookmark api.Bookmark
-	if e.Event == api.EventBookmark {
-		_ = json.Unmarshal(e.Data, &bookmark) // An invalid one has no age.
-	}
-	if bookmark.Age == nil || time.Duration(*bookmark.Age) <= MaxWatchAge {
-		return nil
-	}
-	_, err := Do(ctx, w.client, w.Request.probe(MaxWatchAge/2))
-	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
-		return errors.New("another node has a newer state")
-	}
-	return nil
+// watchDelays provides the delays between the tries of a watch.
+type watchDelays struct {
+	backoff     backoff.Backoff
+	delay       time.Duration // of the current pass over all nodes
+	tries       int
+	streamEnded time.Time
 }
 
-// nextNode returns the node to try next. After a failure it is another one, if there is any.
-func (w *Watcher) nextNode() *endpoint {
-	if w.next == nil {
-		order := w.client.endpoints.order(false, localTimeout)
-		w.next = order[0]
-		if len(order) > 1 && order[0] == w.node && w.failures > 0 {
-			w.next = order[1]
-		}
+func (d *watchDelays) next(opened bool, nodes int) time.Duration {
+	if d.tries == 0 || opened && time.Since(d.streamEnded) > stableAfter {
+		d.backoff, d.tries = backoff.New(minWatchDelay/2, maxWatchDelay/2).WithJitter(1), 0
 	}
-	return w.next
+	if opened {
+		d.streamEnded = time.Now()
+	}
+	if d.tries%nodes == 0 {
+		d.delay = d.backoff.Next()
+	}
+	d.tries++
+	return d.delay
 }
 
-// AllFailed reports whether all nodes have failed since the last event.
-func (w *Watcher) AllFailed() bool { return w.failures >= w.client.endpoints.count() }
-
-// IsPermanent reports whether the watch would fail with the same error on every node.
-func (w *Watcher) IsPermanent(err error) bool {
-	if errors.Is(err, api.ErrUnauthorized) {
-		return w.AllFailed()
+// nextNode records the failure of the current node, and returns another one if there is any.
+func (w *Watcher) nextNode(err error) *endpoint {
+	if switched := w.Client.nodeFailed(w.node, err); switched != nil {
+		return switched
 	}
-	return !canTryNext(w.Request.request(w.At), err) || errors.Is(err, bufio.ErrTooLong)
+	return append(w.otherNodes(), w.node)[0]
 }
 
-// Delay returns how long to wait before the next call of [Watcher.Run].
-func (w *Watcher) Delay() time.Duration {
-	limit := minWatchDelay
-	for range (max(w.failures, w.unstable) - 1) / w.client.endpoints.count() {
-		limit = min(2*limit, maxWatchDelay)
-	}
-	return rand.N(limit)
+func (w *Watcher) otherNodes() []*endpoint {
+	return slices.DeleteFunc(w.Client.endpoints.order(false, localTimeout), func(n *endpoint) bool { return n == w.node })
 }
 
-// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node does. It asks the others with a
-// read: a second stream would be one more watch for drains to wait for.
-func (w *Watcher) readPastUnresponsiveNode(ctx context.Context, handle func(api.Event) error) error {
-	if !w.client.hedge {
-		return w.read(ctx, func() {}, handle)
-	}
-	first, leave := context.WithCancel(ctx)
-	defer leave()
-	var faster *endpoint
-	stopSearch := concurrent.Start(ctx, func(ctx context.Context) {
-		if concurrent.Sleep(ctx, localHedgeDelay) {
-			if faster = w.otherNode(ctx); faster != nil {
-				leave()
-			}
-		}
-	})
-	err := w.read(first, stopSearch, handle)
-	stopSearch()
-	if faster == nil {
-		return err
-	}
-	w.client.nodeFailed(w.node, err)
-	w.node = faster
-	return w.read(ctx, func() {}, handle)
-}
-
-// otherNode returns the first node besides w.node that responds to a read, or nil.
-func (w *Watcher) otherNode(ctx context.Context) *endpoint {
-	call := w.Request.probe(0).request
-	others := slices.DeleteFunc(w.client.nodesFor(call), func(n *endpoint) bool { return n == w.node })
-	if len(others) == 0 {
-		return nil
-	}
-	node, _ := tryNodes(ctx, w.client, call, others, func(ctx context.Context, node *endpoint) (*endpoint, error) {
-		result, err := send[struct{}](ctx, w.client, node.url, call)
-		if result.Cluster == "" || err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
-			return nil, cmp.Or(err, errors.New("the response is not from a node"))
-		}
-		return node, nil
-	})
-	return node
-}
-
-// read reads events from w.node and updates w.At. It calls opened when the node has accepted the watch.
-func (w *Watcher) read(ctx context.Context, opened func(), handle func(api.Event) error) error {
-	node, call := w.node.url, w.Request.request(w.At)
-	ctx, idle := newIdleTimer(ctx, call.timeout)
-	defer idle.stop()
-	_, err := w.client.roundTrip(ctx, node, call, func(response *http.Response) error {
-		idle.reset(watchIdleTimeout)
-		if opened(); ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		w.cluster = response.Header.Get(api.HeaderCluster)
-		lines := bufio.NewScanner(response.Body)
-		lines.Buffer(nil, maxEventSize)
-		lines.Split(splitLines(func() { idle.reset(watchIdleTimeout) }))
-		for lines.Scan() {
-			idle.pause() // The time that handle takes does not count.
-			if err := w.handleLine(node, lines.Bytes(), handle); err != nil {
-				return err
-			}
-			idle.reset(watchIdleTimeout)
-		}
-		if err := lines.Err(); err != nil {
-			return fmt.Errorf("the watch on %s failed: %w", node, rootCause(ctx, err))
-		}
-		return fmt.Errorf("%s ended the watch", node)
-	})
-	return err
-}
-
-func (w *Watcher) handleLine(node *url.URL, line []byte, handle func(api.Event) error) error {
-	var e api.Event
-	if err := json.Unmarshal(line, &e); err != nil || e.Event == "" {
-		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", node, line)
-	}
-	// The session may have switched to another cluster since the watch started.
-	if expected, _ := w.client.LastSeen(); w.cluster != "" && w.cluster != expected {
-		return &clusterMismatchError{node: node.String(), actual: w.cluster, expected: expected}
-	}
-	if err := handle(e); err != nil {
-		return err
-	}
-	if e.ID != nil {
-		w.At = Position{Known: true, Index: *e.ID, Cluster: w.cluster}
-	}
-	return nil
-}
-
-// splitLines returns a [bufio.SplitFunc] that drops an incomplete last line. It calls progress for every progressSize
-// bytes of a long line.
-func splitLines(progress func()) bufio.SplitFunc {
-	searched, reported := 0, 0
-	return func(data []byte, atEOF bool) (advance int, line []byte, err error) {
-		if end := bytes.IndexByte(data[searched:], '\n'); end >= 0 {
-			end += searched
-			searched, reported = 0, 0
-			return end + 1, data[:end], nil
-		}
-		if atEOF && len(data) > 0 {
-			return 0, nil, io.ErrUnexpectedEOF
-		}
-		if searched = len(data); searched-reported >= progressSize {
-			reported = searched
-			progress()
-		}
-		return 0, nil, nil
-	}
+func (w *Watcher) interruption(err error, next *endpoint) Interruption {
+	i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= w.Client.endpoints.count()}
+	i.Permanent = !canTryNext(w.Request.request(w.At), err) || i.AllFailed && errors.Is(err, api.ErrUnauthorized)
+	return i
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.
 var errStopped = errors.New("the consumer stopped")
-
-// Interruption describes why [Watch] continues on another node.
-type Interruption struct {
-	Err  error
-	Next string // base URL of the next node
-}
 
 // Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on another node after the
 // last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches to
@@ -323,46 +194,46 @@ type Interruption struct {
 // The last element has an error if the watch would fail on every node, or if no node responded at the start.
 func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption)) iter.Seq2[api.Event, error] {
 	return func(yield func(api.Event, error) bool) {
-		err := watchAll(ctx, NewWatcher(c, request), interrupted, func(e api.Event) bool { return yield(e, nil) })
+		started := false
+		var failedTries []FailedTry // before the first event
+		w := &Watcher{Client: c, Request: request}
+		w.Handle = func(e api.Event) error {
+			if started = true; !yield(e, nil) {
+				return errStopped
+			}
+			return nil
+		}
+		w.Prepare = w.restartInNewCluster
+		w.Interrupted = func(i Interruption) error {
+			if i.Permanent {
+				return i.Err
+			}
+			if started {
+				interrupted(i)
+				return nil
+			}
+			if failedTries = append(failedTries, FailedTry{Node: w.Node(), Err: i.Err}); len(failedTries) == len(c.endpoints.configured) {
+				return mostSpecific(failedTries)
+			}
+			return nil
+		}
+		err := w.Run(ctx)
 		if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
 			yield(api.Event{}, err)
 		}
 	}
 }
 
-func watchAll(ctx context.Context, w *Watcher, interrupted func(Interruption), handle func(api.Event) bool) error {
-	started := false
-	var failedTries []FailedTry // before the first event
-	for {
-		if cluster, _ := w.client.LastSeen(); w.At.Known && w.At.Cluster != cluster { // Indexes of two clusters can't be compared.
-			w.At = Position{}
-			// A new watch of all services begins with a reset anyway.
-			if !w.Request.All && !handle(api.Event{Event: api.EventReset, Data: json.RawMessage(`{"index":0}`)}) {
-				return errStopped
-			}
-		}
-		err := w.Run(ctx, func(e api.Event) error {
-			started = true
-			if !handle(e) {
-				return errStopped
-			}
-			return nil
-		})
-		if ctx.Err() != nil || errors.Is(err, errStopped) || w.IsPermanent(err) {
-			return err
-		}
-		if !started {
-			failedTries = append(failedTries, FailedTry{Node: w.Node(), Err: err})
-			if len(failedTries) == len(w.client.endpoints.configured) {
-				return mostSpecific(failedTries)
-			}
-			continue
-		}
-		interrupted(Interruption{Err: err, Next: w.nextNode().url.String()})
-		if !concurrent.Sleep(ctx, w.Delay()) {
-			return ctx.Err()
-		}
+// restartInNewCluster starts the watch again if the client has switched to another cluster. Indexes of two clusters can't be compared.
+func (w *Watcher) restartInNewCluster() error {
+	if cluster, _ := w.Client.LastSeen(); !w.At.Known || w.At.Cluster == cluster {
+		return nil
 	}
+	w.At = Position{}
+	if w.Request.All { // A new watch of all services begins with a reset anyway.
+		return nil
+	}
+	return w.Handle(api.Event{Event: api.EventReset, Data: json.RawMessage(`{"index":0}`)})
 }
 
 // Acknowledge tells a node, given by its base URL, that the client has applied all events of a watch up to an index.

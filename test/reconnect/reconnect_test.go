@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/subprocess"
@@ -65,7 +68,7 @@ func (c *clients) await(condition condition) status {
 
 func (c *clients) receiveStatus() status {
 	c.t.Helper()
-	all := status{Reregistered: map[int]int{}, Calls: callStats{}}
+	all := status{Reregistered: map[int]int{}}
 	for _, worker := range c.workers {
 		var s status
 		if err := worker.Receive(&s); err != nil {
@@ -76,12 +79,9 @@ func (c *clients) receiveStatus() status {
 	return all
 }
 
-// maxCallRate returns the maximum number of calls in 100 ms while the cluster is available.
-func (c *clients) maxCallRate() int {
-	start := time.Now()
-	s := c.await(condition{HeartbeatAfter: start, Timeout: 3 * c.ttl})
-	most, _ := s.Calls.between(start, time.Now())
-	return most.Responded
+// awaitHeartbeats waits until each client has sent a heartbeat.
+func (c *clients) awaitHeartbeats() {
+	c.await(condition{HeartbeatAfter: time.Now(), Timeout: 3 * c.ttl})
 }
 
 // All nodes are killed, and restarted before and after the leases of the clients end. All clients return without a new
@@ -89,7 +89,7 @@ func (c *clients) maxCallRate() int {
 func TestClientsReconnectAfterOutage(t *testing.T) {
 	c := startClients(t)
 	for _, outage := range []time.Duration{c.ttl / 3, c.ttl * 3 / 2} {
-		before := c.maxCallRate()
+		c.awaitHeartbeats()
 		for _, p := range c.cluster.Nodes {
 			p.Kill()
 		}
@@ -99,26 +99,29 @@ func TestClientsReconnectAfterOutage(t *testing.T) {
 			p.Start()
 		}
 		c.cluster.AwaitReady()
-		c.verifyReconnected(fmt.Sprintf("all nodes down for %s", outage), start, before, 0)
+		c.verifyReconnected(fmt.Sprintf("all nodes down for %s", outage), start, 0)
 	}
 }
 
 // All instances are deleted, as by a restore of an old snapshot. Each client registers its instance once more.
 func TestClientsRegisterAgainAfterDataLoss(t *testing.T) {
 	c := startClients(t)
-	before := c.maxCallRate()
+	c.awaitHeartbeats()
 	var operations []string
 	for n := range c.n {
 		operations = append(operations, fmt.Sprintf(`{"deregister": {"service": %q, "id": %q}}`, service, instanceID(n)))
 	}
 	start := time.Now()
-	testcluster.Batch(t, c.cluster.Nodes[0].HTTP, operations)
-	c.verifyReconnected("all instances deleted", start, before, 1)
+	// One after the other, the last batches would wait behind the registrations of the first clients.
+	concurrent.ForEach(slices.Collect(slices.Chunk(operations, api.MaxOperations)), func(batch []string) {
+		t.Run("delete", func(t *testing.T) { testcluster.Batch(t, c.cluster.Nodes[0].HTTP, batch) })
+	})
+	c.verifyReconnected("all instances deleted", start, 1)
 }
 
 // verifyReconnected waits until all clients have sent a heartbeat. It checks that each was registered again a number of times,
 // that all nodes show all instances as healthy, and that no node has failed.
-func (c *clients) verifyReconnected(fault string, start time.Time, callsBefore, reregistered int) {
+func (c *clients) verifyReconnected(fault string, start time.Time, reregistered int) {
 	c.t.Helper()
 	ready := time.Now()
 	s := c.await(condition{HeartbeatAfter: ready, Reregistered: reregistered, Timeout: 4*c.ttl + time.Minute})
@@ -153,11 +156,8 @@ func (c *clients) verifyReconnected(fault string, start time.Time, callsBefore, 
 			c.t.Errorf("%s shows %d instances, %d of them healthy; want %d", p.Name, len(instances), len(healthy), c.n)
 		}
 	}
-	most, sum := s.Calls.between(start, s.LastHeartbeat)
 	c.t.Logf("%s: ready after %s, all %d clients reconnected %s later; maximum memory of the nodes: %v", fault,
 		ready.Sub(start).Round(time.Millisecond), c.n, s.LastHeartbeat.Sub(ready).Round(time.Millisecond), memory)
-	c.t.Logf("%d calls and %d of them registrations; in 100 ms at most %d calls (before: %d), %d registrations and %d failed calls",
-		sum.Responded, sum.Registrations, most.Responded, callsBefore, most.Registrations, most.Failed)
 }
 
 // maxMemory returns the most memory that a node has used since its start.

@@ -6,10 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"net"
-	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -39,7 +35,6 @@ type status struct {
 	Rejected      []string
 	LastHeartbeat time.Time   // the latest of all clients
 	Reregistered  map[int]int // clients by the number of their repeated registrations
-	Calls         callStats
 }
 
 func (s *status) add(other status) {
@@ -51,9 +46,6 @@ func (s *status) add(other status) {
 	for times, n := range other.Reregistered {
 		s.Reregistered[times] += n
 	}
-	for at, n := range other.Calls {
-		s.Calls[at] = s.Calls[at].add(n)
-	}
 }
 
 // runWorker runs clients, each with its own registration and connections. It reports their status when all are registered, and
@@ -63,7 +55,6 @@ func runWorker(in *json.Decoder, out *json.Encoder) error {
 	if err := in.Decode(&j); err != nil {
 		return err
 	}
-	calls := &callCounter{stats: callStats{}}
 	registrations, errs := make([]*client.Registration, j.Clients), make([]error, j.Clients)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
@@ -72,7 +63,7 @@ func runWorker(in *json.Decoder, out *json.Encoder) error {
 	for first := range parallel {
 		registering.Go(func() {
 			for n := first; n < j.Clients; n += parallel {
-				registrations[n], errs[n] = register(ctx, j, n, calls)
+				registrations[n], errs[n] = register(ctx, j, n)
 			}
 		})
 	}
@@ -81,7 +72,7 @@ func runWorker(in *json.Decoder, out *json.Encoder) error {
 		return err
 	}
 	for c := (condition{}); ; {
-		if err := out.Encode(await(registrations, c, calls)); err != nil {
+		if err := out.Encode(await(registrations, c)); err != nil {
 			return err
 		}
 		if err := in.Decode(&c); errors.Is(err, io.EOF) {
@@ -92,11 +83,8 @@ func runWorker(in *json.Decoder, out *json.Encoder) error {
 	}
 }
 
-func register(ctx context.Context, j job, n int, calls *callCounter) (*client.Registration, error) {
-	// The transport has the settings of the client's own one.
-	dialer := &net.Dialer{Timeout: 2 * time.Second}
-	transport := &http.Transport{DialContext: dialer.DialContext, IdleConnTimeout: 90 * time.Second}
-	c, err := client.New(client.Config{Addrs: j.Nodes, Transport: countingTransport{transport, calls}})
+func register(ctx context.Context, j job, n int) (*client.Registration, error) {
+	c, err := client.New(client.Config{Addrs: j.Nodes})
 	if err != nil {
 		return nil, err
 	}
@@ -107,9 +95,9 @@ func register(ctx context.Context, j job, n int, calls *callCounter) (*client.Re
 func instanceID(n int) string { return fmt.Sprintf("i%05d", n) }
 
 // await waits until all registrations meet a condition, or until its timeout.
-func await(registrations []*client.Registration, c condition, calls *callCounter) status {
+func await(registrations []*client.Registration, c condition) status {
 	deadline := time.Now().Add(c.Timeout)
-	for ; ; time.Sleep(20 * time.Millisecond) {
+	for ; ; time.Sleep(250 * time.Millisecond) {
 		all := status{Reregistered: map[int]int{}}
 		for _, r := range registrations {
 			s := r.Status()
@@ -125,58 +113,7 @@ func await(registrations []*client.Registration, c condition, calls *callCounter
 			all.Reregistered[s.Reregistered]++
 		}
 		if all.Waiting == 0 || time.Now().After(deadline) {
-			calls.mu.Lock()
-			defer calls.mu.Unlock()
-			all.Calls = maps.Clone(calls.stats)
 			return all
 		}
 	}
-}
-
-// callStats counts calls by their start in units of [callInterval] since 1970.
-type callStats map[int64]callCount
-
-const callInterval = 100 * time.Millisecond
-
-// callCount has the number of calls with a response, of the registrations among them, and of calls without a response.
-type callCount struct{ Responded, Registrations, Failed int }
-
-func (c callCount) add(o callCount) callCount {
-	return callCount{c.Responded + o.Responded, c.Registrations + o.Registrations, c.Failed + o.Failed}
-}
-
-// between returns the maximum of each number within one interval, and the sums, for the calls of a period.
-func (s callStats) between(from, to time.Time) (most, sum callCount) {
-	for at, n := range s {
-		if start := time.Unix(0, at*int64(callInterval)); !start.Before(from) && start.Before(to) {
-			most = callCount{max(most.Responded, n.Responded), max(most.Registrations, n.Registrations), max(most.Failed, n.Failed)}
-			sum = sum.add(n)
-		}
-	}
-	return most, sum
-}
-
-type callCounter struct {
-	mu    sync.Mutex
-	stats callStats
-}
-
-type countingTransport struct {
-	*http.Transport
-	calls *callCounter
-}
-
-func (t countingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	at := time.Now().UnixNano() / int64(callInterval)
-	response, err := t.Transport.RoundTrip(r)
-	n := callCount{Responded: 1}
-	if err != nil {
-		n = callCount{Failed: 1}
-	} else if r.Method == http.MethodPut || strings.HasSuffix(r.URL.Path, "/batch") {
-		n.Registrations = 1
-	}
-	t.calls.mu.Lock()
-	defer t.calls.mu.Unlock()
-	t.calls.stats[at] = t.calls.stats[at].add(n)
-	return response, err
 }

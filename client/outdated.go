@@ -1,0 +1,92 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// CacheError returns why the cached instances of a service may be outdated, and how old they are. It returns nil while the client
+// follows the registry. Packages lb, mesh and grpcresolver add it to the errors of their calls.
+//
+// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it matches [ErrLost], and also
+// [ErrUnauthorized] if the token is the reason.
+func (c *Client) CacheError(service string) error {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	s := c.cache.services[service]
+	if s == nil || s.data == nil || s.excluded == nil && c.cache.outdated == nil {
+		return nil
+	}
+	return &outdatedError{service, time.Since(s.version.verifiedAt), cmp.Or(s.excluded, c.cache.outdated)}
+}
+
+type outdatedError struct {
+	service string
+	age     time.Duration
+	reason  error
+}
+
+func (e *outdatedError) Error() string {
+	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v", e.service, e.age.Round(time.Second), e.reason)
+}
+
+// Is matches only errors of this package. A timeout or a refused connection at a node must not look like one at an instance.
+func (e *outdatedError) Is(target error) bool {
+	switch target {
+	case ErrUnauthorized, ErrForbidden, ErrTooLarge:
+		return errors.Is(e.reason, target)
+	default:
+		return target == ErrLost && !excludesService(e.reason)
+	}
+}
+
+// setOutdated records why the whole cache may be outdated, or nil if it is current again. It logs only the change.
+func (c *cache) setOutdated(reason error) {
+	c.mu.Lock()
+	before := c.outdated
+	if reason == nil || !errors.Is(before, ErrUnauthorized) { // A node that is down must not hide that the others refuse the token.
+		c.outdated = reason
+	}
+	c.mu.Unlock()
+	switch {
+	case reason != nil && before == nil:
+		c.logger.Warn("the cache may be outdated", "error", reason)
+	case reason == nil && before != nil:
+		c.logger.Info("the cache is current again")
+	}
+}
+
+// tooLargeRetryDelay is the delay before a service that was too large is fetched again.
+const tooLargeRetryDelay = 30 * time.Second
+
+// excludesService reports whether an error concerns one service, and would end the stream for all.
+func excludesService(err error) bool {
+	return errors.Is(err, ErrForbidden) || errors.Is(err, ErrTooLarge)
+}
+
+// exclude removes a service from the stream, so that the stream can carry the others. The service joins again after it was fetched.
+func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
+	c.mu.Lock()
+	before := s.excluded
+	s.excluded, s.streamed, s.overdue, s.retryAt = reason, false, false, time.Now()
+	if errors.Is(reason, ErrTooLarge) {
+		s.retryAt = s.retryAt.Add(jitter(tooLargeRetryDelay))
+	}
+	for w := range s.watchers {
+		concurrent.Notify(w.wake)
+	}
+	if s.subscribed {
+		s.subscribed = false
+		c.resubscribe(ctx)
+	}
+	concurrent.Notify(c.subscriptionsChanged)
+	c.mu.Unlock()
+	if before == nil {
+		c.logger.Warn("a service can't be watched; its cached instances may be outdated", "service", s.name, "error", reason)
+	}
+}

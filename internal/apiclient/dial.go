@@ -1,0 +1,174 @@
+package apiclient
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/backoff"
+)
+
+const (
+	// The time limits of a client that hedges. They are long, because it does not wait for an unresponsive node.
+	sharedDialTimeout      = 5 * time.Second
+	sharedHandshakeTimeout = 20 * time.Second
+
+	// The limit of a node's backoff is low, because a node that has started expects heartbeats within a TTL.
+	minDialBackoff = 25 * time.Millisecond
+	maxDialBackoff = time.Second
+
+	maxDialSpacing   = 15 * time.Second
+	handshakeSpacing = 5 * time.Second // Nodes give up on a handshake after this time.
+	balancerSpacing  = time.Second     // A load balancer leads the next connection to another node.
+)
+
+// dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no idle connection. When
+// many clients do that, handshakes wait until the nodes give up on them, and the cluster never recovers. So there are four rules:
+//
+//  1. A node has one dial at a time, including its handshake.
+//  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new connection fail immediately.
+//  3. A client has two handshakes at a time, for a try and its first hedged try. After an outage it has only one.
+//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is quick again.
+//
+// A request that waits can get a connection that becomes free. If it ends during its dial, net/http keeps the new connection.
+type dialer struct {
+	connect    func(ctx context.Context, network, address string) (net.Conn, error)
+	balancer   bool // see [endpoints.mayBeBalancer]
+	handshakes atomic.Int32
+
+	mu       sync.Mutex
+	nodes    map[string]*nodeDials // by host and port
+	lastDial time.Time             // its start
+	spacing  time.Duration         // for rule 4
+	changed  chan struct{}         // closed when a request that waits may be able to dial
+}
+
+// nodeDials is the state of a node whose last dial runs or has failed.
+type nodeDials struct {
+	running bool
+	err     error     // of the last dial
+	retryAt time.Time // the end of the backoff
+	backoff backoff.Backoff
+}
+
+func newDialer(balancer bool) *dialer {
+	connect := (&net.Dialer{Timeout: sharedDialTimeout}).DialContext
+	return &dialer{connect: connect, balancer: balancer, nodes: map[string]*nodeDials{}, changed: make(chan struct{})}
+}
+
+// attach lets the dialer make the connections of a transport. A nil dialer leaves that to net/http.
+func (d *dialer) attach(t *http.Transport) *http.Transport {
+	if d != nil {
+		config := cmp.Or(t.TLSClientConfig, new(tls.Config))
+		t.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return d.dial(ctx, address, nil) }
+		t.DialTLSContext = func(ctx context.Context, _, address string) (net.Conn, error) { return d.dial(ctx, address, config) }
+	}
+	return t
+}
+
+// dial connects to a node, with TLS unless config is nil.
+func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (net.Conn, error) {
+	node, err := d.reserve(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	start := time.Now()
+	conn, err := d.connect(ctx, "tcp", address)
+	connected := err == nil
+	if connected && config != nil {
+		conn, err = d.handshake(ctx, conn, address, config.Clone())
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var limit time.Duration
+	if took := time.Since(start); connected && config != nil && took > overloadLatency && took < sharedHandshakeTimeout {
+		limit = min(4*took, maxDialSpacing) // A node that does not respond at all says nothing about the others.
+	}
+	d.setSpacing(limit/2 + rand.N(limit/2+1))
+	node.running = false
+	if err == nil {
+		delete(d.nodes, address)
+	} else if ctx.Err() == nil {
+		node.err, node.retryAt = err, time.Now().Add(node.backoff.Next())
+		maps.DeleteFunc(d.nodes, func(_ string, n *nodeDials) bool { // These nodes may have left the cluster.
+			return !n.running && time.Since(n.retryAt) > time.Minute
+		})
+	}
+	return conn, err
+}
+
+// reserve waits until a request may dial a node, and records that it does.
+func (d *dialer) reserve(ctx context.Context, address string) (*nodeDials, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for request := ctx.Value(connRequestKey{}).(*connRequest); ctx.Err() == nil && request.waiting.Load(); {
+		node := cmp.Or(d.nodes[address], &nodeDials{backoff: backoff.New(minDialBackoff, maxDialBackoff)})
+		if time.Now().Before(node.retryAt) {
+			return nil, node.err
+		}
+		wait, changed := d.spacingFor(node)-time.Since(d.lastDial), d.changed
+		if wait <= 0 {
+			d.nodes[address], d.lastDial, node.running = node, time.Now(), true
+			return node, nil
+		}
+		d.mu.Unlock()
+		select {
+		case <-time.After(wait):
+		case <-changed:
+		case <-ctx.Done():
+		}
+		d.mu.Lock()
+	}
+	return nil, errors.New("the request no longer needs a connection")
+}
+
+// spacingFor returns how long after the client's last dial a dial to a node may begin. The caller must hold d.mu.
+func (d *dialer) spacingFor(node *nodeDials) time.Duration {
+	switch handshakes := d.handshakes.Load(); {
+	case node.running && !d.balancer:
+		return sharedDialTimeout + sharedHandshakeTimeout
+	case handshakes >= 2 || handshakes == 1 && node.err != nil:
+		return max(d.spacing, handshakeSpacing)
+	case node.running:
+		return max(d.spacing, balancerSpacing)
+	default:
+		return d.spacing
+	}
+}
+
+func (d *dialer) handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, sharedHandshakeTimeout, errors.New("TLS handshake timeout"))
+	defer cancel()
+	d.handshakes.Add(1)
+	defer d.handshakes.Add(-1)
+	host, _, _ := net.SplitHostPort(address)
+	config.ServerName = cmp.Or(config.ServerName, host)
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	return secure, nil
+}
+
+// responded records the latency of a response. It does nothing if d is nil.
+func (d *dialer) responded(took time.Duration) {
+	if d != nil && took < localHedgeDelay {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.setSpacing(0)
+	}
+}
+
+func (d *dialer) setSpacing(spacing time.Duration) {
+	close(d.changed)
+	d.spacing, d.changed = spacing, make(chan struct{})
+}

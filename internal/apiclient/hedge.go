@@ -1,0 +1,106 @@
+package apiclient
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A hedged try gets around the node, and only
+// adds to the load of the cluster. So a client hedges quickly until it has seen that this does not help. From then on it waits twice as
+// long as the last response took.
+
+// callKind separates calls that can be slow for different reasons. For example, a slow disk delays only writes.
+type callKind int
+
+const (
+	localRead  callKind = iota // a node serves it from memory
+	leaderCall                 // a write or a linearizable read
+	heartbeat
+	callKinds
+)
+
+const (
+	// How long a node may be unresponsive before a hedged call also asks the next one. A short deadline shortens these times.
+	localHedgeDelay  = 250 * time.Millisecond
+	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
+	minHedgeDelay    = 10 * time.Millisecond
+
+	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given up closes its connection, and
+	// the next one costs a slow node a handshake and the same work again.
+	slowClusterTimeout = 10 * time.Second
+
+	// overloadLatency is the time of a response or a handshake above which the client saves connections.
+	overloadLatency = time.Second
+
+	// latencyLifetime is how long a latency says something about the next call of its kind.
+	latencyLifetime = 2 * time.Minute
+)
+
+// hedgeTimes returns how long a node may be unresponsive before the next one is tried, and when one node may be tried a second time.
+// Unless the cluster is slow, that is after half of the call's time. Both are 0 if the call must not be hedged.
+func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (delay, repeatAfter time.Duration) {
+	if !c.hedge || call.hedgeDelay == 0 {
+		return 0, 0
+	}
+	half := call.timeout / 2
+	if deadline, ok := ctx.Deadline(); ok {
+		half = min(half, time.Until(deadline)/2)
+	}
+	delay = max(min(call.hedgeDelay, half/time.Duration(nodes)), 2*c.latencies.expected(call.kind), minHedgeDelay)
+	return delay, max(half, delay*time.Duration(nodes))
+}
+
+// tryTimeout returns the time limit of a call at one node.
+func (c *Client) tryTimeout(call request) time.Duration {
+	if c.hedge {
+		return max(call.timeout, slowClusterTimeout)
+	}
+	return call.timeout
+}
+
+// latencies remembers how long the cluster takes to respond. It is safe for concurrent use.
+type latencies struct {
+	mu     sync.Mutex
+	last   time.Duration // of the last response of any kind
+	byKind [callKinds]latency
+}
+
+type latency struct {
+	value time.Duration
+	at    time.Time
+}
+
+// expected returns how long the next call of a kind will probably take.
+func (l *latencies) expected(kind callKind) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch known := l.byKind[kind]; {
+	case time.Since(known.at) > latencyLifetime:
+		return l.last
+	case kind == heartbeat: // All clients send heartbeats, so any sign of overload counts.
+		return max(known.value, l.last)
+	default:
+		return known.value
+	}
+}
+
+// responded records how long a response took, and whether it came before those of hedged tries.
+func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	recovered := took < localHedgeDelay && l.byKind[kind].value > 2*localHedgeDelay
+	if recovered || hedgedInVain {
+		clear(l.byKind[:]) // The speed of the cluster has changed, probably for all kinds.
+	}
+	l.last, l.byKind[kind] = took, latency{took, time.Now()}
+}
+
+// timedOut records that no node has responded to a call in this time. Unless a response has shown that the cluster is slow, the network may
+// have failed. Then the next such call still gets one hedged try, after half of its time.
+func (l *latencies) timedOut(kind callKind, waited time.Duration) {
+	expected := l.expected(kind)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byKind[kind] = latency{max(expected, l.last, waited/4), time.Now()}
+}
