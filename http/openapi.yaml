@@ -1477,6 +1477,9 @@ components:
         maintenance: {type: integer}
         warning: {type: integer, description: 'Healthy instances with a check that warns, except the preserved ones.'}
         preserved: {type: integer, description: Healthy instances whose checks time out.}
+        mixed_weights:
+          type: boolean
+          description: Instances from Consul's API have its default weight 1, and instances from this API have the default 100.
         tags: {type: array, items: {type: string}}
         zones:
           type: object

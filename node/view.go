@@ -142,7 +142,10 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		Name: s.Name(), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
 	}
+	var consulDefault, ownDefault bool
 	for _, i := range instances {
+		consulDefault = consulDefault || i.Consul != nil && i.Weight == 1
+		ownDefault = ownDefault || i.Consul == nil && i.Weight == registry.DefaultWeight
 		zone := summary.Zones[i.Zone]
 		zone.Instances++
 		if i.Discoverable() {
@@ -163,6 +166,7 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 			summary.Warning++
 		}
 	}
+	summary.MixedWeights = consulDefault && ownDefault
 	return summary
 }
 

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"net/http"
+	"strings"
+	"testing"
+)
 
 func TestDoctorAndDemoExitStatus(t *testing.T) {
 	for line, want := range map[string]int{
@@ -15,6 +19,30 @@ func TestDoctorAndDemoExitStatus(t *testing.T) {
 	} {
 		if got := run(t, unusedAddress(t), line); got.status != want {
 			t.Errorf("%s: got exit status %d, want %d: %s", line, got.status, want, got.stderr)
+		}
+	}
+}
+
+func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
+	t.Parallel()
+	addr := serveThreeNodes(t, func([]string) {})[0]
+	for _, body := range []string{`{"Name": "mixed"}`, `{"Name": "old"}`, `{"Name": "equal", "Weights": {"Passing": 100}}`} {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, addr+"/v1/agent/service/register", strings.NewReader(body))
+		must(t, err)
+		response, err := http.DefaultClient.Do(request)
+		must(t, err)
+		must(t, response.Body.Close())
+		if response.StatusCode != http.StatusOK {
+			t.Fatalf("%s: got %s, want 200", body, response.Status)
+		}
+	}
+	for _, line := range []string{"mixed --port 1", "equal --port 1", "canary --port 1", "canary --port 2 --weight 1"} {
+		run(t, addr, "register --address 10.0.0.7 "+line).wantSuccess()
+	}
+	got := run(t, addr, "doctor").wantSuccess().stdout
+	for _, want := range []string{"WARNING  weights", "100, in mixed\n", "Set Weights.Passing to 100"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("got\n%s\nwant %q", got, want)
 		}
 	}
 }

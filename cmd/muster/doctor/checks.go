@@ -20,6 +20,7 @@ const (
 	maxClockDifference = time.Second
 	slowSync           = 100 * time.Millisecond // causes a warning
 	maxSync            = 500 * time.Millisecond
+	maxNamedServices   = 10 // in one message
 )
 
 // Status is the outcome of a check.
@@ -95,6 +96,7 @@ func (s *survey) report() Report {
 		{"machines", "clock", s.checkClocks, true},
 		{"machines", "disk_space", s.checkDiskSpace, true},
 		{"machines", "disk_sync", s.checkDiskSync, true},
+		{"services", "weights", s.checkWeights, true},
 	} {
 		results := skip("no member of a cluster has responded")
 		if !check.needsNode || len(s.diagnosed()) > 0 {
@@ -353,6 +355,28 @@ func (s *survey) checkDiskSync() (f findings) {
 		}
 	}
 	return f.orOK("the slowest disk syncs a write in %s", slowest)
+}
+
+func (s *survey) checkWeights() (f findings) {
+	if s.servicesErr != nil || !s.cluster.Writes.Available {
+		return skip("the services could not be listed")
+	}
+	var mixed []string
+	for _, service := range s.services {
+		if service.MixedWeights {
+			mixed = append(mixed, service.Name)
+		}
+	}
+	if more := len(mixed) - maxNamedServices; more > 0 {
+		mixed = append(mixed[:maxNamedServices], fmt.Sprintf("and %d more", more))
+	}
+	if len(mixed) > 0 {
+		f.add(Warning, "",
+			"an instance with Consul's default weight 1 gets a hundredth of the calls of one with Muster's default 100, in "+
+				strings.Join(mixed, ", "),
+			"Set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
+	}
+	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
 
 func names(nodes []*node) string {

@@ -57,10 +57,10 @@ func TestChecks(t *testing.T) {
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens",
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped weights",
 		},
-		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens"},
-		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens"},
+		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped weights"},
+		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped weights"},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
 			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
@@ -129,5 +129,15 @@ func TestChecks(t *testing.T) {
 				t.Errorf("got %s with %q, want %q", report.Status, got, test.want)
 			}
 		})
+	}
+}
+
+func TestManyServicesWithMixedWeightsGiveOneShortWarning(t *testing.T) {
+	s := healthySurvey()
+	for n := range 1000 {
+		s.services = append(s.services, api.ServiceSummary{Name: fmt.Sprint("s", n), MixedWeights: true})
+	}
+	if f := s.checkWeights(); len(f) != 1 || !strings.HasSuffix(f[0].Message, "s9, and 990 more") {
+		t.Errorf("got %+v, want one warning with ten names", f)
 	}
 }

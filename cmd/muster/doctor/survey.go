@@ -52,6 +52,9 @@ type survey struct {
 
 	tokens    []api.Token
 	tokensErr error
+
+	services    []api.ServiceSummary
+	servicesErr error
 }
 
 // seed is an address that the user has given. Each request to it may reach another node.
@@ -100,6 +103,13 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		n := &node{Node: member}
 		s.nodes = append(s.nodes, n)
 		requests.Go(func() { n.err = s.askNode(ctx, n) })
+	}
+	if s.cluster.Writes.Available {
+		requests.Go(func() {
+			// Without a filter, the node responds with the summaries that it keeps for each service.
+			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
+			s.services, s.servicesErr = list.Services, err
+		})
 	}
 	if s.isSecure() && s.cluster.Writes.Available {
 		list, err := get(ctx, client, apiclient.ListTokens())
