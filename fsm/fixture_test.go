@@ -274,7 +274,7 @@ func drawRestores(t *rapid.T) []*raft.Log {
 						next(),
 						restoreStep{
 							id:     "another",
-							kind:   rapid.SampledFrom([]stepKind{stepChunk, stepCommit, stepAbort}).Draw(t, "kind"),
+							kind:   rapid.SampledFrom([]stepKind{stepChunk, stepCommit, stepAbort, stepSettle}).Draw(t, "kind"),
 							number: s.number,
 							data:   s.data,
 						},

@@ -197,6 +197,7 @@ const (
 	stepChunk  stepKind = 1 // stages a chunk; chunk 0 begins a restore and aborts an unfinished one
 	stepCommit stepKind = 2 // replaces the state
 	stepAbort  stepKind = 3 // discards the chunks
+	stepSettle stepKind = 4 // lets leases expire again; see [Machine.SettleRestores]
 )
 
 func (s *restoreStep) fields(c *codec.Coder) {
@@ -235,7 +236,7 @@ func (s restoreStep) Encode() []byte {
 func decodeRestoreStep(b []byte) (Command, error) {
 	var s restoreStep
 	err := codec.Decode(b, s.fields)
-	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepAbort) {
+	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepSettle) {
 		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
 	}
 	return s, err
@@ -252,6 +253,10 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	switch last := staging.LastResult(); {
 	case s.kind == stepChunk:
 		staging, err = addChunk(staging, s)
+	case s.kind == stepSettle:
+		if s.id == last.ID { // A later restore gets its own time.
+			staging = staging.Settle()
+		}
 	case s.id == last.ID: // The step was retried, because its result was lost.
 		return Result{Index: last.Index, Restored: true}, nil
 	case s.id != staging.ID():
@@ -310,7 +315,7 @@ func (s restoreStep) commit(t *txn) error {
 	before := t.state.Registry
 	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
 	store.Set(&t.state, tokens)
-	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index}))
+	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index, Recent: true}))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
 	return nil
 }

@@ -751,7 +751,7 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
 	}
 	for name, s := range map[string]restoreStep{
-		"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepAbort + 1},
+		"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepSettle + 1},
 	} {
 		if _, err := decodeEntry(stepEntry(7, s).Data); !errors.Is(err, errUnreadable) {
 			t.Errorf("a step %s: error %v; want errUnreadable", name, err)

@@ -95,7 +95,7 @@ func New(c Config) *Node {
 	n.limits = newLimits(n)
 	c.Machine.SetCapacity(c.Memory.State())
 
-	lessor, cluster := lease.NewLessor(c.Name), leaseCluster{c.Log, c.Peers, n}
+	lessor, cluster := lease.NewLessor(c.Name, c.Machine.RecentlyRestored), leaseCluster{c.Log, c.Peers, n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
 	n.leases.HandleCalls(c.Peers)
@@ -127,6 +127,7 @@ func (n *Node) Run(ctx context.Context) {
 	running.Go(func() { n.leases.Run(ctx) })
 	running.Go(func() { n.heartbeats.Run(ctx) })
 	running.Go(func() { n.machine.AbortStalledRestores(ctx, n.log.ProposeAsLeader, n.config.Logger) })
+	running.Go(func() { n.machine.SettleRestores(ctx, n.log.ProposeAsLeader) })
 	running.Wait()
 }
 

@@ -113,6 +113,9 @@ func (n *testNode) changeEverything(service string) {
 	backup := n.request(200, "GET /v1/cluster/snapshot", "")
 	n.request(201, "POST /v1/services/undone/instances", `{"address": "127.0.0.13", "port": 16}`)
 	n.request(200, "PUT /v1/cluster/snapshot", backup)
+	for n.machine.RecentlyRestored() {
+		time.Sleep(time.Second)
+	}
 	n.interruptRestore(2) // the chunk and the abort
 	n.changeTokens(service)
 	n.changeInstances(service)

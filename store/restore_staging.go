@@ -38,6 +38,9 @@ type RestoreStaging struct {
 type RestoreResult struct {
 	ID    string `json:"id"`
 	Index uint64 `json:"index"` // of the log entry that replaced the state
+
+	// Recent is true until the clients have had the time to return. No lease expires meanwhile.
+	Recent bool `json:"recent,omitempty"`
 }
 
 // Restore returns the staged restore.
@@ -76,6 +79,16 @@ func (RestoreStaging) Finish(r RestoreResult) RestoreStaging {
 	if r != (RestoreResult{}) {
 		s.lastHash.AddBytes(fmt.Appendf(nil, "#restored\x00%d %s", r.Index, r.ID))
 	}
+	if r.Recent {
+		s.lastHash.AddBytes([]byte("#recent"))
+	}
+	return s
+}
+
+// Settle marks the last restore as no longer recent. It keeps the chunks of the next one.
+func (s RestoreStaging) Settle() RestoreStaging {
+	s.last.Recent = false
+	s.lastHash = s.Finish(s.last).lastHash
 	return s
 }
 

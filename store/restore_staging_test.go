@@ -16,6 +16,7 @@ func TestHashOfRestoreStaging(t *testing.T) {
 		"another order":        RestoreStaging{}.Add("a", []byte("two")).Add("a", []byte("one")),
 		"the same chunk twice": one.Add("a", []byte("one")),
 		"finished":             one.Finish(RestoreResult{ID: "a", Index: 1}),
+		"recent":               one.Finish(RestoreResult{ID: "a", Index: 1, Recent: true}),
 		"finished at 2":        one.Finish(RestoreResult{ID: "a", Index: 2}),
 		"finished and a chunk": one.Finish(RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")),
 	} {

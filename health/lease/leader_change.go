@@ -32,6 +32,7 @@ func (l *Lessor) Promote(term uint64) {
 	}
 	if term > l.term {
 		clear(l.unreachable)
+		l.suspended = false // Another leader may have seen the end long ago.
 	}
 	l.leading, l.transferred, l.term = true, false, term
 	l.termStart = l.clock.advance()
@@ -87,6 +88,9 @@ func (l *Lessor) Transfer(term uint64) []Age {
 	}
 	l.demote()
 	l.transferred = true
+	if l.suspended {
+		return nil // The leases have not begun to age, and the next leader may find the restore settled already.
+	}
 	ages := make([]Age, 0, len(l.leases))
 	for _, lease := range l.leases {
 		if lease.instance.expired {
