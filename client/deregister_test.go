@@ -4,8 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
 )
 
 func TestFailedRegisterIsTakenBack(t *testing.T) {
@@ -128,6 +133,120 @@ func TestClientCloseDoesNotDeregister(t *testing.T) {
 			t.Errorf("got %v, want %v", err, ErrClosed)
 		}
 		if err := r.Close(t.Context()); err != nil || f.has("p1") {
+			t.Errorf("got %v, want a deregistered instance", err)
+		}
+	})
+}
+
+// startWatchers starts clients that watch the service payments. They take some time to handle the removal of its last instance.
+func startWatchers(t *testing.T, n *testNode, delay time.Duration, names ...string) {
+	for _, name := range names {
+		c := newClient(t, func(c *Config) { c.Name = name }, n)
+		go func() {
+			for s := range c.Watch(t.Context(), "payments") {
+				if len(s.Instances) == 0 {
+					concurrent.Sleep(t.Context(), delay)
+				}
+			}
+		}()
+		awaitCovered(t, c, "payments")
+	}
+	synctest.Wait()
+}
+
+func TestDrain(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
+		if err := r.Drain(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {
+			t.Errorf("got %v, want a deregistered instance", err)
+		}
+		if err := r.Close(t.Context()); err != nil || f.count("DELETE", time.Time{}) != 1 {
+			t.Errorf("got %v, want no error and no further request", err)
+		}
+	})
+}
+
+func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
+		startWatchers(t, f.nodes[0], time.Hour, "w1")
+		f.nodes[1].member.Handle("drain-progress", func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
+		f.makeUnresponsive(f.nodes[1])
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		began := time.Now()
+		err := r.Drain(ctx)
+		d, ok := errors.AsType[*DrainError](err)
+		if !ok || d.Confirmed != 3 || !slices.Equal(d.Unconfirmed, []string{"w1", "node:n2"}) || d.Index == 0 ||
+			f.has("p1") {
+			t.Errorf("got %v, want a DrainError with an index and all watches", err)
+		}
+		if took := time.Since(began); took < 18*time.Second || took > 20*time.Second {
+			t.Errorf("given up after %s, want %v to %v", took, 18*time.Second, 20*time.Second)
+		}
+	})
+}
+
+// The response is lost with the first node. The next one must not report that there is nothing to drain.
+func TestDrainContinuesOnAnotherNode(t *testing.T) {
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
+		died := 0
+		f.onApplied = func(r *http.Request, _ string) error {
+			if died++; r.Method == http.MethodDelete && died < 6 {
+				return errors.New("the connection broke off")
+			}
+			return nil
+		}
+		r := mustRegister(t, c, payments("p1"))
+		const delay = 10 * time.Second
+		startWatchers(t, f.nodes[1], delay, "w1")
+		began := time.Now()
+		if err := r.Drain(t.Context()); err != nil || time.Since(began) < delay {
+			t.Errorf("got %v after %s, want success after at least %s", err, time.Since(began), delay)
+		}
+		keys := map[string]bool{}
+		f.set(func() {
+			for _, a := range f.asked {
+				if a.path == "DELETE /v1/services/payments/instances/p1" {
+					keys[a.key] = true
+				}
+			}
+		})
+		if len(keys) != 1 {
+			t.Errorf("%d keys for one deregistration, want 1", len(keys))
+		}
+	})
+}
+
+func TestDrainOfMissingInstanceIsAnError(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.remove("payments", "p1")
+		err := r.Drain(t.Context())
+		if d, ok := errors.AsType[*DrainError](err); !ok || !errors.Is(d, registry.ErrInstanceNotFound) {
+			t.Errorf("got %v, want a DrainError with ErrInstanceNotFound", err)
+		}
+	})
+}
+
+func TestFailedDrainCanBeRetried(t *testing.T) {
+	withRegistry(t, 2, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.down(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		err := r.Drain(ctx)
+		if _, ok := errors.AsType[*DrainError](err); ok || err == nil {
+			t.Errorf("got %v, want an error other than DrainError", err)
+		}
+		f.down(false)
+		time.Sleep(time.Minute)
+		if n := f.count("PUT", time.Time{}); n != 1 {
+			t.Errorf("%d registrations, want 1", n)
+		}
+		if err := r.Drain(t.Context()); err != nil || f.has("p1") {
 			t.Errorf("got %v, want a deregistered instance", err)
 		}
 	})

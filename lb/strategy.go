@@ -2,8 +2,14 @@ package lb
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
+	"sort"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/rendezvous"
 )
 
 // strategy creates the picker for a list of endpoints. The caller holds the lock of the session.
@@ -51,4 +57,146 @@ func strategyByName(name string) (strategy, error) {
 	}
 	known := strings.Join(Strategies(), ", ")
 	return strategy{}, fmt.Errorf("%w: unknown strategy %q: use one of %s", ErrInvalid, name, known)
+}
+
+// rotation is the position of round robin in a pool. It is kept while the endpoints change. Each pool has its own
+// rotation: calls in one pool must not move the position in another.
+type rotation struct {
+	mu     sync.Mutex
+	lastID string  // for round-robin
+	point  float64 // for weighted; from 0 to below 1
+}
+
+func (s *session) rotation(pool poolKey, endpoints []*endpoint) *rotation {
+	r := s.rotations[pool]
+	if r == nil { // Clients that start together must not all begin with the same instance.
+		r = &rotation{lastID: endpoints[rand.IntN(len(endpoints))].id, point: rand.Float64()}
+		s.rotations[pool] = r
+	}
+	return r
+}
+
+// roundRobin chooses endpoints one after another, in the order of their IDs. It ignores weights.
+type roundRobin struct {
+	*rotation
+	endpoints []*endpoint
+}
+
+func newRoundRobin(s *session, pool poolKey, endpoints []*endpoint) picker {
+	return &roundRobin{s.rotation(pool, endpoints), endpoints}
+}
+
+// pick continues after the last ID. An index would prefer some endpoints if the list changes often.
+func (r *roundRobin) pick(q Query, _ time.Duration) *endpoint {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	next := sort.Search(len(r.endpoints), func(i int) bool { return r.endpoints[i].id > r.lastID })
+	e := r.endpoints[next%len(r.endpoints)]
+	r.lastID = e.id
+	return e.unlessIn(q.Tried)
+}
+
+// weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This sequence spreads evenly over the
+// shares, however short it is.
+type weighted struct {
+	*rotation
+	shares
+}
+
+func newWeighted(s *session, pool poolKey, endpoints []*endpoint) picker {
+	return &weighted{s.rotation(pool, endpoints), newShares(endpoints)}
+}
+
+func (w *weighted) pick(q Query, _ time.Duration) *endpoint {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_, w.point = math.Modf(w.point + math.Phi)
+	return w.endpoints[w.indexAt(w.point)].unlessIn(q.Tried)
+}
+
+// random chooses endpoints with equal probability. It ignores weights.
+type random []*endpoint
+
+func newRandom(_ *session, _ poolKey, endpoints []*endpoint) picker { return random(endpoints) }
+
+func (r random) pick(q Query, _ time.Duration) *endpoint {
+	return r[rand.IntN(len(r))].unlessIn(q.Tried)
+}
+
+// sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with the one at the index first. The
+// rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample covers the whole list: neighbors
+// often fail together, for example during a rollout.
+func sample(buffer, endpoints []*endpoint, first int) []*endpoint {
+	size := min(len(buffer), len(endpoints))
+	buffer[0] = endpoints[first]
+	for n := range size - 1 {
+		part := (len(endpoints) - 1) / (size - 1)
+		buffer[n+1] = endpoints[(first+1+n*part+rand.IntN(part))%len(endpoints)]
+	}
+	return buffer[:size]
+}
+
+// leastConnectionsSample is how many endpoints are compared. If all were, many clients would choose the same one.
+const leastConnectionsSample = 16
+
+// leastConnections chooses the endpoint with the fewest calls in flight in proportion to its weight.
+//
+// The first endpoint of a sample is drawn by weight, and chosen if others are equally loaded. So weights have an effect even if there are
+// no calls in flight.
+type leastConnections struct{ shares }
+
+func newLeastConnections(_ *session, _ poolKey, endpoints []*endpoint) picker {
+	return &leastConnections{newShares(endpoints)}
+}
+
+func (l *leastConnections) pick(q Query, _ time.Duration) (best *endpoint) {
+	lowest := math.Inf(1)
+	for _, e := range sample(make([]*endpoint, leastConnectionsSample), l.endpoints, l.indexAt(rand.Float64())) {
+		if load := float64(e.inFlight.load(q.Stream)) / e.weight(); load < lowest && !q.Tried.Has(e.id) {
+			best, lowest = e, load
+		}
+	}
+	return best
+}
+
+// rendezvousHashing chooses the endpoint with the highest score for the key of a call. If an endpoint comes or goes,
+// only its own keys move. If an endpoint has more calls in flight than maxKeyLoad allows, its keys move to the endpoint
+// with the next highest score. The strategy ignores weights. It computes the score of every endpoint.
+type rendezvousHashing struct {
+	endpoints []*endpoint
+	hashes    []uint64
+	total     *inFlight // calls of the service
+}
+
+// maxKeyLoad is the limit for the calls in flight of an endpoint, as a multiple of the average.
+const maxKeyLoad = 1.25
+
+func newRendezvous(s *session, _ poolKey, endpoints []*endpoint) picker {
+	r := &rendezvousHashing{endpoints: endpoints, hashes: make([]uint64, len(endpoints)), total: &s.inFlight}
+	for i, e := range endpoints {
+		r.hashes[i] = rendezvous.Hash(e.id)
+	}
+	return r
+}
+
+func (r *rendezvousHashing) pick(q Query, _ time.Duration) *endpoint {
+	hash := rand.Uint64()
+	if q.Key != "" {
+		hash = rendezvous.Hash(q.Key)
+	}
+	total := r.total.load(q.Stream)
+	limit := 1 + int64(maxKeyLoad*float64(total)/float64(len(r.endpoints)))
+	var best *endpoint
+	var bestScore uint64
+	bestHasRoom := false
+	for i, e := range r.endpoints {
+		score := rendezvous.Score(hash, r.hashes[i])
+		if bestHasRoom && score < bestScore || q.Tried.Has(e.id) {
+			continue
+		}
+		if hasRoom := e.inFlight.load(q.Stream) < limit; hasRoom || !bestHasRoom && score >= bestScore {
+			best, bestScore, bestHasRoom = e, score, hasRoom
+		}
+	}
+	return best
 }

@@ -2,6 +2,7 @@ package lb_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,44 @@ import (
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
+
+func TestCallsLeaveSmallZone(t *testing.T) {
+	for _, c := range []struct {
+		near, far int
+		want      float64
+	}{{10, 10, 1}, {10, 17, 1}, {5, 15, 0.7}, {1, 19, 0.14}, {0, 10, 0}, {10, 0, 1}} {
+		list := instances(c.near + c.far)
+		for n := range list {
+			list[n].Zone = "far"
+			if n < c.near {
+				list[n].Zone = "near"
+			}
+		}
+		stayed := 0
+		for id, calls := range countCalls(t, newService(t, "random", list, lb.WithZone("near")), 20000) {
+			if number(id) < c.near {
+				stayed += calls
+			}
+		}
+		if share := float64(stayed) / 20000; math.Abs(share-c.want) > 0.02 {
+			t.Errorf("%d instances in the zone and %d elsewhere: %.2f of the calls stay, want %.2f", c.near, c.far, share, c.want)
+		}
+	}
+}
+
+func TestQueryOverridesZone(t *testing.T) {
+	list := []registry.Instance{instance("a", withZone("a")), instance("b", withZone("b"))}
+	s := newService(t, "least-connections", list, lb.WithZone("a"))
+	for range 50 {
+		for zone, want := range map[string]string{"": "a", "a": "a", "b": "b"} {
+			call, err := s.Acquire(t.Context(), lb.Query{Zone: zone})
+			if err != nil || call.Instance().ID != want {
+				t.Fatalf("zone %q: %v, %v, want %s", zone, call.Instance().ID, err, want)
+			}
+			call.Done(lb.Outcome{})
+		}
+	}
+}
 
 func subsetOf(t *testing.T, list []registry.Instance, client string) map[string]int {
 	return countCalls(t, newService(t, "round-robin", list, lb.WithSubset(10, client)), 20)
