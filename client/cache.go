@@ -22,13 +22,13 @@ type serviceData struct {
 	healthy  []registry.Instance // the result of [Client.Discover]
 }
 
-// newServiceData returns the state of a service with these instances, in any order.
-func newServiceData(service string, index uint64, instances []*registry.Instance) *serviceData {
+// newServiceData returns the state of a service with these instances, in any order. It keeps the slice.
+func newServiceData(service string, index uint64, instances []registry.Instance) *serviceData {
 	d := &serviceData{snapshot: registry.Snapshot{Service: service, Index: index}}
 	if len(instances) == 0 {
 		return d
 	}
-	d.snapshot.Instances = valuesOf(instances)
+	d.snapshot.Instances = instances
 	slices.SortFunc(d.snapshot.Instances, func(a, b registry.Instance) int { return cmp.Compare(a.ID, b.ID) })
 	for _, i := range d.snapshot.Instances {
 		if i.Discoverable() {
@@ -58,9 +58,9 @@ func (d *serviceData) update(change event) *serviceData {
 	for _, i := range change.Upserted {
 		replaced[i.ID] = true
 	}
-	instances := slices.Clone(change.Upserted)
-	for n := range d.snapshot.Instances {
-		if i := &d.snapshot.Instances[n]; !replaced[i.ID] {
+	instances := valuesOf(change.Upserted)
+	for _, i := range d.snapshot.Instances {
+		if !replaced[i.ID] {
 			instances = append(instances, i)
 		}
 	}
@@ -173,16 +173,6 @@ func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *servic
 	return s.data, s.data != nil && s.excluded == nil && (upToDate || c.unavailable != nil)
 }
 
-func (c *cache) age(service string) (time.Duration, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.services[service]
-	if s == nil || s.data == nil {
-		return 0, false
-	}
-	return max(time.Since(s.version.verifiedAt), 0), true
-}
-
 // directRead records that a node returned a service to a caller, at an index of the whole state. The service itself
 // last changed at serviceIndex, which is 0 if it does not exist. If the cache lacks that change, it is not used until
 // it has caught up.
@@ -271,7 +261,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		case s == nil || index <= s.version.index:
 			// The cache already has this state from a direct read.
 		case e.kind == api.EventSnapshot || s.data == nil:
-			s.setData(newServiceData(s.name, e.Index, e.Upserted))
+			s.setData(newServiceData(s.name, e.Index, valuesOf(e.Upserted)))
 		default:
 			s.setData(s.data.update(e))
 		}

@@ -25,7 +25,7 @@ func knownOf(index uint64, ids ...string) *serviceData {
 	for _, id := range ids {
 		instances = append(instances, &registry.Instance{Service: "payments", ID: id, Status: registry.Healthy})
 	}
-	return newServiceData("payments", index, instances)
+	return newServiceData("payments", index, valuesOf(instances))
 }
 
 func TestCacheIncludesOwnWrites(t *testing.T) {

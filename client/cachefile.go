@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -29,12 +28,12 @@ type cacheFile struct {
 }
 
 type savedService struct {
-	Service    string               `json:"service"`
-	Index      uint64               `json:"index"` // of the service
-	Instances  []*registry.Instance `json:"instances"`
-	Cluster    string               `json:"cluster"`
-	StateIndex uint64               `json:"state_index"` // of the whole state
-	VerifiedAt time.Time            `json:"verified_at"`
+	Service    string              `json:"service"`
+	Index      uint64              `json:"index"` // of the service
+	Instances  []registry.Instance `json:"instances"`
+	Cluster    string              `json:"cluster"`
+	StateIndex uint64              `json:"state_index"` // of the whole state
+	VerifiedAt time.Time           `json:"verified_at"`
 }
 
 // loadCacheFile loads the cache file. An invalid file is ignored.
@@ -80,11 +79,6 @@ func readCacheFile(path string) ([]savedService, error) {
 	if err := json.Unmarshal(file.Services, &services); err != nil {
 		return nil, fmt.Errorf("corrupted file: %w", err)
 	}
-	for _, s := range services {
-		if slices.Contains(s.Instances, nil) {
-			return nil, fmt.Errorf("corrupted file: an instance of service %q is null", s.Service)
-		}
-	}
 	return services, nil
 }
 
@@ -110,18 +104,12 @@ func (c *cache) saved() []savedService {
 	defer c.mu.Unlock()
 	var services []savedService
 	for _, s := range c.services {
-		if s.data == nil {
-			continue
+		if s.data != nil {
+			services = append(services, savedService{
+				Service: s.name, Index: s.data.snapshot.Index, Instances: s.data.snapshot.Instances,
+				Cluster: s.version.cluster, StateIndex: s.version.index, VerifiedAt: s.version.verifiedAt,
+			})
 		}
-		saved := savedService{
-			Service: s.name, Index: s.data.snapshot.Index,
-			Instances: make([]*registry.Instance, len(s.data.snapshot.Instances)),
-			Cluster:   s.version.cluster, StateIndex: s.version.index, VerifiedAt: s.version.verifiedAt,
-		}
-		for n := range s.data.snapshot.Instances {
-			saved.Instances[n] = &s.data.snapshot.Instances[n]
-		}
-		services = append(services, saved)
 	}
 	return services
 }

@@ -154,6 +154,7 @@ func (r *Registration) deregistered(index uint64) {
 const (
 	minDrainWait = time.Second
 	maxDrainWait = 8 * time.Second
+	drainPause   = 100 * time.Millisecond
 )
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
@@ -219,7 +220,7 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 			if len(result.Unconfirmed) == 0 {
 				return nil
 			}
-			if wait = waits.Next(); !concurrent.Sleep(ctx, minRetryDelay) {
+			if wait = waits.Next(); !concurrent.Sleep(ctx, drainPause) {
 				return nil
 			}
 		}

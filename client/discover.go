@@ -119,7 +119,7 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
 	switch {
 	case err == nil:
-		return newServiceData(service, response.Body.Index, response.Body.Instances), v, nil
+		return newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)), v, nil
 	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
 		return newServiceData(service, response.Index, nil), v, nil
 	default:
@@ -135,7 +135,14 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 
 // Age returns the time since the cached data of a service was last verified. While nodes respond, it is a few seconds.
 // It returns false if the service is not in the cache.
-func (c *Client) Age(service string) (time.Duration, bool) { return c.cache.age(service) }
+func (c *Client) Age(service string) (time.Duration, bool) {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	if s := c.cache.services[service]; s != nil && s.data != nil {
+		return max(time.Since(s.version.verifiedAt), 0), true
+	}
+	return 0, false
+}
 
 // ReadOption selects instances or the consistency of [Client.DiscoverWith].
 type ReadOption func(*readOptions)

@@ -8,43 +8,21 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
-// The average delays between the tries of a write or an acknowledgement.
-const (
-	minRetryDelay = 75 * time.Millisecond
-	maxRetryDelay = 1500 * time.Millisecond
-)
-
-// retry calls write until it succeeds or is refused, the credentials are refused, or ctx ends. In the last two cases, the outcome is
-// unknown if that of any call was.
+// retry calls write until it succeeds or is refused, the credentials are refused, or ctx ends.
 func retry(ctx context.Context, write func() error) error {
-	var last error
-	unknown := false
-	delays := backoff.New(minRetryDelay, maxRetryDelay)
-	for {
+	err := apiclient.Repeat(ctx, func() (bool, error) {
 		err := write()
-		if err == nil || isRefused(err) {
-			return err
-		}
-		if last == nil || ctx.Err() == nil { // An interrupted call does not tell what is wrong with the cluster.
-			last = err
-		}
-		unknown = unknown || fault.IsUnknown(err)
-		if errors.Is(err, ErrUnauthorized) || !delays.Wait(ctx) {
-			break
-		}
+		return !isRefused(err), err
+	})
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w; last error: %w", context.Cause(ctx), err)
 	}
-	if unknown && !fault.IsUnknown(last) {
-		last = fault.Unknown(last)
-	}
-	if ctx.Err() == nil {
-		return last
-	}
-	return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
+	return err
 }
 
 // jitter returns a random duration that differs from d by up to a tenth.

@@ -173,7 +173,7 @@ const endWatchTimeout = time.Second
 // newest index, and one request at a time.
 func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
-	delays := backoff.New(minRetryDelay, maxRetryDelay)
+	delays := backoff.New(100*time.Millisecond, time.Second)
 	for concurrent.Receive(ctx, c.cache.ackReady) {
 		node, watch, index := c.cache.nextAck()
 		if watch == "" || index <= acknowledged {

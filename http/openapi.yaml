@@ -1479,7 +1479,7 @@ components:
         preserved: {type: integer, description: Healthy instances whose checks time out.}
         mixed_weights:
           type: boolean
-          description: Instances from Consul's API have its default weight 1, and instances from this API have the default 100.
+          description: Some instances have Consul's default weight 1, and others have the default 100 of this API.
         tags: {type: array, items: {type: string}}
         zones:
           type: object

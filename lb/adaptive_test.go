@@ -196,7 +196,7 @@ func TestBusyInstanceIsNotStalled(t *testing.T) {
 		}
 		time.Sleep(latency / 2)
 		if call := acquire(t, s); call.Instance().ID != "i0000" {
-			t.Errorf("%s preferred an instance with six waiting calls to one with a single call")
+			t.Error("adaptive preferred an instance with six waiting calls to one with a single call")
 		}
 	})
 }

@@ -22,10 +22,10 @@ func weightedService(t *testing.T, weights ...int) *lb.Service {
 }
 
 // percentages makes 10,000 calls, and returns the percentage of each instance.
-func percentages(t *testing.T, s *lb.Service, callers int, behave behavior) map[int]float64 {
+func percentages(t *testing.T, s *lb.Service, callers int, behave behavior) [3]float64 {
 	var mu sync.Mutex
 	var running sync.WaitGroup
-	got := map[int]float64{}
+	var got [3]float64
 	for range callers {
 		running.Go(func() {
 			for range 10_000 / callers {

@@ -144,8 +144,8 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {
-		consulDefault = consulDefault || i.Consul != nil && i.Weight == 1
-		ownDefault = ownDefault || i.Consul == nil && i.Weight == registry.DefaultWeight
+		consulDefault = consulDefault || i.Weight == 1
+		ownDefault = ownDefault || i.Weight == registry.DefaultWeight
 		zone := summary.Zones[i.Zone]
 		zone.Instances++
 		if i.Discoverable() {

@@ -18,13 +18,8 @@ import (
 
 // endpoint is the address of an instance.
 type endpoint struct {
-	service, address string
-	port             int
-}
-
-// endpointOf takes the name that was called, because a custom source may omit the service of an instance or return another.
-func endpointOf(service string, i *registry.Instance) endpoint {
-	return endpoint{service, i.Address, i.Port}
+	address string
+	port    int
 }
 
 // pool holds the connections to one instance. Its transport dials the instance for every host. So the URL, the Host
@@ -114,26 +109,21 @@ func (p *pool) close() {
 type pools struct {
 	base *http.Transport // only copied, never used
 
-	mu        sync.Mutex
-	pools     map[endpoint]*pool
-	instances map[string]map[endpoint]bool // by service, for services that are watched
-}
-
-func newPools(base *http.Transport) *pools {
-	return &pools{base: base, pools: map[endpoint]*pool{}, instances: map[string]map[endpoint]bool{}}
+	mu       sync.Mutex
+	services map[string]map[endpoint]*pool // the instances that can be called; a pool is nil until it is needed
 }
 
 // acquire returns the pool of an instance for a try, which must release it. It returns nil if the instance was removed.
-func (p *pools) acquire(e endpoint) *pool {
+func (p *pools) acquire(service string, e endpoint) *pool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.pools[e]
+	c, known := p.services[service][e]
+	if !known {
+		return nil
+	}
 	if c == nil {
-		if known := p.instances[e.service]; known != nil && !known[e] {
-			return nil
-		}
 		c = newPool(p.base, e)
-		p.pools[e] = c
+		p.services[service][e] = c
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,25 +132,21 @@ func (p *pools) acquire(e endpoint) *pool {
 	return c
 }
 
-// update removes the pools of a service whose instances are not in the list any more. It returns the channels of
-// [pool.remove]. While the service is watched, [pools.acquire] refuses instances that are not in the last list.
-func (p *pools) update(service string, instances []registry.Instance, watched bool) (idle []<-chan struct{}) {
-	known := make(map[endpoint]bool, len(instances))
-	for n := range instances {
-		if i := &instances[n]; i.Discoverable() {
-			known[endpointOf(service, i)] = true
-		}
-	}
+// update sets the instances of a service, and removes the pools of all others. It returns the channels of [pool.remove].
+func (p *pools) update(service string, instances []registry.Instance) (idle []<-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if watched {
-		p.instances[service] = known
-	} else {
-		delete(p.instances, service)
+	old, next := p.services[service], make(map[endpoint]*pool, len(instances))
+	for n := range instances {
+		if e := (endpoint{instances[n].Address, instances[n].Port}); instances[n].Discoverable() {
+			next[e] = old[e]
+		}
 	}
-	for e, c := range p.pools {
-		if e.service == service && !known[e] {
-			delete(p.pools, e)
+	if p.services[service] = next; len(next) == 0 {
+		delete(p.services, service)
+	}
+	for e, c := range old {
+		if c != next[e] {
 			if ch := c.remove(); ch != nil {
 				idle = append(idle, ch)
 			}
@@ -170,11 +156,11 @@ func (p *pools) update(service string, instances []registry.Instance, watched bo
 }
 
 // replace lets later tries of an instance use new connections. Running tries keep theirs.
-func (p *pools) replace(c *pool) {
+func (p *pools) replace(service string, c *pool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.pools[c.endpoint] == c {
-		delete(p.pools, c.endpoint)
+	if p.services[service][c.endpoint] == c {
+		p.services[service][c.endpoint] = nil
 		c.remove()
 	}
 }
@@ -182,18 +168,13 @@ func (p *pools) replace(c *pool) {
 func (p *pools) closeIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, c := range p.pools {
-		c.transport.CloseIdleConnections()
+	for _, service := range p.services {
+		for _, c := range service {
+			if c != nil {
+				c.transport.CloseIdleConnections()
+			}
+		}
 	}
-}
-
-func (p *pools) close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, c := range p.pools {
-		c.remove()
-	}
-	clear(p.pools)
 }
 
 // pooledConn is a connection that is closed with its pool.
@@ -281,7 +262,7 @@ const maxDrainTime = 5 * time.Second
 // It acknowledges the removal of an instance only when no request to the instance waits for a response. Otherwise a server that shuts
 // down after its drain could close a connection that looks idle, although a request is in flight.
 func (t *Transport) instancesChanged(service string, instances []registry.Instance, inUse bool) {
-	busy := t.pools.update(service, instances, inUse)
+	busy := t.pools.update(service, instances)
 	if !inUse {
 		t.services.Delete(service)
 		return

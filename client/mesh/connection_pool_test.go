@@ -31,7 +31,7 @@ func waitForNoPools(t testing.TB, tr *Transport) {
 	eventually(t, "there are no pools", func() bool {
 		tr.pools.mu.Lock()
 		defer tr.pools.mu.Unlock()
-		return len(tr.pools.pools) == 0
+		return len(tr.pools.services) == 0
 	})
 }
 
@@ -78,21 +78,21 @@ func TestPoolOfPolledInstanceWithoutServiceIsClosed(t *testing.T) {
 	})
 }
 
+// poolsWithInstance returns pools that know one instance of payments.
+func poolsWithInstance(base *http.Transport) *pools {
+	p := &pools{base: base, services: map[string]map[endpoint]*pool{}}
+	p.update("payments", []registry.Instance{{Address: "10.0.0.1", Port: 80, Status: registry.Healthy}})
+	return p
+}
+
 func TestRemovedInstanceHasNoPool(t *testing.T) {
-	p := newPools(defaultBase())
-	one := registry.Instance{Service: "payments", Address: "10.0.0.1", Port: 1, Status: registry.Healthy}
-	two := one
-	two.Address = "10.0.0.2"
-	p.update("payments", []registry.Instance{one}, true)
-	if p.acquire(endpointOf("payments", &two)) != nil {
-		t.Error("an unknown instance has a pool")
-	}
-	if p.acquire(endpointOf("payments", &one)) == nil {
+	p := poolsWithInstance(defaultBase())
+	if p.acquire("payments", endpoint{"10.0.0.1", 80}) == nil {
 		t.Error("a known instance has no pool")
 	}
-	p.update("payments", nil, false)
-	if p.acquire(endpointOf("payments", &two)) == nil {
-		t.Error("an instance was refused after the end of the watch")
+	p.update("payments", nil)
+	if p.acquire("payments", endpoint{"10.0.0.1", 80}) != nil {
+		t.Error("a removed instance has a pool")
 	}
 }
 
@@ -100,17 +100,17 @@ func TestRemovedInstanceHasNoPool(t *testing.T) {
 // canceled, and connections that are still being dialed.
 func TestLastCallClosesConnections(t *testing.T) {
 	peers := make(chan net.Conn, 2)
-	pools := newPools(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+	pools := poolsWithInstance(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		near, far := net.Pipe()
 		peers <- far
 		return near, nil
 	}})
-	p := pools.acquire(endpoint{"payments", "10.0.0.1", 80})
+	p := pools.acquire("payments", endpoint{"10.0.0.1", 80})
 	dial := func() (net.Conn, error) { return p.transport.DialContext(t.Context(), "tcp", "") }
 	if _, err := dial(); err != nil {
 		t.Fatal(err)
 	}
-	idle := pools.update("payments", nil, false)
+	idle := pools.update("payments", nil)
 	if len(idle) != 1 {
 		t.Errorf("%d pools wait for the running call, want 1", len(idle))
 	}
@@ -530,7 +530,7 @@ func TestUnusedServicesAreFreed(t *testing.T) {
 		}
 		time.Sleep(11 * time.Minute)
 		synctest.Wait()
-		if n := len(slices.Collect(tr.calledServices)) + len(tr.pools.instances) + len(tr.pools.pools); n > 0 {
+		if n := len(slices.Collect(tr.calledServices)) + len(tr.pools.services); n > 0 {
 			t.Errorf("%d entries are left, want none", n)
 		}
 		get(t, c, 200, "200 ")

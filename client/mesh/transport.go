@@ -99,7 +99,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		t.direct.TLSClientConfig = o.tls.Clone()
 		detach(t.direct)
 	}
-	t.pools = newPools(t.direct.Clone())
+	t.pools = &pools{base: t.direct.Clone(), services: map[string]map[endpoint]*pool{}}
 	t.recorder, _ = source.(traffic.Recorder)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.calledServices); err != nil {
@@ -183,9 +183,8 @@ func (t *Transport) CloseIdleConnections() {
 // end. Later calls fail with [ErrClosed]. Close does not close the source.
 func (t *Transport) Close() error {
 	t.closed.Store(true)
-	err := t.balancer.Close()
+	err := t.balancer.Close() // This removes all pools.
 	t.telemetry.close()
-	t.pools.close()
 	t.direct.CloseIdleConnections()
 	return err
 }

@@ -55,7 +55,8 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 		if t.picked, err = pick(); err != nil {
 			return nil, err
 		}
-		if t.pool = c.transport.pools.acquire(endpointOf(c.service.name, t.picked.Instance())); t.pool == nil {
+		i := t.picked.Instance()
+		if t.pool = c.transport.pools.acquire(c.service.name, endpoint{i.Address, i.Port}); t.pool == nil {
 			t.picked.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
@@ -88,7 +89,7 @@ func (t *try) send() result {
 		timedOut := judged == lb.TimedOut || judged == lb.Expired && time.Since(t.start) >= lb.FairTime
 		if timedOut && t.sending.http2 && t.pool.responses.Load() == responses {
 			// The connection may be dead. Over HTTP/1, a canceled request closes it. Over HTTP/2, it would be used until TCP gives up.
-			t.call.transport.pools.replace(t.pool)
+			t.call.transport.pools.replace(t.call.service.name, t.pool)
 		}
 		t.end(err, judged)
 		return r

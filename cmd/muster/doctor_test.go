@@ -36,11 +36,11 @@ func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
 			t.Fatalf("%s: got %s, want 200", body, response.Status)
 		}
 	}
-	for _, line := range []string{"mixed --port 1", "equal --port 1", "canary --port 1", "canary --port 2 --weight 1"} {
+	for _, line := range []string{"mixed --port 1", "equal --port 1", "canary --port 1", "canary --port 2 --weight 5"} {
 		run(t, addr, "register --address 10.0.0.7 "+line).wantSuccess()
 	}
 	got := run(t, addr, "doctor").wantSuccess().stdout
-	for _, want := range []string{"WARNING  weights", "100, in mixed\n", "Set Weights.Passing to 100"} {
+	for _, want := range []string{"WARNING  weights", "100, in mixed\n", "set Weights.Passing to 100"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got\n%s\nwant %q", got, want)
 		}

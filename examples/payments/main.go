@@ -65,7 +65,7 @@ func run(ctx context.Context, listen string, nodes []string) error {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(map[string]string{"charged_by": address.String()})
 	})
-	// The handler continues the traces of callers, and reports the load of this instance to them.
+	// The handler continues the traces of callers.
 	handler := mesh.Handler(routes)
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
 	served := make(chan error, 1)

@@ -46,6 +46,7 @@ type Client struct {
 type Options struct {
 	Addresses []string          // see [New]
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
+	Pinned    bool              // use no other addresses; see [Client.Pin]
 	Session   bool              // reads never show older data than the client has already seen, on any node
 	Hedge     bool              // for the SDK: calls also ask the next node while one is unresponsive, and share their dials
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
@@ -72,26 +73,13 @@ func NewWith(o Options) (*Client, error) {
 // Pin returns a client for requests about the node at one address, with the [Credentials] of c. Other clients fail over to the leader if
 // their nodes fail. The address counts as a discovered one unless c was configured with it.
 func (c *Client) Pin(address string) (*Client, error) {
-	pinned, err := newClient(Options{Addresses: []string{address}}, c.credentials, c.endpoints.configuredURLs())
-	if err == nil {
-		pinned.endpoints.pinned = true
-	}
-	return pinned, err
-}
-
-// NewPinned is like [Client.Pin] for an insecure cluster.
-func NewPinned(address string) (*Client, error) {
-	c, err := New(address)
-	if err == nil {
-		c.endpoints.pinned = true
-	}
-	return c, err
+	return newClient(Options{Addresses: []string{address}, Pinned: true}, c.credentials, c.endpoints.configuredURLs())
 }
 
 // newClient returns a client. The addresses that the user has configured are those of the options, unless others are given.
 func newClient(o Options, credentials *credentials, configured []*url.URL) (*Client, error) {
 	c := &Client{
-		endpoints:   endpoints{check: credentials.checkAddress},
+		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
 		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:     session{ordered: o.Session},
 		hedge:       o.Hedge,

@@ -206,7 +206,7 @@ func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
 
-// Delays between the tries of [Retry].
+// Delays between the tries of [Repeat], on average.
 const (
 	defaultTimeout = 10 * time.Second
 	minRetryDelay  = 50 * time.Millisecond
@@ -227,38 +227,37 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 	deadline, _ := ctx.Deadline()
 	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with a long timeout can wait for slow nodes.
 
-	unknown := false  // whether an earlier try may have been applied
-	var problem error // the last Problem that a node returned
-	delays := backoff.New(minRetryDelay, maxRetryDelay)
-	for {
-		response, err := Do(ctx, c, call)
-		if err == nil {
-			return response, nil
-		}
-		unknown = unknown || fault.IsUnknown(err)
-		if is[*api.Problem](err) {
-			problem = err
-		} else if problem != nil && call.isSafeToRetry() && errors.Is(err, fault.ErrTimeout) {
-			err = problem // Near the deadline, tries time out before a node can report the real error.
-		}
-		if unknown && !fault.IsUnknown(err) && !isFinal(err) {
-			err = fault.Unknown(err)
-		}
-		if !is[*UnreachableError](err) && !canTryNext(call.request, err) || errors.Is(err, api.ErrUnauthorized) {
-			return response, err
-		}
+	var response Response[T]
+	err := Repeat(ctx, func() (retry bool, err error) {
+		response, err = Do(ctx, c, call)
 		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {
-			call = call.linearizable()
+			call.query = maps.Clone(call.query)
+			call.query.Set(api.ParamConsistency, api.Linearizable)
+			call.request = call.throughLeader()
 		}
-		wait := delays.Next()
-		if time.Until(deadline) <= wait || !concurrent.Sleep(ctx, wait) {
-			return response, err
-		}
-	}
+		return canTryNext(call.request, err), err
+	})
+	return response, err
 }
 
-func (c Call[T]) linearizable() Call[T] {
-	c.query = maps.Clone(c.query)
-	c.query.Set(api.ParamConsistency, api.Linearizable)
-	return Call[T]{c.throughLeader()}
+// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends. The outcome of the
+// error is unknown if that of any try was.
+func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
+	delays := backoff.New(minRetryDelay, maxRetryDelay)
+	var last error
+	for unknown := false; ; {
+		retry, err := try()
+		if err == nil || isFinal(err) {
+			return err
+		}
+		if last == nil || !retry || ctx.Err() == nil { // An interrupted try does not tell what is wrong with the cluster.
+			last = err
+		}
+		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {
+			last = fault.Unknown(last)
+		}
+		if !retry || errors.Is(err, api.ErrUnauthorized) || !delays.Wait(ctx) {
+			return last
+		}
+	}
 }

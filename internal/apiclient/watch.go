@@ -3,6 +3,7 @@ package apiclient
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -137,8 +138,10 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if !opened && time.Since(start) >= slowClusterTimeout { // The other nodes were asked in the meantime.
 			w.failures += nodes
 		}
-		next := w.nextNode(err)
-		if err := w.Interrupted(w.interruption(err, next)); err != nil {
+		next := cmp.Or(w.Client.nodeFailed(w.node, err), append(w.otherNodes(), w.node)[0])
+		i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= nodes}
+		i.Permanent = !canTryNext(w.Request.request(w.At), err) || i.AllFailed && errors.Is(err, api.ErrUnauthorized)
+		if err := w.Interrupted(i); err != nil {
 			return err
 		}
 		if !concurrent.Sleep(ctx, delays.next(opened, nodes)) {
@@ -170,22 +173,8 @@ func (d *watchDelays) next(opened bool, nodes int) time.Duration {
 	return d.delay
 }
 
-// nextNode records the failure of the current node, and returns another one if there is any.
-func (w *Watcher) nextNode(err error) *endpoint {
-	if switched := w.Client.nodeFailed(w.node, err); switched != nil {
-		return switched
-	}
-	return append(w.otherNodes(), w.node)[0]
-}
-
 func (w *Watcher) otherNodes() []*endpoint {
 	return slices.DeleteFunc(w.Client.endpoints.order(false, localTimeout), func(n *endpoint) bool { return n == w.node })
-}
-
-func (w *Watcher) interruption(err error, next *endpoint) Interruption {
-	i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= w.Client.endpoints.count()}
-	i.Permanent = !canTryNext(w.Request.request(w.At), err) || i.AllFailed && errors.Is(err, api.ErrUnauthorized)
-	return i
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.

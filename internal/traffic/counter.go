@@ -43,6 +43,9 @@ func bucketOf(latency time.Duration) int {
 // maxServices limits the memory of a [Counter]. Calls to further services are not counted.
 const maxServices = 1_000
 
+// forgetUnused is the time without calls after which a service makes room for another one.
+const forgetUnused = 10 * time.Minute
+
 // Counter counts the calls of one client. The zero value is ready to use.
 type Counter struct {
 	services sync.Map // name to *counts
@@ -51,6 +54,7 @@ type Counter struct {
 
 type counts struct {
 	since             time.Time // of the last report, or else of the first call
+	usedAt            time.Time // of the last report with calls
 	succeeded, failed atomic.Uint64
 	latencies         [numBuckets]atomic.Uint64
 }
@@ -63,7 +67,7 @@ func (c *Counter) Add(service string, latency time.Duration, failed bool) (first
 		if c.len.Load() >= maxServices || !registry.ValidName(service) {
 			return false
 		}
-		if value, known = c.services.LoadOrStore(strings.Clone(service), &counts{since: time.Now()}); !known {
+		if value, known = c.services.LoadOrStore(strings.Clone(service), &counts{since: time.Now(), usedAt: time.Now()}); !known {
 			c.len.Add(1)
 		}
 	}
@@ -89,8 +93,13 @@ func (c *Counter) TakeReports(caller string) (reports []api.CallReport) {
 		of.since = now
 		r := api.CallReport{From: caller, To: service.(string), Period: registry.Duration(period), Failed: of.failed.Swap(0)}
 		if r.Count = r.Failed + of.succeeded.Swap(0); r.Count == 0 {
+			if now.Sub(of.usedAt) > forgetUnused {
+				c.services.Delete(service) // A concurrent call may not be counted.
+				c.len.Add(-1)
+			}
 			continue
 		}
+		of.usedAt = now
 		for n := range of.latencies {
 			if count := of.latencies[n].Swap(0); count > 0 {
 				r.Latencies = append(r.Latencies, api.LatencyBucket{UpTo: registry.Duration(bounds[n]), Count: count})

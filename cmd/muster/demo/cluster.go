@@ -107,7 +107,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		return err
 	}
 	for _, n := range c.Nodes {
-		if n.client, err = apiclient.NewPinned(n.HTTP); err != nil {
+		if n.client, err = apiclient.NewWith(apiclient.Options{Addresses: []string{n.HTTP}, Pinned: true}); err != nil {
 			return err
 		}
 		if err := c.StartNode(n); err != nil {

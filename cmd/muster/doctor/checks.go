@@ -374,7 +374,7 @@ func (s *survey) checkWeights() (f findings) {
 		f.add(Warning, "",
 			"an instance with Consul's default weight 1 gets a hundredth of the calls of one with Muster's default 100, in "+
 				strings.Join(mixed, ", "),
-			"Set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
+			"Unless that is intended, set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
 	}
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
