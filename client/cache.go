@@ -231,11 +231,9 @@ func (s *cachedService) invalidate() {
 	}
 }
 
-func (c *cache) invalidate(services []string) {
-	for _, name := range services {
-		if s := c.services[name]; s != nil {
-			s.invalidate()
-		}
+func (sub *subscription) invalidate() {
+	for _, s := range sub.services {
+		s.invalidate()
 	}
 }
 
@@ -255,7 +253,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		switch {
 		case e.kind == api.EventReset:
 			reset = true
-			c.invalidate(sub.names)
+			sub.invalidate()
 		case e.kind == api.EventBookmark:
 			age = time.Duration(e.Age)
 		case s == nil || index <= s.version.index:

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -78,6 +79,11 @@ func readCacheFile(path string) ([]savedService, error) {
 	var services []savedService
 	if err := json.Unmarshal(file.Services, &services); err != nil {
 		return nil, fmt.Errorf("corrupted file: %w", err)
+	}
+	for _, s := range services {
+		if slices.ContainsFunc(s.Instances, func(i registry.Instance) bool { return i.ID == "" }) {
+			return nil, fmt.Errorf("corrupted file: an instance of service %q has no id", s.Service)
+		}
 	}
 	return services, nil
 }

@@ -158,7 +158,7 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 		p1 := payments("p1")
 		p1.Status = registry.Healthy
 		c.cache.load(
-			savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{&p1}},
+			savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{p1}},
 		)
 		for _, body := range []string{"", "{}", `{"code": "no_leader", "status": 503}`, `{"index": 9, "service": "payments", "instances": [null]}`} {
 			n.intercept(func(to http.ResponseWriter, _ *http.Request) bool {

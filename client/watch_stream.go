@@ -97,7 +97,7 @@ func (c *Client) checkHistory(sub *subscription) {
 	c.calls.Reset(response.Index)
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	c.cache.invalidate(sub.names)
+	sub.invalidate()
 }
 
 // handleEvent collects the events of an index and applies them when all have arrived.
@@ -173,7 +173,7 @@ const endWatchTimeout = time.Second
 // newest index, and one request at a time.
 func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
-	delays := backoff.New(100*time.Millisecond, time.Second)
+	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)
 	for concurrent.Receive(ctx, c.cache.ackReady) {
 		node, watch, index := c.cache.nextAck()
 		if watch == "" || index <= acknowledged {

@@ -22,7 +22,6 @@ func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Quer
 	}
 	// A breaker may have opened since the candidates were published. Then let the strategy choose again, and finally
 	// try all.
-	var rejection error
 	for range maxPicks {
 		e := view.pick(q, now)
 		if e == nil {
@@ -33,12 +32,11 @@ func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Quer
 				return other.newCall(q, now, breaker.Permit{}), nil
 			}
 		}
-		call, err := e.tryBreaker(q, now)
-		if err == nil {
+		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
-		rejection = err
 	}
+	var rejection error
 	for _, e := range view.all {
 		if q.Tried.Has(e.id) {
 			continue

@@ -66,7 +66,7 @@ func (p *pool) pick(q Query, now time.Duration) *endpoint {
 		return nil
 	}
 	for range maxPicks {
-		if e := p.picker.pick(q, now); e != nil || q.Tried.Len() == 0 {
+		if e := p.picker.pick(q, now); e != nil && !q.Tried.Has(e.id) {
 			return e
 		}
 	}

@@ -182,6 +182,7 @@ type measurements struct {
 
 // measure updates the averages with a call.
 func (m *measurements) measure(now, latency time.Duration, r Result) {
+	m.recent.end(now, latency, r)
 	keep, sample := decay(now-m.measuredAt, decayTime), latency.Seconds()
 	switch r {
 	case Success:
@@ -189,14 +190,12 @@ func (m *measurements) measure(now, latency time.Duration, r Result) {
 			m.latency = movingAverage(m.latency, sample, keep)
 		}
 		m.success = 1 - (1-m.success)*keep
-		m.recent.end(now, true)
 	case Failure, Rejected, ServerError:
 		if m.latency == 0 && latency != unmeasured {
 			m.latency = decayTime.Seconds()
 		}
 		m.latency = max(m.latency, sample) // A fast failure does not mean that responses are fast.
 		m.success *= min(keep, 1-minFailureWeight)
-		m.recent.end(now, false)
 	default:
 		if sample <= m.latency {
 			return

@@ -30,6 +30,9 @@ const (
 // whose deadline was shorter does not count. A stream that has run for this time is successful, whatever comes later.
 const FairTime = time.Second
 
+// minConnectTime is how long a caller must have waited for a connection, so that giving up counts as a failed connection.
+const minConnectTime = 250 * time.Millisecond
+
 // Outcome describes the result of a call.
 type Outcome struct {
 	Err    error // also the reason that later errors name if the circuit breaker opens
@@ -55,11 +58,6 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 	default:
 		return Failure
 	}
-}
-
-func (o *Outcome) noConnection() bool {
-	op, ok := errors.AsType[*net.OpError](o.Err)
-	return o.NoConnection || ok && op.Op == "dial"
 }
 
 // Call is a call to a chosen instance. It is not safe for concurrent use. Do not copy it after its first use.
@@ -127,12 +125,14 @@ func (c *Call) count(o *Outcome) {
 		e.inFlight.waiting.Add(-1)
 		s.inFlight.waiting.Add(-1)
 	}
-	switch c.measure(o, o.result(s.options.classify)) {
+	r := c.measure(o, o.result(s.options.classify))
+	op, isNetwork := errors.AsType[*net.OpError](o.Err)
+	if (o.NoConnection || isNetwork && op.Op == "dial") && (r == Failure || s.balancer.now()-c.start >= minConnectTime) {
+		s.connectionFailed(e)
+	}
+	switch r {
 	case Failure:
 		c.permit.Fail(o.Err)
-		if o.noConnection() {
-			s.dropExpired(e)
-		}
 	case Success, ServerError:
 		c.permit.Report(breaker.Success)
 	default:
@@ -148,6 +148,8 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	now, latency := s.balancer.now(), unmeasured
 	if !c.stream {
 		latency = now - c.start
+	} else if r != Neutral {
+		e.recent.begin(now) // A stream can't hang, so it counts only with its result.
 	}
 	switch r {
 	case Success, ServerError, Rejected:
@@ -169,7 +171,6 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	case Failure:
 		e.countFailure(now, o.Err)
 		e.recordFailure(c.route, o.Result == Expired, latency)
-		e.unreachable = e.unreachable || o.noConnection()
 	}
 	return r
 }

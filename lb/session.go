@@ -161,8 +161,11 @@ func (s *session) apply(instances []registry.Instance, err error) {
 	}
 }
 
-// dropExpired removes an instance with an expired lease from the candidates, after a connection to it has failed.
-func (s *session) dropExpired(e *endpoint) {
+// connectionFailed records that an instance can't be reached. If its lease has expired, it is no longer a candidate.
+func (s *session) connectionFailed(e *endpoint) {
+	e.mu.Lock()
+	e.unreachable = true
+	e.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
@@ -214,4 +216,31 @@ func TestLocalChangeIsSeenInOnChange(t *testing.T) {
 			t.Errorf("chose %q, want b", chosen.ID)
 		}
 	})
+}
+
+func TestExpiredInstanceIsDroppedOnlyAfterAFailedConnection(t *testing.T) {
+	for name, c := range map[string]struct {
+		waited  time.Duration
+		outcome lb.Outcome
+		dropped bool
+	}{
+		"refused":                  {0, lb.Outcome{Err: &net.OpError{Op: "dial", Err: errDown}}, true},
+		"a short deadline":         {500 * time.Millisecond, lb.Outcome{Result: lb.Expired, NoConnection: true}, true},
+		"no time for a connection": {time.Millisecond, lb.Outcome{Result: lb.Expired, NoConnection: true}, false},
+		"a failed call":            {time.Second, lb.Outcome{Err: errDown}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, i := newBalancer(t, "adaptive", nil).Service("payments"), instance("p1")
+			i.Lease = &registry.Lease{}
+			s.SetInstances([]registry.Instance{i})
+			i.Status, i.Expired = registry.Unhealthy, true
+			s.SetInstances([]registry.Instance{i})
+			call := acquire(t, s)
+			time.Sleep(c.waited)
+			call.Done(c.outcome)
+			if _, err := s.Acquire(t.Context(), lb.Query{}); errors.Is(err, registry.ErrNoHealthyInstances) != c.dropped {
+				t.Errorf("%s: the next call has the error %v; want dropped: %v", name, err, c.dropped)
+			}
+		})
+	}
 }

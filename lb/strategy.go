@@ -27,18 +27,10 @@ var strategies = []strategy{
 	{"rendezvous", newRendezvous},
 }
 
-// picker is a strategy for one list of endpoints. It is safe for concurrent use. Its method can return nil if it finds only
-// endpoints that were tried, even if there are others.
+// picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has tried endpoints, its method
+// can return one of them or nil, even if there are others.
 type picker interface {
 	pick(q Query, now time.Duration) *endpoint
-}
-
-// unlessIn returns the endpoint, or nil if it was tried.
-func (e *endpoint) unlessIn(tried *Tried) *endpoint {
-	if tried.Has(e.id) {
-		return nil
-	}
-	return e
 }
 
 // Strategies returns the names of the strategies. The first one is the default of package client/mesh.
@@ -87,13 +79,13 @@ func newRoundRobin(s *session, pool poolKey, endpoints []*endpoint) picker {
 }
 
 // pick continues after the last ID. An index would prefer some endpoints if the list changes often.
-func (r *roundRobin) pick(q Query, _ time.Duration) *endpoint {
+func (r *roundRobin) pick(_ Query, _ time.Duration) *endpoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	next := sort.Search(len(r.endpoints), func(i int) bool { return r.endpoints[i].id > r.lastID })
 	e := r.endpoints[next%len(r.endpoints)]
 	r.lastID = e.id
-	return e.unlessIn(q.Tried)
+	return e
 }
 
 // weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This sequence spreads evenly over the
@@ -107,11 +99,11 @@ func newWeighted(s *session, pool poolKey, endpoints []*endpoint) picker {
 	return &weighted{s.rotation(pool, endpoints), newShares(endpoints)}
 }
 
-func (w *weighted) pick(q Query, _ time.Duration) *endpoint {
+func (w *weighted) pick(_ Query, _ time.Duration) *endpoint {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, w.point = math.Modf(w.point + math.Phi)
-	return w.endpoints[w.indexAt(w.point)].unlessIn(q.Tried)
+	return w.endpoints[w.indexAt(w.point)]
 }
 
 // random chooses endpoints with equal probability. It ignores weights.
@@ -119,12 +111,12 @@ type random []*endpoint
 
 func newRandom(_ *session, _ poolKey, endpoints []*endpoint) picker { return random(endpoints) }
 
-func (r random) pick(q Query, _ time.Duration) *endpoint {
-	return r[rand.IntN(len(r))].unlessIn(q.Tried)
+func (r random) pick(_ Query, _ time.Duration) *endpoint {
+	return r[rand.IntN(len(r))]
 }
 
 // sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with the one at the index first. The
-// rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample covers the whole list: neighbors
+// rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample spreads over a long list: neighbors
 // often fail together, for example during a rollout.
 func sample(buffer, endpoints []*endpoint, first int) []*endpoint {
 	size := min(len(buffer), len(endpoints))

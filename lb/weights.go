@@ -66,7 +66,7 @@ func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 }
 
 // keptShare returns which part of its calls an endpoint keeps. Small differences are noise: errors that all instances have must not move
-// the shares. Beside an instance without errors, one that fails 30% of its calls keeps a quarter, and one that fails half keeps 3%.
+// the shares. Beside an instance without errors, one with a reliability of 0.7 keeps a quarter, and one with 0.5 keeps 3%.
 func keptShare(reliability, best float64) float64 {
 	const noise, steepness = 0.15, 8
 	if reliability+noise >= best {
@@ -75,19 +75,19 @@ func keptShare(reliability, best float64) float64 {
 	return math.Pow((reliability+noise)/best, steepness)
 }
 
-// The constants of [recentCalls].
 const (
-	callWeight    = 0.05                  // of each call in the failure rate
-	failureDecay  = 10 * time.Second      // the time in which the failure rate falls to a third
-	downCalls     = 5                     // an endpoint is down after this many calls without a success,
-	downLatencies = 5                     // if they have failed, or if the first one is this many latencies old,
-	minDownTime   = 50 * time.Millisecond // and at least this old
+	callWeight    = 0.05                  // of each call in the averages of [recentCalls]
+	failureDecay  = 30 * time.Second      // the time in which the failure rate falls to a third
+	hangLatencies = 5                     // a call hangs after this many times the usual latency,
+	minHangTime   = 50 * time.Millisecond // but not before this time
+	downCalls     = 5                     // an endpoint is down after this many calls in a row that fail or hang
 	maxDownPause  = 30 * time.Second      // between two calls to an endpoint that is down
 )
 
 // recentCalls tells whether an endpoint deserves its share. The averages of [measurements] can't: they depend on the rate of calls, so they
 // are comparable only between equal weights.
 type recentCalls struct {
+	latency     float64 // of the successful calls, in seconds
 	failureRate float64
 	ratedAt     time.Duration
 
@@ -103,29 +103,30 @@ func (r *recentCalls) begin(now time.Duration) {
 	r.last = now
 }
 
-func (r *recentCalls) end(now time.Duration, success bool) {
-	r.failureRate, r.ratedAt = r.failureRateAt(now)*(1-callWeight), now
-	if success {
-		r.sinceSuccess = 0
-	} else {
+func (r *recentCalls) end(now, latency time.Duration, result Result) {
+	if result == Neutral && !r.hangs(latency) {
+		return
+	}
+	r.failureRate, r.ratedAt = r.failureRate*decay(now-r.ratedAt, failureDecay)*(1-callWeight), now
+	if result != Success {
 		r.failureRate += callWeight
+		return
+	}
+	r.sinceSuccess = 0
+	if latency != unmeasured {
+		r.latency = movingAverage(r.latency, latency.Seconds(), 1-callWeight)
 	}
 }
 
-func (r *recentCalls) failureRateAt(now time.Duration) float64 {
-	if r.failureRate < 1e-3 {
-		return 0
-	}
-	return r.failureRate * decay(now-r.ratedAt, failureDecay)
+func (r *recentCalls) hangs(waited time.Duration) bool {
+	return waited > minHangTime && waited.Seconds() > hangLatencies*r.latency
 }
 
 // isDown reports whether the last calls of an endpoint have all failed or hang.
 func (e *endpoint) isDown(now time.Duration) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	waited := now - e.recent.first
-	hangs := waited > minDownTime && waited.Seconds() > downLatencies*e.latency
-	return e.recent.sinceSuccess >= downCalls && (hangs || e.consecutiveFailures >= downCalls)
+	return e.recent.sinceSuccess >= downCalls && (e.recent.hangs(now-e.recent.first) || e.consecutiveFailures >= downCalls)
 }
 
 // reliability returns the share of successful calls, or 0 for an endpoint that is down. Such an endpoint gets one call after a pause that
@@ -137,5 +138,5 @@ func (e *endpoint) reliability(now time.Duration) float64 {
 	if r := &e.recent; down && now-r.last <= min(r.last-r.first, maxDownPause) {
 		return 0
 	}
-	return 1 - e.recent.failureRateAt(now)
+	return 1 - e.recent.failureRate*decay(now-e.recent.ratedAt, failureDecay)
 }

@@ -99,6 +99,8 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 		"responds with errors":   {time.Millisecond, lb.ServerError, 1, 1},
 		"rejects":                {time.Millisecond, lb.Rejected, 1, 1},
 		"fails half":             {time.Millisecond, lb.ServerError, 0.5, 15},
+		"half hang":              {900 * time.Millisecond, lb.Expired, 0.5, 20},
+		"hangs until canceled":   {5 * time.Second, lb.Neutral, 1, 2},
 		"hangs":                  {5 * time.Second, lb.TimedOut, 1, 2},
 		"hangs, short deadlines": {200 * time.Millisecond, lb.Expired, 1, 2},
 	} {
@@ -115,7 +117,7 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 				if ratio := got[1] / got[2]; got[0] > c.most || ratio < 2.5 || ratio > 3.5 {
 					t.Errorf("%s, %d callers: got %.1f, want at most %v%% for the first, and 3 to 1 for the others", name, callers, got, c.most)
 				}
-				callUntil(t, s, time.Now().Add(35*time.Second), always(10*time.Millisecond))
+				callUntil(t, s, time.Now().Add(time.Minute), always(10*time.Millisecond))
 				if got := percentages(t, s, callers, works); got[0] < 99 {
 					t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name, callers, got)
 				}
@@ -133,4 +135,22 @@ func TestSharesHoldForTheFirstCallsOfManyClients(t *testing.T) {
 	if light < 120 || light > 280 {
 		t.Errorf("the weight 10 of 100 got %d of 2,000 calls", light)
 	}
+}
+
+func TestInstanceWhoseStreamsFailLosesItsShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, failed := weightedService(t, 95, 5), 0
+		for range 1000 {
+			call, _ := s.Acquire(t.Context(), lb.Query{Stream: true})
+			if call.Instance().ID == "i0000" {
+				call.ResponseStarted(lb.Outcome{Result: lb.ServerError})
+				failed++
+			}
+			call.Done(lb.Outcome{})
+			time.Sleep(time.Second)
+		}
+		if failed > 60 {
+			t.Errorf("%d of 1,000 streams have failed, want about one in 30 s", failed)
+		}
+	})
 }

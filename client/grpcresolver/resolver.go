@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,9 +17,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -86,10 +89,21 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	return []grpc.DialOption{
 		grpc.WithResolvers(b),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`), // for grpc.WithDisableServiceConfig
-		grpc.WithChainUnaryInterceptor(UnaryInterceptor),
+		grpc.WithChainUnaryInterceptor(UnaryInterceptor, b.explainDeadline),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
 	}, nil
+}
+
+// explainDeadline adds the error of an outdated cache to a call that has timed out. Its instance may be long gone.
+func (b *builder) explainDeadline(
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
+	err := invoker(ctx, method, req, reply, cc, opts...)
+	if status.Code(err) == codes.DeadlineExceeded && isService(cc) {
+		return lb.AddCacheError(err, b.source, withoutPort(path.Base(cc.CanonicalTarget())))
+	}
+	return err
 }
 
 // New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an error that matches

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -464,4 +465,25 @@ func TestCallsAreRecorded(t *testing.T) {
 			t.Errorf("%v: want one call with failed = %t", err, failed)
 		}
 	}
+}
+
+type outdatedSource struct {
+	lb.Source
+	lb.Cache
+}
+
+func (outdatedSource) CacheError(service string) error { return errors.New(service + " is outdated") }
+func (outdatedSource) Logger() *slog.Logger            { return slog.Default() }
+
+func TestDeadlineCarriesTheErrorOfTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		startServers(t, reg, "a")[0].handle(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		client := dialWithOptions(t, "muster:///payments:80", outdatedSource{Source: lb.Local(reg)}, []grpc.DialOption{inMemory})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := call(ctx, client); status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), "payments is outdated") {
+			t.Errorf("got %v, want DeadlineExceeded with the error of the cache", err)
+		}
+	})
 }

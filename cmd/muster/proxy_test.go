@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	nethttp "net/http"
 	"net/url"
 	"regexp"
@@ -114,4 +115,23 @@ func TestProxyRefusesWrongFlags(t *testing.T) {
 	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listens", "--listen")
 	run(t, addr, fmt.Sprintf("run web --port 1 --proxy --proxy-tcp %d=postgres -- echo started", used.Port)).
 		wantError(exitFailed, "already listens", "--proxy-tcp")
+}
+
+func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
+	t.Parallel()
+	registry := clienttest.NewServer()
+	defer registry.Close()
+	wait, exit := exitOnRequest(t)
+	c := start(t, registry.URL, "run shop --address 127.0.0.1 --port 1 --proxy -- sh -c", `echo "$http_proxy"; `+wait)
+	c.stdout.waitFor(t, "\n")
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSpace(c.stdout.String()), nil)
+	must(t, err)
+	request.Host = "payments"
+	response, err := http.DefaultClient.Do(request)
+	must(t, err)
+	must(t, response.Body.Close())
+	registry.Stop()
+	c.stderr.waitFor(t, "the cache may be outdated")
+	exit()
+	c.wantStatus(exitOK)
 }

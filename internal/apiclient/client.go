@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -48,7 +49,7 @@ type Options struct {
 	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
 	Pinned    bool              // use no other addresses; see [Client.Pin]
 	Session   bool              // reads never show older data than the client has already seen, on any node
-	Hedge     bool              // for the SDK: calls also ask the next node while one is unresponsive, and share their dials
+	Hedge     bool              // for the SDK: calls also ask the next node while one is unresponsive; see hedge.go and dial.go
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -120,7 +121,10 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		return c, nil
 	}
 	if o.Hedge {
-		c.dialer = newDialer(c.endpoints.mayBeBalancer())
+		c.dialer = &dialer{
+			connect: (&net.Dialer{Timeout: sharedDialTimeout}).DialContext, balancer: c.endpoints.mayBeBalancer(), open: c.open,
+			nodes: map[string]*nodeDials{}, changed: make(chan struct{}),
+		}
 	}
 	c.base = newTransport(o.TLS)
 	if slices.ContainsFunc(*nodes, func(n *endpoint) bool { return n.url.Scheme == "https" }) {

@@ -27,14 +27,14 @@ const (
 	maxDialBackoff = time.Second
 
 	maxDialSpacing   = 15 * time.Second
-	handshakeSpacing = 5 * time.Second // Nodes give up on a handshake after this time.
-	balancerSpacing  = time.Second     // A load balancer leads the next connection to another node.
+	handshakeSpacing = 5 * time.Second        // Nodes give up on a handshake after this time.
+	balancerSpacing  = 400 * time.Millisecond // A load balancer leads the next connection to another node.
 )
 
 // dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no idle connection. When
 // many clients do that, handshakes wait until the nodes give up on them, and the cluster never recovers. So there are four rules:
 //
-//  1. A node has one dial at a time, including its handshake.
+//  1. A node has one dial at a time, including its handshake. Only a dial that hangs gets a second one beside it.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new connection fail immediately.
 //  3. A client has two handshakes at a time, for a try and its first hedged try. After an outage it has only one.
 //  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is quick again.
@@ -42,12 +42,14 @@ const (
 // A request that waits can get a connection that becomes free. If it ends during its dial, net/http keeps the new connection.
 type dialer struct {
 	connect    func(ctx context.Context, network, address string) (net.Conn, error)
-	balancer   bool // see [endpoints.mayBeBalancer]
+	balancer   bool            // see [endpoints.mayBeBalancer]
+	open       context.Context // ends with [Client.Close]
 	handshakes atomic.Int32
 
 	mu       sync.Mutex
 	nodes    map[string]*nodeDials // by host and port
 	lastDial time.Time             // its start
+	quickAt  time.Time             // of the last quick response
 	spacing  time.Duration         // for rule 4
 	changed  chan struct{}         // closed when a request that waits may be able to dial
 }
@@ -58,11 +60,6 @@ type nodeDials struct {
 	err     error     // of the last dial
 	retryAt time.Time // the end of the backoff
 	backoff backoff.Backoff
-}
-
-func newDialer(balancer bool) *dialer {
-	connect := (&net.Dialer{Timeout: sharedDialTimeout}).DialContext
-	return &dialer{connect: connect, balancer: balancer, nodes: map[string]*nodeDials{}, changed: make(chan struct{})}
 }
 
 // attach lets the dialer make the connections of a transport. A nil dialer leaves that to net/http.
@@ -77,7 +74,11 @@ func (d *dialer) attach(t *http.Transport) *http.Transport {
 
 // dial connects to a node, with TLS unless config is nil.
 func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (net.Conn, error) {
-	node, err := d.reserve(ctx, address)
+	request := ctx.Value(connRequestKey{}).(*connRequest)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(d.open, func() { context.AfterFunc(request.ctx, cancel) })() // After Close, a dial ends with its request.
+	node, err := d.reserve(request, address)
 	if err != nil {
 		return nil, err
 	}
@@ -90,8 +91,10 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var limit time.Duration
-	if took := time.Since(start); connected && config != nil && took > overloadLatency && took < sharedHandshakeTimeout {
-		limit = min(4*took, maxDialSpacing) // A node that does not respond at all says nothing about the others.
+	took := time.Since(start)
+	onlyThisNode := !connected || took >= sharedHandshakeTimeout || d.quickAt.After(start)
+	if config != nil && took > overloadLatency && !onlyThisNode {
+		limit = min(4*took, maxDialSpacing)
 	}
 	d.setSpacing(limit/2 + rand.N(limit/2+1))
 	node.running = false
@@ -107,10 +110,10 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 }
 
 // reserve waits until a request may dial a node, and records that it does.
-func (d *dialer) reserve(ctx context.Context, address string) (*nodeDials, error) {
+func (d *dialer) reserve(request *connRequest, address string) (*nodeDials, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for request := ctx.Value(connRequestKey{}).(*connRequest); ctx.Err() == nil && request.waiting.Load(); {
+	for request.ctx.Err() == nil && request.waiting.Load() {
 		node := cmp.Or(d.nodes[address], &nodeDials{backoff: backoff.New(minDialBackoff, maxDialBackoff)})
 		if time.Now().Before(node.retryAt) {
 			return nil, node.err
@@ -124,7 +127,7 @@ func (d *dialer) reserve(ctx context.Context, address string) (*nodeDials, error
 		select {
 		case <-time.After(wait):
 		case <-changed:
-		case <-ctx.Done():
+		case <-request.ctx.Done():
 		}
 		d.mu.Lock()
 	}
@@ -135,7 +138,7 @@ func (d *dialer) reserve(ctx context.Context, address string) (*nodeDials, error
 func (d *dialer) spacingFor(node *nodeDials) time.Duration {
 	switch handshakes := d.handshakes.Load(); {
 	case node.running && !d.balancer:
-		return sharedDialTimeout + sharedHandshakeTimeout
+		return max(d.spacing, slowClusterTimeout)
 	case handshakes >= 2 || handshakes == 1 && node.err != nil:
 		return max(d.spacing, handshakeSpacing)
 	case node.running:
@@ -165,6 +168,7 @@ func (d *dialer) responded(took time.Duration) {
 	if d != nil && took < localHedgeDelay {
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		d.quickAt = time.Now()
 		d.setSpacing(0)
 	}
 }
@@ -176,8 +180,9 @@ func (d *dialer) setSpacing(spacing time.Duration) {
 
 // connRequest follows the connections of a request. It reaches the [dialer] in the context.
 type connRequest struct {
-	waiting   atomic.Bool // it needs a connection now
-	connected atomic.Bool // it has had one, so it may have been sent
+	ctx       context.Context // ends with the request; that of a dial does not
+	waiting   atomic.Bool     // it needs a connection now
+	connected atomic.Bool     // it has had one, so it may have been sent
 }
 
 type connRequestKey struct{}
@@ -187,6 +192,7 @@ type connRequestKey struct{}
 func (c *Client) followConnection(ctx context.Context) (_ context.Context, request *connRequest, release func()) {
 	request = new(connRequest)
 	detached, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request))
+	request.ctx = detached
 	stop := context.AfterFunc(ctx, func() {
 		if request.connected.Load() && errors.Is(context.Cause(ctx), errOvertaken) {
 			select {
@@ -205,7 +211,6 @@ func (c *Client) followConnection(ctx context.Context) (_ context.Context, reque
 		},
 	}
 	return httptrace.WithClientTrace(detached, trace), request, func() {
-		request.waiting.Store(false)
 		stop()
 		cancel(nil)
 	}

@@ -134,3 +134,15 @@ func TestOvertakenTryKeepsItsConnection(t *testing.T) {
 		}
 	})
 }
+
+func TestOneSlowHandshakeDoesNotHoldUpOtherDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startTLSNodes(t, 3*time.Second, 0)
+		nodes.read(t, 1, time.Second)
+		time.Sleep(3 * time.Second)
+		nodes.responseDelay.Store(int64(600 * time.Millisecond))
+		if failed := nodes.read(t, 4, time.Second); failed > 0 {
+			t.Errorf("%d calls have got no connection in time", failed)
+		}
+	})
+}

@@ -100,25 +100,25 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 	tries, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	hedgeDelay, repeatAfter := f.client.hedgeTimes(ctx, f.call, len(f.untried))
-	repeat, usualEnd := afterPositive(repeatAfter), time.Now().Add(f.call.timeout)
-	var repeated []*endpoint
-	if f.client.endpoints.mayBeBalancer() { // It picks another node the second time.
-		repeated = f.client.endpoints.configured
+	repeat, usualEnd := time.Tick(repeatAfter), time.Now().Add(f.call.timeout) // A ticker of 0 never fires.
+	repeated := []*endpoint{f.untried[0]}                                      // It may be a load balancer, which picks another node the second time.
+	if f.call.kind == heartbeat && !f.client.endpoints.mayBeBalancer() {
+		repeated = nil // Each client would open a second connection to a slow leader.
 	}
 	var giveUp <-chan time.Time
 	for {
 		var hedge <-chan time.Time
 		if len(f.untried) > 0 {
 			f.startNext(tries)
-			hedge = afterPositive(hedgeDelay)
+			hedge = time.Tick(hedgeDelay)
 		}
 		select {
 		case <-hedge:
-			if f.call.kind == heartbeat { // Two unresponsive nodes are less likely than a slow cluster, and nobody waits for this call.
-				hedgeDelay *= 2
+			if f.call.kind == heartbeat && hedgeDelay > overloadLatency {
+				hedgeDelay *= 2 // Two unresponsive nodes are less likely than a slow cluster, and this lease has the time.
 			}
 		case <-repeat:
-			f.untried = append(f.untried, repeated...)
+			f.untried, repeat = append(f.untried, repeated...), nil
 		case <-giveUp:
 			cancel(fault.ErrTimeout)
 		case t := <-f.ended:
@@ -135,14 +135,6 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 			}
 		}
 	}
-}
-
-// afterPositive is like [time.After], but the channel never fires if d is 0.
-func afterPositive(d time.Duration) <-chan time.Time {
-	if d <= 0 {
-		return nil
-	}
-	return time.After(d)
 }
 
 func (f *failover[T]) startNext(ctx context.Context) {

@@ -26,7 +26,7 @@ import (
 )
 
 // Time limits for a single node. Those for the leader and for writes are longer than the node's own, so that the node
-// can report the reason of a timeout.
+// can report the reason of a timeout. See also [Client.tryTimeout].
 const (
 	localTimeout   = 3 * time.Second  // reads that a node serves from memory
 	leaderTimeout  = 12 * time.Second // reads for which a node asks the leader

@@ -38,13 +38,13 @@ type usedInstance struct {
 //
 // unreachable reports whether the last connection to an instance has failed. Such an instance is not kept until it was healthy again.
 func (k *Keeper) Apply(instances []registry.Instance, unreachable func(id string) bool) []registry.Instance {
-	healthy, expired := k.remember(instances)
+	healthy, expired := k.remember(instances, unreachable)
 	result, kept := instances, 0
 	if len(expired) > healthy {
 		result = slices.Clone(instances)
 		for _, n := range expired {
 			u := k.used[instances[n].ID]
-			if u.dropped = u.dropped || unreachable(u.instance.ID); u.dropped {
+			if u.dropped {
 				continue
 			}
 			result[n], u.unusedSince = *u.instance, time.Time{}
@@ -57,7 +57,7 @@ func (k *Keeper) Apply(instances []registry.Instance, unreachable func(id string
 }
 
 // remember updates k.used. Of the instances that the caller was using, it returns how many are healthy, and the positions of the expired ones.
-func (k *Keeper) remember(instances []registry.Instance) (healthy int, expired []int) {
+func (k *Keeper) remember(instances []registry.Instance, unreachable func(string) bool) (healthy int, expired []int) {
 	used := make(map[string]*usedInstance, len(k.used))
 	for n := range instances {
 		i := &instances[n]
@@ -78,7 +78,7 @@ func (k *Keeper) remember(instances []registry.Instance) (healthy int, expired [
 		if time.Since(u.unusedSince) > forgetAfter+time.Duration(u.instance.Lease.TTL) {
 			continue
 		}
-		used[i.ID] = u
+		used[i.ID], u.dropped = u, u.dropped || unreachable(i.ID)
 		if i.OnlyExpired() {
 			expired = append(expired, n)
 		}

@@ -46,6 +46,7 @@ func TestWhichInstancesAreKept(t *testing.T) {
 		"died long ago":                   {steps: "hhh ehh wait eeh", want: "2"},
 		"other reasons":                   {steps: "hhhhhh eeeeee e-mcrn", want: "0"},
 		"a failed connection is final":    {steps: "hhh eee uee eee", want: "12"},
+		"also in a minority":              {steps: "hhh uhh eeh", want: "12"},
 		"until the instance is healthy":   {steps: "hhh uee hhh eee", want: "012"},
 		"a dropped instance still counts": {steps: "hhhhh eeehh ueehh", want: "1234"},
 		"the filter decides what is used": {steps: "hhhh eehh", filter: `id == "0"`, want: "023"},

@@ -1,0 +1,23 @@
+package traffic
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestUnusedServicesMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c Counter
+		for n := range maxServices {
+			c.Add(fmt.Sprint("s", n), 0, false)
+		}
+		c.TakeReports("shop")
+		time.Sleep(forgetUnused + time.Second)
+		c.TakeReports("shop")
+		if !c.Add("payments", 0, false) {
+			t.Error("a call to a new service is not counted")
+		}
+	})
+}
