@@ -5,9 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -114,27 +115,23 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 		c.cache.setOutdated(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
 		response, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
-		missing := c.cache.healthyCounts(sub)
-		for _, s := range response.Body.Services {
-			missing[s.Name] -= s.Healthy
-		}
-		maps.DeleteFunc(missing, func(_ string, count int) bool { return count <= 0 })
-		if err == nil && len(missing) == 0 {
+		if err == nil && !c.cache.hasMoreHealthy(sub, response.Body.Services) {
 			return
 		}
 		concurrent.Sleep(ctx, jitter(registrationPoll))
 	}
 }
 
-// healthyCounts returns how many healthy instances the services of a subscription have.
-func (c *cache) healthyCounts(sub *subscription) map[string]int {
+// hasMoreHealthy reports whether a service of a subscription has more healthy instances in the cache than in a list.
+func (c *cache) hasMoreHealthy(sub *subscription, list []api.ServiceSummary) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	counts := map[string]int{}
-	for name, s := range sub.services {
-		if s.data != nil {
-			counts[name] = len(s.data.healthy)
-		}
+	healthy := map[string]int{}
+	for _, s := range list {
+		healthy[s.Name] = s.Healthy
 	}
-	return counts
+	return slices.ContainsFunc(sub.names, func(name string) bool {
+		data := sub.services[name].data
+		return data != nil && len(data.healthy) > healthy[name]
+	})
 }

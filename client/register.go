@@ -323,10 +323,9 @@ type registerCall struct {
 // the registrations.
 func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
 	rc, again := &registerCall{targets: targets}, targets[0].wasRegistered()
-	// If a node has just said that the instance is missing, that node responds. And all other clients may be registering again, too.
-	hedged := !errors.Is(targets[0].outdated, ErrForgotten)
+	missing := errors.Is(targets[0].outdated, ErrForgotten)
 	if len(targets) == 1 {
-		call := apiclient.Register(targets[0].document).Again(again).Hedged(hedged)
+		call := apiclient.Register(targets[0].document).Again(again, missing)
 		rc.send = func(ctx context.Context) ([]registered, error) {
 			response, err := apiclient.Do(ctx, calls, call)
 			return []registered{{response.Body, response.Digest, response.Created, response.Index}}, err
@@ -337,7 +336,7 @@ func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
 	for n, t := range targets {
 		documents[n] = t.document
 	}
-	call := apiclient.RegisterAll(documents...).Again(again).Hedged(hedged)
+	call := apiclient.RegisterAll(documents...).Again(again, missing)
 	rc.send = func(ctx context.Context) ([]registered, error) {
 		response, err := apiclient.Do(ctx, calls, call)
 		if err != nil {

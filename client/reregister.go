@@ -87,20 +87,12 @@ func (l *heartbeatLoop) nextCall() *registerCall {
 
 // tryLockOthers locks all targets except r, or none.
 func (rc *registerCall) tryLockOthers(r *Registration) bool {
-	var locked []*Registration
-	for _, t := range rc.targets {
-		if t.Registration == r {
-			continue
-		}
-		if !t.tryLock() {
-			for _, other := range locked {
-				other.unlock()
-			}
-			return false
-		}
-		locked = append(locked, t.Registration)
+	others := slices.DeleteFunc(slices.Clone(rc.targets), func(t target) bool { return t.Registration == r })
+	busy := slices.IndexFunc(others, func(t target) bool { return !t.tryLock() })
+	for _, locked := range others[:max(busy, 0)] {
+		locked.unlock()
 	}
-	return true
+	return busy < 0
 }
 
 // callDone records the error of a register call. If a batch was refused because of one instance, only that one has

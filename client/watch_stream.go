@@ -102,7 +102,7 @@ func (c *Client) checkHistory(sub *subscription) {
 
 // handleEvent collects the events of an index and applies them when all have arrived.
 func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Event) error {
-	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster() {
+	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster {
 		return errReplaced // The client has switched to another cluster while the stream was being opened.
 	}
 	decoded, err := decodeEvent(e)
@@ -121,7 +121,7 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 	}
 	events := sub.pending
 	sub.pending = nil
-	reset, err := c.cache.apply(sub, *e.ID, w.Cluster(), events)
+	reset, err := c.cache.apply(sub, *e.ID, w.Cluster, events)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 		c.config.Logger.Warn("the history of the cluster has changed", "index", *e.ID)
 		c.calls.Reset(*e.ID)
 	}
-	c.calls.Observe(w.Cluster(), *e.ID)
+	c.calls.Observe(w.Cluster, *e.ID)
 	if time.Duration(decoded.Age) > apiclient.MaxWatchAge {
 		err = fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), decoded.Age)
 	}

@@ -42,17 +42,15 @@ type Endpoint struct {
 
 // Endpoints returns what is known about each healthy instance, sorted by ID. It returns nil if the service is not in
 // use.
-func (s *Service) Endpoints() []Endpoint {
-	if current, ok := s.balancer.sessions.Load(s.name); ok {
-		return current.(*session).describeEndpoints()
+func (s *Service) Endpoints() (list []Endpoint) {
+	value, inUse := s.balancer.sessions.Load(s.name)
+	if !inUse {
+		return nil
 	}
-	return nil
-}
-
-func (s *session) describeEndpoints() (list []Endpoint) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, e := range s.healthy {
+	current := value.(*session)
+	current.mu.Lock()
+	defer current.mu.Unlock()
+	for _, e := range current.healthy {
 		m := e.measured()
 		list = append(list, Endpoint{
 			ID: e.id, Instance: e.instance.Load(), State: e.state(), InFlight: int(e.inFlight.calls.Load()),

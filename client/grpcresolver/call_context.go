@@ -27,20 +27,22 @@ func callOptionsOf(ctx context.Context) callOptions {
 	return o
 }
 
+func withCallOption(ctx context.Context, set func(*callOptions)) context.Context {
+	o := callOptionsOf(ctx)
+	set(&o)
+	return context.WithValue(ctx, callOptionsKey{}, o)
+}
+
 // WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
 // the same key go to the same instance.
 func WithKey(ctx context.Context, key string) context.Context {
-	o := callOptionsOf(ctx)
-	o.key = key
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
 // WithZone returns a context whose calls prefer a zone, in place of that of [lb.WithZone]. To exclude the other zones, use
 // [WithFilter].
 func WithZone(ctx context.Context, zone string) context.Context {
-	o := callOptionsOf(ctx)
-	o.zone = zone
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
 // WithFilter returns a context whose calls go only to instances that match an expression, such as `"canary" in tags`. It
@@ -48,17 +50,13 @@ func WithZone(ctx context.Context, zone string) context.Context {
 // instance matches, and with Internal if the expression is invalid. The balancer keeps state for each expression, so use
 // only a few.
 func WithFilter(ctx context.Context, expression string) context.Context {
-	o := callOptionsOf(ctx)
-	o.filter = expression
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
 // WithStream returns a context whose calls wait for events, such as long polls. Like streams, they are not measured, and
 // they are no load for other calls.
 func WithStream(ctx context.Context) context.Context {
-	o := callOptionsOf(ctx)
-	o.stream = true
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
 // Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as with

@@ -47,12 +47,10 @@ type options struct {
 	recorder      traffic.Recorder // nil unless the source is one
 }
 
-const defaultStrategy = "adaptive"
-
 // newBalancer returns a balancer with the same defaults as that of package mesh.
 func (o *options) newBalancer() (*lb.Balancer, error) {
 	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig())}
-	if o.strategy != defaultStrategy { // The others do not avoid an instance that responds with errors, however many.
+	if o.strategy != lb.Strategies()[0] { // The others do not avoid an instance that responds with errors, however many.
 		opts = append(opts, lb.WithEjection(lb.Ejection{}))
 	}
 	return lb.New(o.strategy, nil, append(opts, o.balancing...)...)
@@ -112,7 +110,7 @@ func (b *builder) explainDeadline(
 // Connections to instances do not use the proxy of HTTPS_PROXY.
 // With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
-	o := &options{strategy: defaultStrategy}
+	o := &options{strategy: lb.Strategies()[0]}
 	o.recorder, _ = source.(traffic.Recorder)
 	for _, opt := range opts {
 		opt(o)

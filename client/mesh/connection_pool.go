@@ -31,11 +31,11 @@ type pool struct {
 	responses atomic.Int64
 	closeAll  context.CancelFunc // closes all connections, also those that are opened later
 
-	mu      sync.Mutex
-	tries   int           // tries that have not ended
-	waiting int           // tries that wait for a response
-	removed bool          // whether the instance was removed; there are no new tries then
-	idle    chan struct{} // closed when no try waits for a response any more; nil unless the instance was removed
+	mu          sync.Mutex
+	tries       int    // tries that have not ended
+	waiting     int    // tries that wait for a response
+	removed     bool   // whether the instance was removed; there are no new tries then
+	acknowledge func() // acknowledges the removal when no try waits any more; can be nil
 }
 
 // newPool returns a pool with a copy of base that uses no proxy.
@@ -65,8 +65,8 @@ func (p *pool) responded() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waiting--
-	if p.waiting == 0 && p.idle != nil {
-		close(p.idle)
+	if p.waiting == 0 && p.acknowledge != nil {
+		p.acknowledge()
 	}
 }
 
@@ -81,21 +81,28 @@ func (p *pool) release() {
 	}
 }
 
-// remove closes the idle connections now, and the others when the last try has ended. It returns a channel that is
-// closed when no try waits for a response any more, or nil if none does.
-func (p *pool) remove() <-chan struct{} {
+// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is long enough for a busy
+// server to read a request that was sent before the removal. A slow response must not delay the drain of the instance
+// for longer.
+const maxDrainTime = 5 * time.Second
+
+// remove closes the idle connections now, and the others when the last try has ended.
+//
+// If there is a cache, it acknowledges the removal only when no try waits for a response. Otherwise a server that shuts down after its
+// drain could close a connection that looks idle, although a request is in flight.
+func (p *pool) remove(cache lb.Cache, service string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.removed = true
-	if p.waiting > 0 {
-		p.idle = make(chan struct{})
+	if p.waiting > 0 && cache != nil {
+		p.acknowledge = sync.OnceFunc(cache.DelayAcknowledgement(service))
+		time.AfterFunc(maxDrainTime, p.acknowledge)
 	}
 	if p.tries > 0 {
 		p.transport.CloseIdleConnections()
 	} else {
 		p.close()
 	}
-	return p.idle
 }
 
 // close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last request was canceled is not idle
@@ -107,7 +114,8 @@ func (p *pool) close() {
 
 // pools holds the pools of a transport. It is safe for concurrent use.
 type pools struct {
-	base *http.Transport // only copied, never used
+	base  *http.Transport // only copied, never used
+	cache lb.Cache        // nil unless the source is one
 
 	mu       sync.Mutex
 	services map[string]map[endpoint]*pool // the instances that can be called; a pool is nil until it is needed
@@ -132,8 +140,8 @@ func (p *pools) acquire(service string, e endpoint) *pool {
 	return c
 }
 
-// update sets the instances of a service, and removes the pools of all others. It returns the channels of [pool.remove].
-func (p *pools) update(service string, instances []registry.Instance) (idle []<-chan struct{}) {
+// update sets the instances of a service, and removes the pools of all others.
+func (p *pools) update(service string, instances []registry.Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old, next := p.services[service], make(map[endpoint]*pool, len(instances))
@@ -147,12 +155,9 @@ func (p *pools) update(service string, instances []registry.Instance) (idle []<-
 	}
 	for e, c := range old {
 		if c != next[e] {
-			if ch := c.remove(); ch != nil {
-				idle = append(idle, ch)
-			}
+			c.remove(p.cache, service)
 		}
 	}
-	return idle
 }
 
 // replace lets later tries of an instance use new connections. Running tries keep theirs.
@@ -161,7 +166,7 @@ func (p *pools) replace(service string, c *pool) {
 	defer p.mu.Unlock()
 	if p.services[service][c.endpoint] == c {
 		p.services[service][c.endpoint] = nil
-		c.remove()
+		c.remove(nil, service)
 	}
 }
 
@@ -249,36 +254,5 @@ func defaultBase() *http.Transport {
 		IdleConnTimeout:       90 * time.Second,
 		TLSHandshakeTimeout:   10 * time.Second,
 		ExpectContinueTimeout: time.Second,
-	}
-}
-
-// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is long enough for a busy
-// server to read a request that was sent before the removal. A slow response must not delay the drain of the instance
-// for longer.
-const maxDrainTime = 5 * time.Second
-
-// instancesChanged closes the connections of removed instances, and frees the state of a service that is no longer in use.
-//
-// It acknowledges the removal of an instance only when no request to the instance waits for a response. Otherwise a server that shuts
-// down after its drain could close a connection that looks idle, although a request is in flight.
-func (t *Transport) instancesChanged(service string, instances []registry.Instance, inUse bool) {
-	busy := t.pools.update(service, instances)
-	if !inUse {
-		t.services.Delete(service)
-		return
-	}
-	cache, ok := t.source.(lb.Cache)
-	if !ok {
-		return
-	}
-	for _, idle := range busy {
-		acknowledge := cache.DelayAcknowledgement(service)
-		go func() {
-			defer acknowledge()
-			select {
-			case <-idle:
-			case <-time.After(maxDrainTime):
-			}
-		}()
 	}
 }

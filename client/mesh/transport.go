@@ -100,6 +100,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		detach(t.direct)
 	}
 	t.pools = &pools{base: t.direct.Clone(), services: map[string]map[endpoint]*pool{}}
+	t.pools.cache, _ = source.(lb.Cache)
 	t.recorder, _ = source.(traffic.Recorder)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.calledServices); err != nil {
@@ -196,6 +197,14 @@ func (t *Transport) service(name string) *service {
 	s := &service{name: name, balancer: t.balancer.Service(name), budget: newRetryBudget(t.options.budget)}
 	actual, _ := t.services.LoadOrStore(name, s)
 	return actual.(*service)
+}
+
+// instancesChanged closes the connections of removed instances, and frees a service that is no longer in use.
+func (t *Transport) instancesChanged(service string, instances []registry.Instance, inUse bool) {
+	t.pools.update(service, instances)
+	if !inUse {
+		t.services.Delete(service)
+	}
 }
 
 // calledServices yields the services that are in use.

@@ -53,17 +53,13 @@ func (c Call[T]) WithKey(key string) Call[T] {
 	return c
 }
 
-// Again returns a registration with [api.ParamAgain], if again is true.
-func (c Call[T]) Again(again bool) Call[T] {
+// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said that the instance is missing, the call is not
+// hedged: that node responds, and all other clients may be registering again, too.
+func (c Call[T]) Again(again, missing bool) Call[T] {
 	if again {
 		c.query = url.Values{api.ParamAgain: {"true"}}
 	}
-	return c
-}
-
-// Hedged returns the call without hedged tries, if hedged is false.
-func (c Call[T]) Hedged(hedged bool) Call[T] {
-	if !hedged {
+	if missing {
 		c.hedgeDelay = 0
 	}
 	return c

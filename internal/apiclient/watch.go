@@ -96,13 +96,13 @@ type Watcher struct {
 	Client  *Client
 	Request WatchRequest
 	At      Position // updated by events with an id
+	Cluster string   // the id of the cluster whose events Run reads
 
 	Prepare     func() error             // called before each try; may change Request and At; an error ends Run
 	Handle      func(api.Event) error    // an error ends the try
 	Interrupted func(Interruption) error // called after each try; an error ends Run
 
 	node     *endpoint // of the current try
-	cluster  string    // of node
 	failures int       // since the last event with an id
 }
 
@@ -116,9 +116,6 @@ type Interruption struct {
 
 // Node returns the base URL of the last node.
 func (w *Watcher) Node() string { return w.node.url.String() }
-
-// Cluster returns the id of the cluster whose events Run reads.
-func (w *Watcher) Cluster() string { return w.cluster }
 
 // Run reads events until ctx ends, or until Prepare or Interrupted return an error. It returns the reason.
 func (w *Watcher) Run(ctx context.Context) error {
@@ -309,7 +306,7 @@ func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err err
 		if onOpen(); ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		opened, w.cluster = true, response.Header.Get(api.HeaderCluster)
+		opened, w.Cluster = true, response.Header.Get(api.HeaderCluster)
 		lines := bufio.NewScanner(response.Body)
 		lines.Buffer(nil, maxEventSize)
 		lines.Split(splitLines(func() { idle.reset(watchIdleTimeout) }))
@@ -335,14 +332,14 @@ func (w *Watcher) handleLine(ctx context.Context, line []byte) error {
 		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", w.Node(), line)
 	}
 	// The session may have switched to another cluster since the watch started.
-	if expected, _ := w.Client.LastSeen(); w.cluster != "" && w.cluster != expected {
-		return &clusterMismatchError{node: w.Node(), actual: w.cluster, expected: expected}
+	if expected, _ := w.Client.LastSeen(); w.Cluster != "" && w.Cluster != expected {
+		return &clusterMismatchError{node: w.Node(), actual: w.Cluster, expected: expected}
 	}
 	if err := w.Handle(e); err != nil {
 		return err
 	}
 	if e.ID != nil {
-		w.At = Position{Known: true, Index: *e.ID, Cluster: w.cluster}
+		w.At = Position{Known: true, Index: *e.ID, Cluster: w.Cluster}
 		if w.failures > 0 {
 			w.failures = 0
 			concurrent.Notify(w.Client.refresher.failed) // A node has failed, and the registry responds again.
