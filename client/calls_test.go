@@ -113,7 +113,7 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			call := newCaller(t, c)
 			testutil.Eventually(t, 20*time.Second, call)
 			_ = owner.Close()
-			eventuallyFails(t, func() error { _, err := c.Discover(t.Context(), "payments"); return err }, "lease has expired")
+			_ = eventuallyFails(t, func() error { _, err := c.Discover(t.Context(), "payments"); return err }, "lease has expired")
 			for range 50 {
 				if err := call(); err != nil {
 					t.Fatalf("after the leases have expired: %v", err)
@@ -122,7 +122,7 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			// One is deregistered and still runs. The other is dropped, so that no call reaches the next process at its address.
 			cluster.remove("payments", "0")
 			kill(servers[1])
-			eventuallyFails(t, call, "no healthy instances")
+			_ = eventuallyFails(t, call, "no healthy instances")
 			if n := strings.Count(log.String(), "most leases of a service have expired"); n != 1 {
 				t.Errorf("logged %d times, want once:\n%s", n, &log)
 			}

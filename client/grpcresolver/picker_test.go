@@ -139,7 +139,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 		{1, 1, 2}, {smallService, smallService, smallService + 1}, {1000, 500, 40},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			cc, b := startBalancer(t, c.instances, balancerBuilder{}, defaultStrategy, nil)
+			cc, b := startBalancer(t, c.instances, balancerBuilder{}, "adaptive", nil)
 			defer b.Close()
 			synctest.Wait()
 			if n := cc.conns(); n < c.atOnce {
@@ -232,7 +232,7 @@ func BenchmarkConnect(b *testing.B) {
 		b.Run(fmt.Sprint(instances), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				cc, balancer := startBalancer(b, instances, balancerBuilder{}, defaultStrategy, nil)
+				cc, balancer := startBalancer(b, instances, balancerBuilder{}, "adaptive", nil)
 				for cc.conns() < instances {
 					time.Sleep(time.Millisecond)
 				}

@@ -487,11 +487,6 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	checkNothingInFlight(t, tr)
 }
 
-// polledFunc is a source that can only be polled.
-type polledFunc func() ([]registry.Instance, error)
-
-func (f polledFunc) Discover(context.Context, string) ([]registry.Instance, error) { return f() }
-
 func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServiceInMemory(t)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	nethttp "net/http"
 	"net/url"
 	"regexp"
@@ -124,10 +123,10 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	wait, exit := exitOnRequest(t)
 	c := start(t, registry.URL, "run shop --address 127.0.0.1 --port 1 --proxy -- sh -c", `echo "$http_proxy"; `+wait)
 	c.stdout.waitFor(t, "\n")
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSpace(c.stdout.String()), nil)
+	request, err := nethttp.NewRequestWithContext(t.Context(), nethttp.MethodGet, strings.TrimSpace(c.stdout.String()), nil)
 	must(t, err)
 	request.Host = "payments"
-	response, err := http.DefaultClient.Do(request)
+	response, err := nethttp.DefaultClient.Do(request)
 	must(t, err)
 	must(t, response.Body.Close())
 	registry.Stop()
