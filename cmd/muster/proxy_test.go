@@ -118,10 +118,11 @@ func TestProxyRefusesWrongFlags(t *testing.T) {
 
 func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	t.Parallel()
-	registry := clienttest.NewServer()
-	defer registry.Close()
+	server := clienttest.NewServer()
+	defer server.Close()
+	server.Register(registry.Instance{Service: "payments", Address: "127.0.0.1", Port: 1})
 	wait, exit := exitOnRequest(t)
-	c := start(t, registry.URL, "run shop --address 127.0.0.1 --port 1 --proxy -- sh -c", `echo "$http_proxy"; `+wait)
+	c := start(t, server.URL, "run shop --address 127.0.0.1 --port 1 --proxy -- sh -c", `echo "$http_proxy"; `+wait)
 	c.stdout.waitFor(t, "\n")
 	request, err := nethttp.NewRequestWithContext(t.Context(), nethttp.MethodGet, strings.TrimSpace(c.stdout.String()), nil)
 	must(t, err)
@@ -129,7 +130,7 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	response, err := nethttp.DefaultClient.Do(request)
 	must(t, err)
 	must(t, response.Body.Close())
-	registry.Stop()
+	server.Stop()
 	c.stderr.waitFor(t, "the cache may be outdated")
 	exit()
 	c.wantStatus(exitOK)

@@ -18,9 +18,8 @@ import (
 )
 
 const (
-	// The time limits of a client that hedges. They are long, because it does not wait for an unresponsive node.
-	sharedDialTimeout      = 5 * time.Second
-	sharedHandshakeTimeout = 20 * time.Second
+	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for an unresponsive node.
+	sharedDialTimeout = 5 * time.Second
 
 	// The limit of a node's backoff is low, because a node that has started expects heartbeats within a TTL.
 	minDialBackoff = 25 * time.Millisecond
@@ -34,9 +33,9 @@ const (
 // dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no idle connection. When
 // many clients do that, handshakes wait until the nodes give up on them, and the cluster never recovers. So there are four rules:
 //
-//  1. A node has one dial at a time, including its handshake. Only a dial that hangs gets a second one beside it.
+//  1. A node has one dial at a time, including its handshake. A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new connection fail immediately.
-//  3. A client has two handshakes at a time, for a try and its first hedged try. After an outage it has only one.
+//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its first hedged try. After an outage it has one.
 //  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is quick again.
 //
 // A request that waits can get a connection that becomes free. If it ends during its dial, net/http keeps the new connection.
@@ -48,6 +47,7 @@ type dialer struct {
 
 	mu       sync.Mutex
 	nodes    map[string]*nodeDials // by host and port
+	running  int                   // dials
 	lastDial time.Time             // its start
 	quickAt  time.Time             // of the last quick response
 	spacing  time.Duration         // for rule 4
@@ -78,7 +78,7 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.open, func() { context.AfterFunc(request.ctx, cancel) })() // After Close, a dial ends with its request.
-	node, err := d.reserve(request, address)
+	node, err := d.reserve(request, address, config != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -90,13 +90,15 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var limit time.Duration
-	took := time.Since(start)
-	onlyThisNode := !connected || took >= sharedHandshakeTimeout || d.quickAt.After(start)
-	if config != nil && took > overloadLatency && !onlyThisNode {
-		limit = min(4*took, maxDialSpacing)
+	switch took := time.Since(start); {
+	case took < overloadLatency:
+		d.spacing = 0
+	case connected && config != nil && d.quickAt.Before(start): // After a quick response, only this node is slow.
+		limit := min(4*took, maxDialSpacing)
+		d.spacing = limit/2 + rand.N(limit/2)
 	}
-	d.setSpacing(limit/2 + rand.N(limit/2+1))
+	d.wakeRequests()
+	d.running--
 	node.running = false
 	if err == nil {
 		delete(d.nodes, address)
@@ -110,7 +112,7 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 }
 
 // reserve waits until a request may dial a node, and records that it does.
-func (d *dialer) reserve(request *connRequest, address string) (*nodeDials, error) {
+func (d *dialer) reserve(request *connRequest, address string, secure bool) (*nodeDials, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for request.ctx.Err() == nil && request.waiting.Load() {
@@ -118,9 +120,10 @@ func (d *dialer) reserve(request *connRequest, address string) (*nodeDials, erro
 		if time.Now().Before(node.retryAt) {
 			return nil, node.err
 		}
-		wait, changed := d.spacingFor(node)-time.Since(d.lastDial), d.changed
+		wait, changed := d.spacingFor(node, secure)-time.Since(d.lastDial), d.changed
 		if wait <= 0 {
 			d.nodes[address], d.lastDial, node.running = node, time.Now(), true
+			d.running++
 			return node, nil
 		}
 		d.mu.Unlock()
@@ -135,11 +138,11 @@ func (d *dialer) reserve(request *connRequest, address string) (*nodeDials, erro
 }
 
 // spacingFor returns how long after the client's last dial a dial to a node may begin. The caller must hold d.mu.
-func (d *dialer) spacingFor(node *nodeDials) time.Duration {
-	switch handshakes := d.handshakes.Load(); {
+func (d *dialer) spacingFor(node *nodeDials, secure bool) time.Duration {
+	switch busy := d.running >= 2 || d.handshakes.Load() > 0 && node.err != nil; {
 	case node.running && !d.balancer:
-		return max(d.spacing, slowClusterTimeout)
-	case handshakes >= 2 || handshakes == 1 && node.err != nil:
+		return time.Hour // until the dial ends
+	case busy && secure && time.Since(d.quickAt) > handshakeSpacing:
 		return max(d.spacing, handshakeSpacing)
 	case node.running:
 		return max(d.spacing, balancerSpacing)
@@ -149,7 +152,7 @@ func (d *dialer) spacingFor(node *nodeDials) time.Duration {
 }
 
 func (d *dialer) handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, sharedHandshakeTimeout, errors.New("TLS handshake timeout"))
+	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, errors.New("TLS handshake timeout"))
 	defer cancel()
 	d.handshakes.Add(1)
 	defer d.handshakes.Add(-1)
@@ -168,14 +171,14 @@ func (d *dialer) responded(took time.Duration) {
 	if d != nil && took < localHedgeDelay {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.quickAt = time.Now()
-		d.setSpacing(0)
+		d.quickAt, d.spacing = time.Now(), 0
+		d.wakeRequests()
 	}
 }
 
-func (d *dialer) setSpacing(spacing time.Duration) {
+func (d *dialer) wakeRequests() {
 	close(d.changed)
-	d.spacing, d.changed = spacing, make(chan struct{})
+	d.changed = make(chan struct{})
 }
 
 // connRequest follows the connections of a request. It reaches the [dialer] in the context.

@@ -263,7 +263,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 // awaitQuickResponse waits until the client is used, and for longer if the cluster is slow. It returns false if ctx ends first.
 func (c *Client) awaitQuickResponse(ctx context.Context) bool {
 	for start := time.Now(); concurrent.Receive(ctx, c.refresher.used); {
-		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > refreshInterval {
+		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > latencyLifetime {
 			c.endpoints.stayAt(nil, false) // The refresh finds out whether the leader has recovered.
 			return true
 		}

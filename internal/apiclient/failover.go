@@ -78,10 +78,7 @@ func tryNodes[T any](ctx context.Context, c *Client, call request, nodes []*endp
 	last := f.run(ctx)
 	f.recordUnresponsive(ctx, last)
 	f.recordLatency(last)
-	for range f.running { // They were canceled. Their errors tell whether a write was sent.
-		if last.err == nil {
-			break
-		}
+	for n := len(f.running); n > 0 && last.err != nil; n-- { // They were canceled. Their errors tell whether a write was sent.
 		if t := <-f.ended; t.err == nil {
 			last = t
 		} else {
@@ -99,26 +96,20 @@ func tryNodes[T any](ctx context.Context, c *Client, call request, nodes []*endp
 func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 	tries, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	hedgeDelay, repeatAfter := f.client.hedgeTimes(ctx, f.call, len(f.untried))
-	repeat, usualEnd := time.Tick(repeatAfter), time.Now().Add(f.call.timeout) // A ticker of 0 never fires.
-	repeated := []*endpoint{f.untried[0]}                                      // It may be a load balancer, which picks another node the second time.
-	if f.call.kind == heartbeat && !f.client.endpoints.mayBeBalancer() {
-		repeated = nil // Each client would open a second connection to a slow leader.
-	}
+	plan, usualEnd := f.client.planHedges(ctx, f.call, f.untried), time.Now().Add(f.call.timeout)
+	repeat := time.Tick(plan.repeatAfter) // A ticker of 0 never fires.
 	var giveUp <-chan time.Time
 	for {
 		var hedge <-chan time.Time
 		if len(f.untried) > 0 {
 			f.startNext(tries)
-			hedge = time.Tick(hedgeDelay)
+			hedge = time.Tick(plan.delay)
 		}
 		select {
 		case <-hedge:
-			if f.call.kind == heartbeat && hedgeDelay > overloadLatency {
-				hedgeDelay *= 2 // Two unresponsive nodes are less likely than a slow cluster, and this lease has the time.
-			}
+			plan.delay = plan.laterDelay
 		case <-repeat:
-			f.untried, repeat = append(f.untried, repeated...), nil
+			f.untried, repeat = append(f.untried, plan.repeated...), nil
 		case <-giveUp:
 			cancel(fault.ErrTimeout)
 		case t := <-f.ended:
@@ -129,8 +120,8 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 			if tries.Err() != nil || !canTryNext(f.call, t.err) || len(f.running)+len(f.untried) == 0 {
 				return t
 			}
-			if is[*api.Problem](t.err) && hedgeDelay > 0 && time.Now().Before(usualEnd) {
-				repeated = []*endpoint{t.node}            // It may have a leader by then.
+			if is[*api.Problem](t.err) && plan.delay > 0 && time.Now().Before(usualEnd) {
+				plan.repeated = []*endpoint{t.node}       // It may have a leader by then.
 				giveUp = time.After(time.Until(usualEnd)) // The cluster responds, so an unresponsive node gets no extra time.
 			}
 		}

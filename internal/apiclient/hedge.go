@@ -37,18 +37,28 @@ const (
 	latencyLifetime = 2 * time.Minute
 )
 
-// hedgeTimes returns how long a node may be unresponsive before the next one is tried, and when one node may be tried a second time.
-// Unless the cluster is slow, that is after half of the call's time. Both are 0 if the call must not be hedged.
-func (c *Client) hedgeTimes(ctx context.Context, call request, nodes int) (delay, repeatAfter time.Duration) {
+// hedgePlan says when a call starts tries while earlier ones have no response. It is zero if the call must not be hedged.
+type hedgePlan struct {
+	delay, laterDelay time.Duration // before the first hedged try, and before each further one
+	repeatAfter       time.Duration // half of the call's time, unless the cluster is slow
+	repeated          []*endpoint   // tried a second time then: a load balancer would pick another node
+}
+
+func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint) hedgePlan {
 	if !c.hedge || call.hedgeDelay == 0 {
-		return 0, 0
+		return hedgePlan{}
 	}
-	half := call.timeout / 2
+	half, count := call.timeout/2, time.Duration(len(nodes))
 	if deadline, ok := ctx.Deadline(); ok {
 		half = min(half, time.Until(deadline)/2)
 	}
-	delay = max(min(call.hedgeDelay, half/time.Duration(nodes)), 2*c.latencies.expected(call.kind), minHedgeDelay)
-	return delay, max(half, delay*time.Duration(nodes))
+	delay := max(min(call.hedgeDelay, half/count), 2*c.latencies.expected(call.kind), minHedgeDelay)
+	plan := hedgePlan{delay: delay, laterDelay: delay, repeatAfter: max(half, delay*count), repeated: nodes[:1]}
+	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
+	if call.kind == heartbeat && delay > overloadLatency && !c.endpoints.mayBeBalancer() {
+		plan.laterDelay, plan.repeated = 2*delay, nil
+	}
+	return plan
 }
 
 // tryTimeout returns the time limit of a call at one node.

@@ -270,15 +270,12 @@ func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, er
 
 // findFasterNode waits for the hedge delay, and then returns the first node besides w.node that responds to a read, or nil.
 func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
-	if !w.Client.hedge {
-		return nil
-	}
 	call := w.Request.probe(0).WithTimeout(slowClusterTimeout).request
-	delay, _ := w.Client.hedgeTimes(ctx, call, 1)
+	delay := w.Client.planHedges(ctx, call, []*endpoint{w.node}).delay
 	if w.failures >= w.Client.endpoints.count() { // After an outage, all clients return together.
 		delay = max(delay, maxWatchDelay/2)
 	}
-	if !concurrent.Sleep(ctx, delay) {
+	if !w.Client.hedge || !concurrent.Sleep(ctx, delay) {
 		return nil
 	}
 	others := w.otherNodes()
