@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -53,6 +54,9 @@ func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (
 }
 
 func TestSlowerClusterGetsNoMoreRequests(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes much CPU time with the race detector")
+	}
 	for _, coldStart := range []bool{true, false} {
 		for _, ttl := range []time.Duration{DefaultTTL, time.Minute} {
 			usual := requestsOfClients(t, 0, ttl, coldStart)

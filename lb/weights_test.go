@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -49,6 +50,9 @@ func succeeding(milliseconds ...time.Duration) behavior {
 }
 
 func TestWeightIsAShare(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes much CPU time with the race detector")
+	}
 	for name, behave := range map[string]behavior{
 		"equal":            succeeding(10, 10),
 		"ten times faster": succeeding(100, 10),
@@ -81,7 +85,7 @@ func TestWeightIsAShare(t *testing.T) {
 
 func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		got := percentages(t, weightedService(t, 45, 45, 10), 1, succeeding(100, 10, 100))
+		got := percentages(t, weightedService(t, 45, 45, 10), 2, succeeding(100, 10, 100))
 		if got[0] > 2 || got[2] < 8 || got[2] > 12 {
 			t.Errorf("got %.1f, want about 0, 90 and 10%%", got)
 		}
@@ -89,6 +93,9 @@ func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 }
 
 func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes much CPU time with the race detector")
+	}
 	for name, c := range map[string]struct {
 		latency time.Duration
 		result  lb.Result
