@@ -48,12 +48,12 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 	if !c.hedge || call.hedgeDelay == 0 {
 		return hedgePlan{}
 	}
-	half, count := call.timeout/2, time.Duration(len(nodes))
+	half := call.timeout / 2
 	if deadline, ok := ctx.Deadline(); ok {
 		half = min(half, time.Until(deadline)/2)
 	}
-	delay := max(min(call.hedgeDelay, half/count), 2*c.latencies.expected(call.kind), minHedgeDelay)
-	plan := hedgePlan{delay: delay, laterDelay: delay, repeatAfter: max(half, delay*count), repeated: nodes[:1]}
+	delay := max(min(call.hedgeDelay, half/time.Duration(len(nodes))), 2*c.latencies.expected(call.kind), minHedgeDelay)
+	plan := hedgePlan{delay: delay, laterDelay: delay, repeatAfter: max(half, delay*time.Duration(len(nodes))), repeated: nodes[:1]}
 	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
 	if call.kind == heartbeat && delay > overloadLatency && !c.endpoints.mayBeBalancer() {
 		plan.laterDelay, plan.repeated = 2*delay, nil
