@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/internal/api"
 )
@@ -14,6 +15,7 @@ func TestRecoveryFormsANewClusterOfOneNode(t *testing.T) {
 		nodes := network.startCluster()
 		n, former := nodes[0], nodes[0].node.ClusterID()
 		n.register("p0")
+		time.Sleep(time.Second) // in virtual time; a follower can acknowledge a write before it has applied it
 		want := n.state()
 		for _, n := range nodes {
 			n.stop()
