@@ -128,8 +128,8 @@ type Config struct {
 	TLSConfig *tls.Config
 
 	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. Only that one limits the
-	// dials to each node, which helps if many clients start together. A transport with HTTP/2
-	// needs pings to notice dead connections: see [http.HTTP2Config].
+	// dials to each node, which helps if many clients start together. A transport with HTTP/2 needs pings to notice dead connections:
+	// see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
 
@@ -244,8 +244,8 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops all watches and heartbeats and waits until no goroutine of the client is left. Watches end with
-// [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for that.
+// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no call needs any more. Watches end
+// with [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for that.
 //
 // Drains no longer wait for this client, so first stop everything that calls instances which the client has
 // discovered. The error is always nil.

@@ -149,7 +149,7 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	if !c.stream {
 		latency = now - c.start
 	} else if r != Neutral {
-		e.recent.begin(now) // A stream can't hang, so it counts only with its result.
+		e.recent.begin(now) // A stream that hangs looks like an idle one, so only its result counts.
 	}
 	switch r {
 	case Success, ServerError, Rejected:

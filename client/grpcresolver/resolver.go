@@ -244,7 +244,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
 	r.unreachable.Store(&instances)
 	if slices.ContainsFunc(instances, func(i *registry.Instance) bool { return i.Expired }) {
-		go r.update() // It waits for the balancer.
+		go r.update() // The update needs the lock of the balancer, which the caller holds.
 	}
 }
 

@@ -140,7 +140,7 @@ func (p *pools) acquire(service string, e endpoint) *pool {
 	return c
 }
 
-// update sets the instances of a service, and removes the pools of all others.
+// update sets the instances of a service, and removes the pools of those that can no longer be called.
 func (p *pools) update(service string, instances []registry.Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

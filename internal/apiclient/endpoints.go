@@ -95,7 +95,8 @@ func (e *endpoints) rank(n *endpoint, leaderFirst bool) int {
 func (e *endpoints) stayAt(n *endpoint, slow bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.stay = nil; slow {
+	e.stay = nil
+	if slow {
 		e.stay = n
 	}
 }

@@ -77,7 +77,7 @@ type request struct {
 	timeout time.Duration
 
 	kind       callKind
-	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call must not be at two nodes at the same time
+	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call is not hedged
 
 	snapshot     io.Reader // uploaded in place of body; can be nil
 	snapshotSize int64     // bytes

@@ -36,8 +36,8 @@ const (
 	minWatchDelay = 100 * time.Millisecond
 	maxWatchDelay = 5 * time.Second
 
-	// stableAfter is how long after the last stream a stream must end, so that the delay starts at minWatchDelay again. A proxy may accept
-	// each stream and close it immediately.
+	// The delay starts at minWatchDelay again if the ends of two streams are more than stableAfter apart. Opening a stream is not enough:
+	// a proxy may accept each one and close it immediately.
 	stableAfter = maxWatchDelay
 
 	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
@@ -135,7 +135,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if !opened && time.Since(start) >= slowClusterTimeout { // The other nodes were asked in the meantime.
 			w.failures += nodes
 		}
-		next := cmp.Or(w.Client.nodeFailed(w.node, err), append(w.otherNodes(), w.node)[0])
+		switched := w.Client.nodeFailed(w.node, err)
+		next := cmp.Or(switched, append(w.otherNodes(), w.node)[0]) // the same node only if there is no other
 		i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= nodes}
 		i.Permanent = !canTryNext(w.Request.request(w.At), err) || i.AllFailed && errors.Is(err, api.ErrUnauthorized)
 		if err := w.Interrupted(i); err != nil {
@@ -188,7 +189,8 @@ func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted fun
 		var failedTries []FailedTry // before the first event
 		w := &Watcher{Client: c, Request: request}
 		w.Handle = func(e api.Event) error {
-			if started = true; !yield(e, nil) {
+			started = true
+			if !yield(e, nil) {
 				return errStopped
 			}
 			return nil
