@@ -130,6 +130,7 @@ type Query struct {
 	Tried  *Tried // instances that must not be chosen; can be nil
 	Zone   string // the preferred zone; empty means the zone of [WithZone]
 	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
+	Tag    string // limits the call to the instances with this tag, in any case
 	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
 	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
 

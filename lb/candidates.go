@@ -2,8 +2,10 @@ package lb
 
 import (
 	"cmp"
+	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -31,6 +33,7 @@ type pool struct {
 // poolKey identifies a pool while its endpoints change.
 type poolKey struct {
 	filter    string
+	tag       string
 	zone      string // empty for all zones
 	elsewhere bool   // all zones except this one
 }
@@ -80,9 +83,31 @@ func (p *pool) pick(q Query, now time.Duration) *endpoint {
 }
 
 // viewKey holds the parts of a [Query] that limit the candidates.
-type viewKey struct{ zone, filter string }
+type viewKey struct{ zone, filter, tag string }
 
-// view divides the candidates that match a filter by their distance from a zone.
+// selector selects instances by a filter and a tag. Both are optional.
+type selector struct {
+	filter *registry.Filter
+	tag    string
+}
+
+func (s selector) match(i *registry.Instance) bool {
+	isTag := func(tag string) bool { return strings.EqualFold(tag, s.tag) }
+	return (s.tag == "" || slices.ContainsFunc(i.Tags, isTag)) && (s.filter == nil || s.filter.Match(i))
+}
+
+func (s selector) String() string {
+	var parts []string
+	if s.tag != "" {
+		parts = append(parts, fmt.Sprintf("the tag %q", s.tag))
+	}
+	if s.filter != nil {
+		parts = append(parts, "the filter "+s.filter.String())
+	}
+	return strings.Join(parts, " and ")
+}
+
+// view divides the candidates that match a selector by their distance from a zone.
 type view struct {
 	all  []*endpoint
 	err  error // why there are none
@@ -101,13 +126,16 @@ func (s *session) newView(key viewKey) *view {
 	if len(endpoints) == 0 {
 		return &view{err: s.emptyErr}
 	}
+	only := selector{tag: key.tag}
 	if key.filter != "" {
-		filter, err := registry.CompileFilter(key.filter)
-		if err != nil {
+		var err error
+		if only.filter, err = registry.CompileFilter(key.filter); err != nil {
 			return &view{err: err}
 		}
-		if endpoints = s.subset(filter); len(endpoints) == 0 {
-			return &view{err: s.noHealthyInstances(filter)}
+	}
+	if only != (selector{}) {
+		if endpoints = s.subset(only); len(endpoints) == 0 {
+			return &view{err: s.noHealthyInstances(only)}
 		}
 	}
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
@@ -130,27 +158,31 @@ func (s *session) newView(key viewKey) *view {
 		}
 	}
 	if zone == "" || len(near) == 0 || len(far) == 0 {
-		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter}, endpoints)}
+		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag}, endpoints)}
 	}
-	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, zone: zone}, near)}
-	v.far = new(s.newPool(poolKey{filter: key.filter, zone: zone, elsewhere: true}, far))
+	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, zone: zone}, near)}
+	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
 	v.stay = nearWeight / totalWeight * float64(len(zones)) * maxOverload
 	return v
 }
 
-// viewFor returns the view for the zone and the filter of a query.
+// viewFor returns the view for the zone, the filter and the tag of a query.
 func (c *candidates) viewFor(q Query) *view {
-	if q.Zone == "" && q.Filter == "" {
+	if q.Zone == "" && q.Filter == "" && q.Tag == "" {
 		return c.home
 	}
-	key := viewKey{cmp.Or(q.Zone, c.session.options.zone), q.Filter}
+	key := viewKey{cmp.Or(q.Zone, c.session.options.zone), q.Filter, strings.ToLower(q.Tag)}
 	if v, ok := c.views.Load(key); ok {
 		return v.(*view)
 	}
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	v, _ := c.views.LoadOrStore(key, c.session.newView(key))
+	created := c.session.newView(key)
+	if created.err != nil && key.tag != "" {
+		return created // Tags come from host names. Made-up ones must not use up memory.
+	}
+	v, _ := c.views.LoadOrStore(key, created)
 	return v.(*view)
 }
 
@@ -178,12 +210,12 @@ func rank(endpoints []*endpoint, clientID string) {
 	})
 }
 
-// subset returns the best ranked endpoints that match a filter, which can be nil, sorted by ID. They become members.
+// subset returns the best ranked endpoints that match, sorted by ID. They become members.
 // The caller must hold s.mu.
-func (s *session) subset(filter *registry.Filter) (list []*endpoint) {
+func (s *session) subset(only selector) (list []*endpoint) {
 	size := cmp.Or(s.options.subsetSize, len(s.healthy))
 	for _, e := range s.healthy {
-		if len(list) < size && (filter == nil || filter.Match(e.instance.Load())) {
+		if len(list) < size && only.match(e.instance.Load()) {
 			list = append(list, e)
 		}
 	}

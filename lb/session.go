@@ -191,7 +191,7 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	s.setEndpoints(instances)
 	s.emptyErr = cmp.Or(emptyErr, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name))
 	if len(instances) > 0 {
-		s.emptyErr = s.noHealthyInstances(s.options.compiledFilter)
+		s.emptyErr = s.noHealthyInstances(selector{filter: s.options.compiledFilter})
 	}
 	first := s.candidates.Load() == nil
 	s.publish()
@@ -224,15 +224,15 @@ func (s *session) setEndpoints(instances []registry.Instance) {
 	if s.options.subsetSize > 0 {
 		rank(s.healthy, s.options.clientID)
 	}
-	s.home = s.subset(nil)
+	s.home = s.subset(selector{})
 }
 
-// noHealthyInstances returns why none of the endpoints that match a filter can be called.
-func (s *session) noHealthyInstances(filter *registry.Filter) error {
+// noHealthyInstances returns why none of the endpoints that match can be called.
+func (s *session) noHealthyInstances(only selector) error {
 	var example *registry.Instance
 	matching := 0
 	for _, e := range s.endpoints {
-		if i := e.instance.Load(); filter == nil || filter.Match(i) {
+		if i := e.instance.Load(); only.match(i) {
 			matching++
 			if example == nil || i.ID < example.ID {
 				example = i
@@ -240,8 +240,8 @@ func (s *session) noHealthyInstances(filter *registry.Filter) error {
 		}
 	}
 	if matching == 0 {
-		return fmt.Errorf("%w: service %q, none of %d registered matches the filter %s",
-			registry.ErrNoHealthyInstances, s.name, len(s.endpoints), filter)
+		return fmt.Errorf("%w: service %q, none of %d registered matches %s",
+			registry.ErrNoHealthyInstances, s.name, len(s.endpoints), only)
 	}
 	return registry.NoHealthyInstances(s.name, matching, example)
 }
@@ -262,8 +262,10 @@ func (s *session) maintain() {
 			if !s.used.Swap(false) && s.balancer.source != nil {
 				return
 			}
-			s.mu.Lock() // The filters and zones of calls may be ever new. Those that are in use start again at a random instance.
-			maps.DeleteFunc(s.rotations, func(p poolKey, _ *rotation) bool { return p.filter != "" || p.zone != "" && p.zone != s.options.zone })
+			s.mu.Lock() // The filters, tags and zones of calls may be ever new. Those that are in use start again at a random instance.
+			maps.DeleteFunc(s.rotations, func(p poolKey, _ *rotation) bool {
+				return p.filter != "" || p.tag != "" || p.zone != "" && p.zone != s.options.zone
+			})
 			s.mu.Unlock()
 		}
 		events, next := s.update()

@@ -81,24 +81,28 @@ func (b *requestBody) takeIfUnused() bool {
 	return unused
 }
 
-// borrowedBody is the original body as one try sees it.
+// borrowedBody is the original body as one try sees it. [tryBody] closes it only once.
 type borrowedBody struct {
 	owner *requestBody
-	keeps bool // whether it has begun to read; guarded by owner.mu
+	keeps bool // whether it has taken the original; guarded by owner.mu
 }
 
-func (l *borrowedBody) Read(p []byte) (int, error) {
+// keep takes the original for this try. It returns false if that is no longer possible.
+func (l *borrowedBody) keep() bool {
 	b := l.owner
 	b.mu.Lock()
+	defer b.mu.Unlock()
 	if !b.taken && slices.Contains(b.borrowers, l) {
 		b.taken, l.keeps = true, true
 	}
-	keeps := l.keeps
-	b.mu.Unlock()
-	if !keeps {
+	return l.keeps
+}
+
+func (l *borrowedBody) Read(p []byte) (int, error) {
+	if !l.keep() {
 		return 0, errBodyReturned
 	}
-	return b.original.Read(p)
+	return l.owner.original.Read(p)
 }
 
 func (l *borrowedBody) Close() error {
@@ -106,7 +110,6 @@ func (l *borrowedBody) Close() error {
 	b.mu.Lock()
 	b.borrowers = slices.DeleteFunc(b.borrowers, func(other *borrowedBody) bool { return other == l })
 	last := l.keeps || b.takeIfUnused()
-	l.keeps = false
 	b.mu.Unlock()
 	if last {
 		return b.original.Close()

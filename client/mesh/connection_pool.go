@@ -193,6 +193,9 @@ func (c *pooledConn) Close() error {
 	return c.Conn.Close()
 }
 
+// NetConn returns the connection that the base transport has dialed, for the hooks of package httptrace.
+func (c *pooledConn) NetConn() net.Conn { return c.Conn }
+
 func (c *pooledConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 // closeWrite closes the sending side of a connection.

@@ -21,9 +21,11 @@ import (
 // with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
 // reached is avoided by a circuit breaker. Its methods are safe for concurrent use.
 type Dialer struct {
+	// Base opens the connections. Change it only before the first dial.
+	Base net.Dialer
+
 	source   lb.Source
 	balancer *lb.Balancer
-	dialer   net.Dialer
 }
 
 // NewDialer returns a dialer for the services of a source, which is usually a client.Client. The options are those of
@@ -54,9 +56,14 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	}
 	service, ok := ServiceOf(host)
 	if !ok || !strings.HasPrefix(network, "tcp") {
-		return d.dialer.DialContext(ctx, network, address)
+		return d.Base.DialContext(ctx, network, address)
 	}
-	return d.dialService(ctx, network, service)
+	return d.dialService(ctx, network, service, TagOf(host))
+}
+
+// DialService is like [Dialer.DialContext], but takes the name of a service, which may have dots.
+func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, error) {
+	return d.dialService(ctx, "tcp", service, "")
 }
 
 type dialResult struct {
@@ -64,7 +71,7 @@ type dialResult struct {
 	err  *TryError
 }
 
-func (d *Dialer) dialService(ctx context.Context, network, service string) (net.Conn, error) {
+func (d *Dialer) dialService(ctx context.Context, network, service, tag string) (net.Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	results, running := make(chan dialResult), 0
 	defer func() {
@@ -76,7 +83,7 @@ func (d *Dialer) dialService(ctx context.Context, network, service string) (net.
 		}
 	}()
 	o := callOptionsOf(ctx)
-	q := lb.Query{Tried: new(lb.Tried), Zone: o.zone, Filter: o.filter, Stream: true, Dial: true, Route: network}
+	q := lb.Query{Tried: new(lb.Tried), Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true, Route: network}
 	var failed *TryError
 	for {
 		var slow <-chan time.Time
@@ -110,7 +117,7 @@ func (d *Dialer) dialService(ctx context.Context, network, service string) (net.
 
 func (d *Dialer) dialInstance(ctx context.Context, network string, call lb.Call) dialResult {
 	start, address := time.Now(), addressOf(call.Instance())
-	conn, err := d.dialer.DialContext(ctx, network, address)
+	conn, err := d.Base.DialContext(ctx, network, address)
 	if err == nil {
 		c := &serviceConn{TCPConn: conn.(*net.TCPConn), call: call}
 		c.call.ResponseStarted(lb.Outcome{Result: lb.Success})

@@ -141,7 +141,7 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 			defer d.Close()
 			var hangs string
 			var once sync.Once
-			d.dialer.ControlContext = func(ctx context.Context, _, address string, _ syscall.RawConn) error {
+			d.Base.ControlContext = func(ctx context.Context, _, address string, _ syscall.RawConn) error {
 				once.Do(func() { hangs = address })
 				if address != hangs {
 					return nil
@@ -211,7 +211,7 @@ func TestSlowDialContinues(t *testing.T) {
 		s.register(first.Addr().String())
 		s.register(second.Addr().String())
 		d := s.dialer()
-		d.dialer.ControlContext = func(ctx context.Context, _, _ string, _ syscall.RawConn) error {
+		d.Base.ControlContext = func(ctx context.Context, _, _ string, _ syscall.RawConn) error {
 			concurrent.Sleep(ctx, 900*time.Millisecond)
 			return ctx.Err()
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -86,7 +87,8 @@ func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChang
 // WithServices sets the function that returns the service of a URL. If ok is false, the call goes to the base transport.
 //
 // By default, a service is a host without a dot, such as payments, except for localhost and IP addresses; or a host of the
-// form NAME.service.muster, where NAME can have dots. The port has no effect.
+// form NAME.service.muster. The port has no effect. A service with a dot in its name needs this option, because
+// TAG.NAME.service.muster means the instances of NAME that have a tag, as in DNS. The tag also applies if the function returns NAME.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
@@ -143,6 +145,7 @@ type callOptions struct {
 	zone       string
 	filter     string
 	tryTimeout *time.Duration // nil for that of the transport
+	abandoned  *atomic.Bool   // can be nil
 	noRetry    bool
 	idempotent bool
 	stream     bool
@@ -182,6 +185,14 @@ func Retryable(ctx context.Context) context.Context {
 // is still sent once more if its connection turns out to be closed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
+}
+
+// WithAbandon returns a context whose calls can be abandoned, from any goroutine. An abandoned call still returns the result of its
+// running tries. Otherwise it is like a canceled one: it starts no further try, and its result does not count for the instance.
+// A proxy needs that when it passes on a half-close of its caller, which many servers take for a cancellation.
+func WithAbandon(ctx context.Context) (_ context.Context, abandon func()) {
+	abandoned := new(atomic.Bool)
+	return withCallOption(ctx, func(o *callOptions) { o.abandoned = abandoned }), func() { abandoned.Store(true) }
 }
 
 // TryTimeout returns a context whose calls use d in place of [WithTryTimeout]. 0 or less means no limit.

@@ -67,7 +67,10 @@ func isLocal(err error) bool {
 }
 
 // outcomeOf returns what a response says about the instance.
-func outcomeOf(r *http.Response) lb.Outcome {
+func (t *try) outcomeOf(r *http.Response) lb.Outcome {
+	if t.call.isAbandoned() {
+		return lb.Outcome{Result: lb.Neutral}
+	}
 	o := lb.Outcome{Result: lb.Success}
 	switch code := statusOf(r); {
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
@@ -91,7 +94,7 @@ func outcomeOf(r *http.Response) lb.Outcome {
 // restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
 	stalled := t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
-	if stalled || t.request.Context().Err() == nil && time.Since(t.start) < lb.FairTime {
+	if stalled || t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime {
 		return lb.ServerError
 	}
 	return lb.Neutral

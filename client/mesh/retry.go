@@ -29,7 +29,8 @@ type call struct {
 	req        *http.Request
 	body       requestBody
 	options    callOptions
-	idempotent bool // whether the request may be sent more than once
+	tag        string // in the host
+	idempotent bool   // whether the request may be sent more than once
 	tryTimeout time.Duration
 	maxRetries int
 	hedging    *Hedging // can be nil
@@ -80,6 +81,9 @@ func better(a, b result) result {
 func newCall(t *Transport, s *service, req *http.Request) *call {
 	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{original: req.Body, getBody: req.GetBody}}
 	c.options = callOptionsOf(c.ctx)
+	if tag, name := splitDomainName(req.URL.Hostname()); name == s.name {
+		c.tag = tag
+	}
 	c.idempotent = c.options.idempotent || isIdempotent(req)
 	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)
 	if !c.options.noRetry {
@@ -172,9 +176,14 @@ func (c *call) prepareRetry(r result) bool {
 
 func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
 
-// ended returns an error if the call was canceled or has expired. The timeout of an [http.Client] can close Request.Cancel just before the
-// context ends.
+func (c *call) isAbandoned() bool { return c.options.abandoned != nil && c.options.abandoned.Load() }
+
+// ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an [http.Client] can close Request.Cancel
+// just before the context ends.
 func (c *call) ended() error {
+	if c.isAbandoned() {
+		return context.Canceled
+	}
 	if end, ok := c.ctx.Deadline(); ok && c.ctx.Err() == nil && time.Until(end) <= 0 {
 		return context.DeadlineExceeded
 	}
@@ -210,7 +219,7 @@ func (c *call) pick() (lb.Call, error) {
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
-		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tried: &c.tried, Stream: c.isStream(),
+		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried, Stream: c.isStream(),
 		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)

@@ -147,7 +147,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		_, span := t.telemetry.startSpan(req.Context(), req, name)
 		endSpan(span, nil, err)
 	}
-	if t.recorder != nil && (err == nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
+	if t.recorder != nil && !c.isAbandoned() && (err == nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
 		latency := time.Since(start) // as the caller sees it: with all tries, up to the header of the response
 		if c.isStream() {
 			latency = traffic.NotMeasured
@@ -250,16 +250,38 @@ const serviceDomain = ".service.muster"
 // ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides. If the
 // registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
 func ServiceOf(host string) (service string, ok bool) {
-	name := strings.TrimSuffix(host, ".")
-	if n := len(name) - len(serviceDomain); n > 0 && strings.EqualFold(name[n:], serviceDomain) {
-		return name[:n], true
+	if _, service := splitDomainName(host); service != "" {
+		return service, true
 	}
 	return host, !strings.ContainsAny(host, ".:") && !strings.EqualFold(host, "localhost") && registry.ValidName(host)
 }
 
-// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf].
+// TagOf returns the tag in a host of the form TAG.NAME.service.muster, or "" for another host. As in DNS, a tag can have dots.
+func TagOf(host string) string {
+	tag, _ := splitDomainName(host)
+	return tag
+}
+
+// splitDomainName splits [TAG.]NAME.service.muster. It returns no service for a host of another form.
+func splitDomainName(host string) (tag, service string) {
+	host = strings.TrimSuffix(host, ".")
+	end := len(host) - len(serviceDomain)
+	if end <= 0 || !strings.EqualFold(host[end:], serviceDomain) {
+		return "", ""
+	}
+	if dot := strings.LastIndexByte(host[:end], '.'); dot > 0 {
+		return host[:dot], host[dot+1 : end]
+	}
+	return "", host[:end]
+}
+
+// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf]. It returns "" for a name with a dot,
+// which no host names by default.
 func HostOf(service string) string {
-	if name, ok := ServiceOf(service); ok && name == service {
+	if strings.Contains(service, ".") {
+		return ""
+	}
+	if _, ok := ServiceOf(service); ok {
 		return service
 	}
 	return service + serviceDomain

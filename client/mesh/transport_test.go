@@ -265,7 +265,7 @@ func TestWhereHostsGo(t *testing.T) {
 	const instance, notFound = "10.0.0.7:9000", ""
 	reg := registry.New()
 	for _, service := range []string{"payments", "payments.eu"} {
-		if _, err := reg.Register(registry.Instance{Service: service, ID: "p1", Address: "10.0.0.7", Port: 9000}); err != nil {
+		if _, err := reg.Register(registry.Instance{Service: service, ID: "p1", Address: "10.0.0.7", Port: 9000, Tags: []string{"V1.2"}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -273,30 +273,31 @@ func TestWhereHostsGo(t *testing.T) {
 	tr := NewTransport(lb.Local(reg), WithBase(dialed.base()), WithRetries(0))
 	defer tr.Close()
 	for url, want := range map[string]string{
-		"http://payments/":                         instance,
-		"http://payments:8080/":                    instance,
-		"https://payments:8443/":                   instance,
-		"http://payments.service.muster/":          instance,
-		"http://payments.eu.Service.Muster.:8080/": instance,
-		"http://unknown.service.muster/":           notFound,
-		"http://service.muster/":                   "service.muster:80",
-		"http://payments.eu/":                      "payments.eu:80",
-		"http://unknown/":                          notFound,
-		"http://unknown:8080/":                     notFound,
-		"http://Payments/":                         notFound,
-		"https://api.example.com/":                 "api.example.com:443",
-		"http://API.example.com:8080/":             "API.example.com:8080",
-		"http://10.1.2.3.example/":                 "10.1.2.3.example:80",
-		"http://payments./":                        "payments.:80",
-		"http://payments.eu.:8080/":                "payments.eu.:8080",
-		"http://127.0.0.1/":                        "127.0.0.1:80",
-		"http://127.0.0.1:8080/":                   "127.0.0.1:8080",
-		"http://[::1]:8080/":                       "[::1]:8080",
-		"http://localhost/":                        "localhost:80",
-		"http://LocalHost:8080/":                   "LocalHost:8080",
-		"http://app.localhost:8080/":               "app.localhost:8080",
-		"http://b%C3%BCcher/":                      "xn--bcher-kva:80",
-		"http://b%C3%BCcher.example:8/":            "xn--bcher-kva.example:8",
+		"http://payments/":                           instance,
+		"http://payments:8080/":                      instance,
+		"https://payments:8443/":                     instance,
+		"http://payments.service.muster/":            instance,
+		"http://v1.2.payments.Service.Muster.:8080/": instance,
+		"http://payments.eu.service.muster/":         notFound,
+		"http://unknown.service.muster/":             notFound,
+		"http://service.muster/":                     "service.muster:80",
+		"http://payments.eu/":                        "payments.eu:80",
+		"http://unknown/":                            notFound,
+		"http://unknown:8080/":                       notFound,
+		"http://Payments/":                           notFound,
+		"https://api.example.com/":                   "api.example.com:443",
+		"http://API.example.com:8080/":               "API.example.com:8080",
+		"http://10.1.2.3.example/":                   "10.1.2.3.example:80",
+		"http://payments./":                          "payments.:80",
+		"http://payments.eu.:8080/":                  "payments.eu.:8080",
+		"http://127.0.0.1/":                          "127.0.0.1:80",
+		"http://127.0.0.1:8080/":                     "127.0.0.1:8080",
+		"http://[::1]:8080/":                         "[::1]:8080",
+		"http://localhost/":                          "localhost:80",
+		"http://LocalHost:8080/":                     "LocalHost:8080",
+		"http://app.localhost:8080/":                 "app.localhost:8080",
+		"http://b%C3%BCcher/":                        "xn--bcher-kva:80",
+		"http://b%C3%BCcher.example:8/":              "xn--bcher-kva.example:8",
 	} {
 		address, err := dialed.get(t, tr, url)
 		if address != want || errors.Is(err, registry.ErrServiceNotFound) != (want == notFound) {

@@ -96,7 +96,12 @@ func (t *try) send() result {
 	}
 	t.pool.responses.Add(1)
 	t.response = response
-	t.picked.ResponseStarted(outcomeOf(response))
+	if t.body != nil && !isUnavailable(response.StatusCode) {
+		if borrowed, ok := t.body.ReadCloser.(*borrowedBody); ok {
+			borrowed.keep() // No retry follows. An early response can end the try before net/http begins to read.
+		}
+	}
+	t.picked.ResponseStarted(t.outcomeOf(response))
 	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // An upgraded connection can be written after the last Read.
 		response.Body = &upgradedBody{conn, t}
 	} else if response.Body == http.NoBody {
