@@ -4,8 +4,10 @@ import (
 	"context"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -15,11 +17,11 @@ type connections struct {
 	closed chan struct{} // signals that one was closed
 
 	mu   sync.Mutex
-	open map[*connection]struct{}
+	open map[*callerConn]struct{}
 }
 
 func newConnections() *connections {
-	return &connections{closed: make(chan struct{}, 1), open: map[*connection]struct{}{}}
+	return &connections{closed: make(chan struct{}, 1), open: map[*callerConn]struct{}{}}
 }
 
 func (c *connections) count() int {
@@ -39,11 +41,12 @@ func (c *connections) wait(ctx context.Context) int {
 	return c.count()
 }
 
-func (c *connections) closeAll() {
+func (c *connections) resetAll() {
 	c.mu.Lock()
 	open := slices.Collect(maps.Keys(c.open))
 	c.mu.Unlock()
 	for _, conn := range open {
+		_ = conn.SetLinger(0)
 		_ = conn.Close()
 	}
 }
@@ -61,23 +64,65 @@ func (l trackingListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &connection{tcp, l.all}
+	conn := &callerConn{socket: newSocket(tcp), all: l.all}
 	l.all.mu.Lock()
 	defer l.all.mu.Unlock()
 	l.all.open[conn] = struct{}{}
 	return conn, nil
 }
 
-type connection struct {
-	*net.TCPConn
+// callerConn is the connection of a caller.
+type callerConn struct {
+	*socket
 	all *connections
+
+	tunnel string // the target of CONNECT, if the connection has become a tunnel that carries HTTP
+	unread []byte // what net/http had read ahead when the connection was taken from it
 }
 
-func (c *connection) Close() error {
-	err := c.TCPConn.Close()
+func (c *callerConn) Read(p []byte) (int, error) {
+	if len(c.unread) == 0 {
+		return c.socket.Read(p)
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
+
+func (c *callerConn) Close() error {
+	err := c.socket.Close()
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
 	delete(c.all.open, c)
 	concurrent.Notify(c.all.closed)
 	return err
 }
+
+// reset closes the connection so that the caller sees an error. That discards what the kernel has not sent, so it waits briefly.
+func (c *callerConn) reset() {
+	c.broken.Store(true)
+	time.Sleep(endDelay)
+	_ = c.SetLinger(0)
+	_ = c.Close()
+}
+
+// hijack takes the connection of a request from net/http.
+func hijack(w http.ResponseWriter) (*callerConn, error) {
+	conn, buffer, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return nil, err
+	}
+	c := conn.(*callerConn)
+	ahead, _ := buffer.Peek(buffer.Reader.Buffered())
+	c.unread = slices.Concat(ahead, c.unread)
+	return c, nil
+}
+
+type callerKey struct{}
+
+// withCaller is the [http.Server.ConnContext].
+func withCaller(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, callerKey{}, conn)
+}
+
+func callerOf(r *http.Request) *callerConn { return r.Context().Value(callerKey{}).(*callerConn) }

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"syscall"
@@ -21,6 +21,7 @@ import (
 var (
 	errNoService   = errors.New("the request names no service")
 	errLoop        = errors.New("the request has passed too many proxies")
+	errOwnAddress  = errors.New("this is an address of the proxy itself")
 	errUnsupported = errors.New("the proxy can't pass on this request")
 	errRequestBody = errors.New("the body of the request can't be read")
 )
@@ -38,9 +39,9 @@ func classify(err error) proxyError {
 	switch {
 	case is(errNoService):
 		return proxyError{"http_request_denied", http.StatusBadGateway}
-	case is(errUnsupported), is(errRequestBody), is(context.Canceled): // The caller may have closed only its sending side.
+	case is(errUnsupported), is(errRequestBody), is(context.Canceled):
 		return proxyError{"http_request_error", http.StatusBadGateway}
-	case is(errLoop):
+	case is(errLoop), is(errOwnAddress):
 		return proxyError{"proxy_loop_detected", http.StatusBadGateway}
 	case is(client.ErrUnauthorized), is(client.ErrForbidden):
 		return proxyError{"proxy_configuration_error", http.StatusBadGateway}
@@ -107,27 +108,29 @@ const maxDetails = 500
 
 // writeError responds with an error of the proxy. The cause is in the body and in the header Proxy-Status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
-	e, details := classify(err), printable(err.Error())
-	details = details[:min(len(details), maxDetails)]
-	w.Header().Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(details)))
-	if isGRPC(r) {
-		// A client of gRPC shows no body. It takes the cause from these headers.
-		const unavailable = "14"
+	e := classify(err)
+	w.Header().Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err))))
+	if isGRPC(r.ProtoMajor, r.Header) {
+		// With another HTTP status than 200, many clients of gRPC ignore these headers.
 		w.Header().Set("Content-Type", "application/grpc")
-		w.Header().Set("Grpc-Status", unavailable)
-		w.Header().Set("Grpc-Message", url.PathEscape("muster proxy: "+details))
-		w.WriteHeader(e.status)
+		maps.Copy(w.Header(), grpcStatus(err))
 		return
 	}
-	http.Error(w, "muster proxy: "+err.Error(), e.status)
+	body := "muster proxy: " + err.Error() + "\n"
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body))) // so that the response is complete before the handler returns
+	w.WriteHeader(e.status)
+	_, _ = io.WriteString(w, body)
 }
 
-// printable replaces the characters that a string of a structured header can't contain (RFC 9651, section 3.3.3).
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
+// detailsOf returns the cause for a header, without the characters that a structured one can't contain (RFC 9651, section 3.3.3).
+func detailsOf(err error) string {
+	details := strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
 			return ' '
 		}
 		return r
-	}, text)
+	}, err.Error())
+	return details[:min(len(details), maxDetails)]
 }

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -233,6 +234,14 @@ func (c rawConn) rest() string {
 	text, err := io.ReadAll(c.reader)
 	must(c.T, err)
 	return string(text)
+}
+
+// wantReset reads until the connection ends, which must be by a reset.
+func (c rawConn) wantReset() {
+	c.Helper()
+	if text, err := io.ReadAll(c.reader); !errors.Is(err, syscall.ECONNRESET) {
+		c.Fatalf("read %q and the error %v, want a reset", text, err)
+	}
 }
 
 // expect reads as many bytes as want has, and compares them.

@@ -64,11 +64,12 @@ type Config struct {
 
 // Proxy is a running proxy.
 type Proxy struct {
-	client   *client.Client
-	address  *net.TCPAddr // of the HTTP listener
-	log      *slog.Logger
-	metrics  *metrics
-	services services
+	client    *client.Client
+	address   *net.TCPAddr   // of the HTTP listener
+	addresses []*net.TCPAddr // of the HTTP listener and the TCP listeners
+	log       *slog.Logger
+	metrics   *metrics
+	services  services
 
 	http1, http2 *reverseProxy
 	dialer       *mesh.Dialer
@@ -78,8 +79,9 @@ type Proxy struct {
 	tunnels     *concurrent.ConnQueue // passes the tunnels that carry HTTP back to the server
 	connections *connections
 
-	abort   context.CancelFunc // ends all calls and connections
-	running sync.WaitGroup
+	lifetime context.Context    // of all calls and connections
+	abort    context.CancelFunc // ends the lifetime
+	running  sync.WaitGroup
 }
 
 // Start starts a proxy. It does not wait for the registry, which may be down. The caller must call [Proxy.Close], unless there is
@@ -89,7 +91,11 @@ func Start(c Config) (*Proxy, error) {
 	p := &Proxy{
 		client: c.Client, address: c.HTTP.Addr().(*net.TCPAddr), services: services{client: c.Client},
 		log:     ratelog.New(cmp.Or(c.Logger, slog.New(slog.DiscardHandler))),
-		tunnels: concurrent.NewConnQueue(c.HTTP.Addr()), connections: newConnections(), abort: abort,
+		tunnels: concurrent.NewConnQueue(c.HTTP.Addr()), connections: newConnections(), lifetime: ctx, abort: abort,
+	}
+	p.addresses = append(p.addresses, p.address)
+	for listener := range c.TCP {
+		p.addresses = append(p.addresses, listener.Addr().(*net.TCPAddr))
 	}
 	p.metrics = newMetrics(p.connections.count, p.services.cacheAge)
 	if err := p.openMesh(c); err != nil {
@@ -97,8 +103,9 @@ func Start(c Config) (*Proxy, error) {
 		return nil, err
 	}
 	p.server = &http.Server{ //nolint:gosec // ReadHeaderTimeout follows.
-		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols),
-		BaseContext: func(net.Listener) context.Context { return ctx }, ConnContext: markTunnel,
+		Handler: http.HandlerFunc(p.route), Protocols: new(http.Protocols), DisableGeneralOptionsHandler: true,
+		HTTP2:       http2Config(requestWindow),
+		BaseContext: func(net.Listener) context.Context { return ctx }, ConnContext: withCaller,
 		ErrorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelWarn),
 	}
 	if !p.address.IP.IsLoopback() {
@@ -138,7 +145,11 @@ func (p *Proxy) openMesh(c Config) error {
 	p.http1, errs[0] = newReverseProxy(p, false, c.Tracers, options)
 	p.http2, errs[1] = newReverseProxy(p, true, c.Tracers, options)
 	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
-	return cmp.Or(errs[:]...)
+	if err := cmp.Or(errs[:]...); err != nil {
+		return err
+	}
+	p.dialer.Base.ControlContext = p.refuseOwnAddress
+	return nil
 }
 
 func (p *Proxy) recordEvent(e lb.Event) {
@@ -158,8 +169,8 @@ func (p *Proxy) Close(ctx context.Context) error {
 	}
 	_ = p.server.Shutdown(ctx) // The next line has the result. Shutdown does not wait for tunnels and WebSockets.
 	left := p.connections.wait(ctx)
+	p.connections.resetAll()
 	p.abort()
-	p.connections.closeAll()
 	p.running.Wait()
 	err := errors.Join(p.http1.transport.Close(), p.http2.transport.Close(), p.dialer.Close())
 	if left > 0 {

@@ -76,8 +76,8 @@ func TestCloseEndsWhatIsLeftAtItsLimit(t *testing.T) {
 	if err := f.close(expired(t)); err == nil || !strings.HasSuffix(err.Error(), ": 3") {
 		t.Errorf("got %v, want an error about 3 connections", err)
 	}
-	socket.rest()
-	tunnel.rest()
+	socket.wantReset()
+	tunnel.wantReset()
 	if _, err := io.ReadAll(stream.Body); err == nil {
 		t.Error("the stream looks complete")
 	}

@@ -40,7 +40,7 @@ func prepareBody(r *http.Request) (err error) {
 	case err != nil:
 		return fmt.Errorf("%w: %w", errRequestBody, err)
 	case rest != nil:
-		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest)}
+		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest), original: r.Body, http2: r.ProtoMajor == 2}
 	default:
 		r.Header.Del("Expect")
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(head)), nil }
@@ -106,8 +106,10 @@ func (p *pendingRead) Read(buffer []byte) (int, error) {
 
 // streamedBody is a request body that goes to the instance as it arrives.
 type streamedBody struct {
-	reader io.Reader
-	ended  atomic.Bool
+	reader   io.Reader
+	original io.Closer
+	http2    bool
+	ended    atomic.Bool
 }
 
 func (b *streamedBody) Read(p []byte) (int, error) {
@@ -120,14 +122,11 @@ func (b *streamedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close does nothing: net/http closes the body when the handler returns.
-func (b *streamedBody) Close() error { return nil }
-
-// closeIfUnread makes a response the last one of its HTTP/1 connection, if the body of the request has not ended. Otherwise
-// net/http would read and discard the rest before it sends the response, and the instance would not get it.
-func closeIfUnread(r *http.Request, response http.Header) {
-	streamed, ok := r.Body.(*streamedBody)
-	if r.ProtoMajor == 1 && r.Body != nil && r.GetBody == nil && (!ok || !streamed.ended.Load()) {
-		response.Set("Connection", "close")
+// Close ends a pending Read over HTTP/2, where the transport waits for that before it reports a lost instance. Over HTTP/1 it does
+// nothing, because an upload may outlast its response.
+func (b *streamedBody) Close() error {
+	if b.http2 {
+		return b.original.Close()
 	}
+	return nil
 }

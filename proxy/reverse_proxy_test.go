@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -9,18 +10,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/health"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/registry"
@@ -141,7 +135,7 @@ func echoAfterUpgrade(w http.ResponseWriter, r *http.Request) {
 const upgradeRequest = "GET /chat HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 func TestWebSocket(t *testing.T) {
-	for _, name := range []string{"plain", "traced", "in a tunnel"} {
+	for _, name := range []string{"plain", "traced", "in a tunnel", "with a ws URL"} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, func(c *Config) {
 				if name == "traced" {
@@ -153,85 +147,17 @@ func TestWebSocket(t *testing.T) {
 			if name == "in a tunnel" {
 				expect(t, conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").reader, "HTTP/1.1 200 OK\r\n\r\n")
 			}
-			if got := conn.send(upgradeRequest).response(); got.StatusCode != http.StatusSwitchingProtocols {
+			request := upgradeRequest
+			if name == "with a ws URL" {
+				request = strings.Replace(request, "/chat", "ws://payments/chat", 1)
+			}
+			if got := conn.send(request).response(); got.StatusCode != http.StatusSwitchingProtocols {
 				t.Fatalf("got %s, want 101", got.Status)
 			}
 			expect(t, conn.send("hello").reader, "hello")
 			must(t, conn.conn.CloseWrite())
 			if got := conn.rest(); got != "bye" {
 				t.Errorf("got %q after the sending side was closed, want bye", got)
-			}
-		})
-	}
-}
-
-// grpcInstance starts and registers an instance of payments with gRPC's health service.
-func (f *fixture) grpcInstance(id string, options ...grpc.ServerOption) *health.Server {
-	l, server, service := listen(f.T, "127.0.0.1:0"), grpc.NewServer(options...), health.NewServer()
-	healthpb.RegisterHealthServer(server, service)
-	go func() { _ = server.Serve(l) }()
-	f.Cleanup(server.Stop)
-	f.register("payments", id, portOf(l))
-	return service
-}
-
-func (f *fixture) grpcClient(service string) (context.Context, healthpb.HealthClient) {
-	conn, err := grpc.NewClient("passthrough:///"+f.address, grpc.WithAuthority(service), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(f.T, err)
-	ctx, cancel := context.WithTimeout(f.Context(), waitLimit)
-	f.Cleanup(func() { cancel(); _ = conn.Close() })
-	return ctx, healthpb.NewHealthClient(conn)
-}
-
-func TestGRPC(t *testing.T) {
-	f := newFixture(t)
-	service := f.grpcInstance("p1")
-	ctx, c := f.grpcClient("payments")
-
-	_, err := c.Check(ctx, &healthpb.HealthCheckRequest{})
-	must(t, err)
-	if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{Service: "other"}); status.Code(err) != codes.NotFound {
-		t.Errorf("got %v, want the instance's NotFound", err)
-	}
-	stream, err := c.Watch(ctx, &healthpb.HealthCheckRequest{})
-	must(t, err)
-	for _, want := range []string{"SERVING", "NOT_SERVING"} {
-		if got, err := stream.Recv(); got.GetStatus().String() != want {
-			t.Fatalf("the stream has %v and the error %v, want %s", got, err, want)
-		}
-		service.Shutdown()
-	}
-
-	_, c = f.grpcClient("orders")
-	_, err = c.Check(ctx, &healthpb.HealthCheckRequest{})
-	if s := status.Convert(err); s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "muster proxy: service not found: no instance of orders") {
-		t.Errorf("got %v, want Unavailable with the cause", err)
-	}
-}
-
-func TestGRPCCallsOfOneConnectionAvoidAFailingInstance(t *testing.T) {
-	for _, place := range []string{"headers", "trailers"} {
-		t.Run(place, func(t *testing.T) {
-			f := newFixture(t)
-			f.grpcInstance("good", grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
-				time.Sleep(3 * time.Millisecond) // its work, which the other instance does not do
-				return h(ctx, r)
-			}))
-			f.grpcInstance("bad", grpc.UnaryInterceptor(func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
-				if place == "trailers" {
-					_ = grpc.SendHeader(ctx, nil)
-				}
-				return nil, status.Error(codes.Unavailable, "no database")
-			}))
-			ctx, c := f.grpcClient("payments")
-			failed := 0
-			for range 300 {
-				if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
-					failed++
-				}
-			}
-			if failed == 0 || failed > 30 {
-				t.Errorf("%d of 300 calls failed, want a few at the beginning", failed)
 			}
 		})
 	}
@@ -316,4 +242,14 @@ func TestInstanceGetsTheVersionOfHTTPThatTheCallerUses(t *testing.T) {
 	http2.Protocols.SetUnencryptedHTTP2(true)
 	f.read(f.openWith(http2, f.request(http.MethodGet, "http://payments/", nil))).want("HTTP/2.0")
 	f.get("http://payments/").want("HTTP/1.1")
+}
+
+func TestOptionsOfTheServerAndUpgradeToHTTP2(t *testing.T) {
+	f := newFixture(t)
+	f.register("payments", "p1", serveTCP(t, func(conn *net.TCPConn) {
+		if r, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+			fmt.Fprint(conn, "HTTP/1.0 200 OK\r\n\r\n", r.RequestURI, r.Header["Upgrade"])
+		}
+	}))
+	f.read(dial(t, f.address).send("OPTIONS * HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n").response()).want("*[]")
 }

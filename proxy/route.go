@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/musterhq/muster/client/mesh"
 )
@@ -23,7 +26,7 @@ const maxHops = 10
 func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method == http.MethodConnect:
-		p.connect(w, r)
+		p.connect(p.lifetime, w, r)
 	case p.isForProxy(r):
 		p.serveOwnPage(w, r)
 	case r.ProtoMajor == 2:
@@ -33,10 +36,14 @@ func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port, and names no service.
+// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port, and names no service. With
+// http_proxy, a request has a whole URL, and can also mean that port of another machine.
 func (p *Proxy) isForProxy(r *http.Request) bool {
 	target := url.URL{Host: r.Host}
-	if _, isService := mesh.ServiceOf(target.Hostname()); isService || r.URL.IsAbs() {
+	if _, isService := mesh.ServiceOf(target.Hostname()); isService || callerOf(r).tunnel != "" {
+		return false
+	}
+	if r.URL.IsAbs() && target.Hostname() != "localhost" && target.Hostname() != p.address.IP.String() {
 		return false
 	}
 	return r.Host == "" || cmp.Or(target.Port(), "80") == strconv.Itoa(p.address.Port)
@@ -47,7 +54,7 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 		p.metrics.handler.ServeHTTP(w, r)
 		return
 	}
-	writeError(w, r, fmt.Errorf("%w: name one in the header Host, such as 'Host: payments', or set http_proxy", errNoService))
+	writeError(w, r, fmt.Errorf("%w: with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'", errNoService))
 }
 
 // destination returns the service that a host without a port names, or "" for another host. It returns an error if the proxy
@@ -71,4 +78,50 @@ func (p *Proxy) destination(ctx context.Context, host string, header http.Header
 		return "", err
 	}
 	return service, nil
+}
+
+type otherHostKey struct{}
+
+// withDestination tells [Proxy.refuseOwnAddress] what is dialed. service is empty for another host.
+func withDestination(ctx context.Context, service string) context.Context {
+	if service == "" {
+		return context.WithValue(ctx, otherHostKey{}, true)
+	}
+	return ctx
+}
+
+// refuseOwnAddress is the [net.Dialer.ControlContext] of all connections, so it sees each address after its name was resolved.
+// A TCP listener often has the usual port of its service. If an instance has that port on this machine, the proxy would connect to
+// itself without end. The mesh takes the error for a failed dial, and tries another instance.
+func (p *Proxy) refuseOwnAddress(ctx context.Context, _, address string, _ syscall.RawConn) error {
+	target, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return err
+	}
+	own := p.addresses
+	if ctx.Value(otherHostKey{}) != nil {
+		own = []*net.TCPAddr{p.address} // A caller that names a TCP listener causes no loop.
+	}
+	if slices.ContainsFunc(own, func(listener *net.TCPAddr) bool { return reaches(target, listener) }) {
+		return errOwnAddress
+	}
+	return nil
+}
+
+// reaches reports whether a connection to a target arrives at a listener of this machine.
+func reaches(target, listener *net.TCPAddr) bool {
+	if target.Port != listener.Port {
+		return false
+	}
+	if target.IP == nil || target.IP.IsUnspecified() { // As a target, that means loopback.
+		return listener.IP.IsLoopback() || listener.IP.IsUnspecified()
+	}
+	if !listener.IP.IsUnspecified() {
+		return target.IP.Equal(listener.IP)
+	}
+	local, _ := net.InterfaceAddrs()
+	return target.IP.IsLoopback() || slices.ContainsFunc(local, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(target.IP)
+	})
 }

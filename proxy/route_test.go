@@ -2,22 +2,26 @@ package proxy
 
 import (
 	"fmt"
+	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/registry"
 )
 
 func TestHostNamesTheService(t *testing.T) {
 	f := newFixture(t)
 	echo := func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host, " ", r.RequestURI) }
 	f.instance("p1", echo)
-	f.register("payments.eu", "p1", serve(t, echo))
 
 	f.getDirectly("payments", "/charge").want("payments /charge")
 	f.getDirectly("payments", "/metrics").want("payments /metrics")
 	f.get("http://payments/charge").want("payments /charge")
 	f.get("http://payments:8080/charge").want("payments:8080 /charge")
-	f.get("http://payments.eu.service.muster/").want("payments.eu.service.muster /")
+	f.get("http://payments.service.muster/").want("payments.service.muster /")
 	f.getDirectly("", "/charge").wantError(http.StatusBadGateway, "http_request_denied", "Host: payments")
 }
 
@@ -58,12 +62,8 @@ func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
 			"GET http://payments@" + other + "/ HTTP/1.1\r\nHost: payments",
 			"GET / HTTP/1.1\r\nHost: " + other,
 			"CONNECT " + other + " HTTP/1.1\r\nHost: payments",
-			"CONNECT payments:80 HTTP/1.1\r\nHost: payments\r\n\r\nGET / HTTP/1.1\r\nHost: " + other,
 		} {
 			conn := dial(t, f.address).send(request + "\r\n\r\n")
-			if strings.HasPrefix(request, "CONNECT payments") {
-				expect(t, conn.reader, "HTTP/1.1 200 OK\r\n\r\n")
-			}
 			f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_denied", "only if it listens on loopback")
 		}
 	}
@@ -76,8 +76,63 @@ func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
 	f.do(r).want("192.0.2.1, 127.0.0.1")
 }
 
-func TestLoopEnds(t *testing.T) {
-	f := newFixture(t)
+func TestLoopOfTwoProxiesEnds(t *testing.T) {
+	a, b := newFixture(t), newFixture(t)
+	a.register("payments", "p1", b.proxy.address.Port)
+	b.register("payments", "p1", a.proxy.address.Port)
+	a.do(a.request(http.MethodPost, "http://payments/", nil)).wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
+}
+
+func TestProxyDoesNotCallItself(t *testing.T) {
+	f, port := newTCPFixture(t)
 	f.register("payments", "p1", f.proxy.address.Port)
-	f.do(f.request(http.MethodPost, "http://payments/", nil)).wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
+	for _, line := range []string{"GET http://payments/", "CONNECT payments:443", "CONNECT " + f.address} {
+		f.read(dial(t, f.address).send(line+" HTTP/1.1\r\nHost: payments\r\n\r\n").response()).
+			wantError(http.StatusBadGateway, "proxy_loop_detected", "the proxy itself")
+	}
+
+	// These two work without http_proxy, so they work with it.
+	f.register("postgres", "a", serve(t, respondWith("a")))
+	f.awaitInstances(1)
+	f.get("http://" + port.Addr().String()).want("a")
+	if got := f.get("http://" + f.address + "/metrics"); !strings.Contains(got.body, "muster_proxy_connections") {
+		t.Errorf("got %s and %q, want the metrics", got.Status, got.body)
+	}
+}
+
+func TestWhichAddressesReachAListener(t *testing.T) {
+	tests := map[string]bool{
+		"127.0.0.1:80 127.0.0.1:80": true, "127.0.0.1:81 127.0.0.1:80": false, "127.0.0.2:80 127.0.0.1:80": false,
+		"0.0.0.0:80 127.0.0.1:80": true, "[::ffff:127.0.0.1]:80 127.0.0.1:80": true, "0.0.0.0:80 203.0.113.9:80": false,
+		"127.0.0.2:80 [::]:80": true, "203.0.113.9:80 [::]:80": false,
+	}
+	local, err := net.InterfaceAddrs()
+	must(t, err)
+	for _, address := range local {
+		tests[net.JoinHostPort(address.(*net.IPNet).IP.String(), "80")+" [::]:80"] = true
+	}
+	parse := func(text string) *net.TCPAddr { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(text)) }
+	for pair, want := range tests {
+		if target, listener, _ := strings.Cut(pair, " "); reaches(parse(target), parse(listener)) != want {
+			t.Errorf("%s reaches %s: want %t", target, listener, want)
+		}
+	}
+}
+
+func TestFirstLabelIsATag(t *testing.T) {
+	f := newFixture(t)
+	for _, tag := range []string{"v1", "V2", "v2.1"} {
+		f.registry.Register(registry.Instance{Service: "pay", ID: tag, Tags: []string{tag}, Address: "127.0.0.1", Port: serve(t, respondWith(tag))})
+	}
+	f.register("v3.pay", "p1", serve(t, respondWith("another service")))
+	for _, tag := range slices.Repeat([]string{"v1", "V2", "v2.1"}, 2) {
+		host := strings.ToLower(tag) + ".pay.service.muster"
+		f.get("http://" + host).want(tag)
+		for _, port := range []string{":80", ":443"} {
+			conn := dial(t, f.address).send("CONNECT " + host + port + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: " + f.address + "\r\n\r\n")
+			conn.response()
+			f.read(conn.response()).want(tag)
+		}
+	}
+	f.get("http://v3.pay.service.muster").wantError(http.StatusServiceUnavailable, "destination_unavailable", "matches the tag")
 }

@@ -1,7 +1,7 @@
 package proxy
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"sync"
 	"time"
 
-	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 )
@@ -20,16 +18,10 @@ import (
 // acceptPause is the pause after a listener has failed to accept, for example for lack of file descriptors.
 const acceptPause = 100 * time.Millisecond
 
-// duplexConn is a connection whose sending side can be closed alone.
-type duplexConn interface {
-	net.Conn
-	CloseWrite() error
-}
-
 // serveTCP connects each connection of a listener to an instance of a service, until the listener is closed.
 func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 	for {
-		caller, err := l.Accept()
+		conn, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		} else if err != nil {
@@ -38,115 +30,131 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 			continue
 		}
 		p.running.Go(func() {
-			defer func() { _ = caller.Close() }()
-			ctx := mesh.WithFilter(ctx, notAt(caller.LocalAddr().(*net.TCPAddr)))
-			if instance, err := p.dial(ctx, service, mesh.HostOf(service)); err == nil {
-				join(ctx, caller.(duplexConn), instance)
+			caller := conn.(*callerConn)
+			if instance, err := p.dial(ctx, service, ""); err != nil {
+				caller.reset()
+			} else {
+				p.runTunnel(caller, instance)
 			}
 		})
 	}
 }
 
-// notAt returns a filter that leaves out instances at an address of the proxy. The proxy often has the usual port of a service,
-// and would connect to itself without end if an instance were registered with that port and a loopback address.
-func notAt(own *net.TCPAddr) string {
-	return fmt.Sprintf(`port != %d or (address != %q and address != "localhost")`, own.Port, own.IP)
+// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
+// WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
+// Other tunnels lead to one instance or host.
+//
+// ctx is not that of the request, which ends if the caller sends its data and closes without waiting.
+func (p *Proxy) connect(ctx context.Context, w http.ResponseWriter, r *http.Request) {
+	target := url.URL{Host: r.Host}
+	service, err := p.destination(ctx, target.Hostname(), r.Header)
+	if err == nil && (r.ProtoMajor != 1 || callerOf(r).tunnel != "") {
+		err = fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel", errUnsupported)
+	}
+	if err != nil {
+		p.recordError(ctx, service, r.Host, err)
+		refuseTunnel(w, r, err)
+		return
+	}
+	if service != "" && target.Port() == "80" {
+		if caller, err := acceptTunnel(w); err == nil {
+			caller.tunnel = r.Host
+			p.tunnels.Put(caller)
+		}
+		return
+	}
+	instance, err := p.dial(ctx, service, r.Host)
+	if err != nil {
+		refuseTunnel(w, r, err)
+		return
+	}
+	defer func() { _ = instance.Close() }()
+	if caller, err := acceptTunnel(w); err == nil {
+		p.runTunnel(caller, instance)
+	}
 }
 
-// dial opens and counts the connection of a tunnel. service is empty if the address is that of another host.
-func (p *Proxy) dial(ctx context.Context, service, address string) (duplexConn, error) {
-	dialing, cancel := context.WithTimeout(ctx, connectTimeout)
+// acceptTunnel confirms a CONNECT request, and takes its connection over.
+func acceptTunnel(w http.ResponseWriter) (*callerConn, error) {
+	caller, err := hijack(w)
+	if err == nil {
+		_, _ = io.WriteString(caller, "HTTP/1.1 200 OK\r\n\r\n") // The next read has the error too.
+	}
+	return caller, err
+}
+
+// refuseTunnel also ends the connection. Otherwise a request that was sent ahead for the tunnel would go wherever its Host says.
+func refuseTunnel(w http.ResponseWriter, r *http.Request, err error) {
+	w.Header().Set("Connection", "close")
+	writeError(w, r, err)
+}
+
+// dial opens and counts the connection of a tunnel. target is that of CONNECT, or empty for a TCP listener. service is empty if the
+// target is another host.
+func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, err error) {
+	dialing, cancel := context.WithTimeout(withDestination(ctx, service), connectTimeout)
 	defer cancel()
-	conn, err := p.dialer.DialContext(dialing, "tcp", address)
+	var conn net.Conn
+	if target == "" {
+		conn, err = p.dialer.DialService(dialing, service)
+	} else {
+		conn, err = p.dialer.DialContext(dialing, "tcp", target)
+	}
 	p.metrics.tunnels.WithLabelValues(service).Inc()
 	if service != "" && ctx.Err() == nil {
 		p.client.RecordCall(service, traffic.NotMeasured, err != nil)
 	}
 	if err != nil {
 		if service == "" {
-			err = &hostError{address, err}
+			err = &hostError{target, err}
 		}
-		p.recordError(ctx, service, address, err)
+		p.recordError(ctx, service, cmp.Or(target, service), err)
 		return nil, err
 	}
-	return conn.(duplexConn), nil
+	return newSocket(conn), nil
 }
 
-// join copies in both directions until both have ended, one has failed, or ctx ends. It closes the connections.
-func join(ctx context.Context, a, b duplexConn) {
-	closeBoth := func() { _, _ = a.Close(), b.Close() }
-	defer closeBoth()
-	defer context.AfterFunc(ctx, closeBoth)()
-	pipe := func(to, from duplexConn) {
-		if _, err := io.Copy(to, from); err != nil || to.CloseWrite() != nil {
-			closeBoth()
+// runTunnel joins two connections, and then closes them. If one has failed, it resets both.
+func (p *Proxy) runTunnel(caller *callerConn, instance *socket) {
+	if err := join(p.lifetime, caller, instance); err != nil {
+		caller.reset()
+		_ = instance.SetLinger(0)
+	}
+	_, _ = caller.Close(), instance.Close()
+}
+
+// duplexConn is a connection whose sending side can be closed alone.
+type duplexConn interface {
+	io.ReadWriteCloser
+	CloseWrite() error
+}
+
+// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if the instance is silent
+// for stallTimeout after the caller has closed. The copying then ends when the connections are closed.
+func join(ctx context.Context, caller, instance duplexConn) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var stall stallTimer
+	ended := make(chan struct{}, 2)
+	pass := func(to duplexConn, from io.Reader) {
+		if _, err := io.Copy(to, from); err != nil {
+			cancel()
+			return
+		}
+		_ = to.CloseWrite() // If the connection is broken, the other direction finds that after the last data.
+		ended <- struct{}{}
+	}
+	go pass(caller, stall.watch(instance))
+	go func() {
+		pass(instance, caller)
+		stall.start(ctx, cancel)
+	}()
+	for range cap(ended) {
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
-	var back sync.WaitGroup
-	back.Go(func() { pipe(a, b) })
-	pipe(b, a)
-	back.Wait()
-}
-
-// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
-// WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
-// Other tunnels lead to one instance or host.
-func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
-	ctx, target := r.Context(), url.URL{Host: r.Host}
-	service, err := p.destination(ctx, target.Hostname(), r.Header)
-	if err == nil && (r.ProtoMajor != 1 || ctx.Value(inTunnelKey{}) != nil) {
-		err = fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel", errUnsupported)
-	}
-	if err != nil {
-		p.recordError(ctx, service, r.Host, err)
-		writeError(w, r, err)
-		return
-	}
-	if service != "" && target.Port() == "80" {
-		if caller, err := acceptTunnel(w); err == nil {
-			p.tunnels.Put(caller)
-		}
-		return
-	}
-	peer, err := p.dial(ctx, service, r.Host)
-	if err != nil {
-		writeError(w, r, err)
-		return
-	}
-	defer func() { _ = peer.Close() }()
-	if caller, err := acceptTunnel(w); err == nil {
-		join(ctx, caller, peer)
-	}
-}
-
-// acceptTunnel confirms a CONNECT request, and takes its connection over.
-func acceptTunnel(w http.ResponseWriter) (duplexConn, error) {
-	conn, buffer, err := http.NewResponseController(w).Hijack()
-	if err != nil {
-		return nil, err
-	}
-	if _, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n"); err != nil {
-		_ = conn.Close()
-		return nil, err
-	}
-	early, _ := buffer.Peek(buffer.Reader.Buffered())
-	return tunnelConn{conn.(duplexConn), io.MultiReader(bytes.NewReader(early), conn)}, nil
-}
-
-// tunnelConn is the caller's side of a tunnel. It begins with what the caller has sent before the confirmation.
-type tunnelConn struct {
-	duplexConn
-	reader io.Reader
-}
-
-func (c tunnelConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
-
-type inTunnelKey struct{}
-
-// markTunnel is the [http.Server.ConnContext]. Each tunnel in a tunnel would make all reads of its connection slower.
-func markTunnel(ctx context.Context, conn net.Conn) context.Context {
-	if _, ok := conn.(tunnelConn); ok {
-		return context.WithValue(ctx, inTunnelKey{}, true)
-	}
-	return ctx
+	return nil
 }

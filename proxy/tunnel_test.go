@@ -7,6 +7,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/registry"
 )
 
 // greeter speaks first, echoes until the caller has closed its sending side, and then says "bye".
@@ -65,12 +69,59 @@ func TestTCPConnectionsAreBalanced(t *testing.T) {
 
 func TestTCPPortDoesNotConnectToItself(t *testing.T) {
 	f, port := newTCPFixture(t)
-	f.register("postgres", "self", portOf(port))
+	f.registry.Register(registry.Instance{Service: "postgres", ID: "self", Address: "LocalHost", Port: portOf(port)})
 	f.awaitInstances(1)
-	if got := dial(t, port.Addr().String()).rest(); got != "" {
-		t.Errorf("got %q, want a closed connection", got)
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", port.Addr().String())
+	if err == nil { // On a slow machine, the dial already sees the reset.
+		defer conn.Close()
+		_, err = io.ReadAll(conn)
 	}
-	f.wantMetrics(`muster_proxy_tunnels_total{service="postgres"} 1`, `muster_proxy_errors_total{service="postgres",type="destination_unavailable"} 1`)
+	if err == nil {
+		t.Error("the connection looks like one that an instance has closed")
+	}
+	f.wantMetrics(`muster_proxy_tunnels_total{service="postgres"} 1`)
+}
+
+func TestTCPPortReachesAServiceWithADot(t *testing.T) {
+	port := listen(t, "127.0.0.1:0")
+	registered := newFixture(t)
+	registered.register("db.eu", "self", portOf(port))
+	registered.register("db.eu", "a", serveTCP(t, greeter("a")))
+	newFixture(t, func(c *Config) {
+		c.Client, c.TCP = registered.registry.Client(), map[*net.TCPListener]string{port: "db.eu"}
+	})
+	for range 3 {
+		expect(t, dial(t, port.Addr().String()).reader, "a")
+	}
+}
+
+func TestRequestForARefusedTunnelGoesNowhere(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", respondWith("p1"))
+	conn := dial(t, f.address).send("CONNECT missing:80 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: payments\r\nConnection: close\r\n\r\n")
+	if got := conn.rest(); strings.Contains(got, "200 OK") {
+		t.Errorf("got %q, want only an error", got)
+	}
+}
+
+// source is a connection that discards what is written to it.
+type source struct{ io.ReadCloser }
+
+func (source) Write(p []byte) (int, error) { return len(p), nil }
+func (source) CloseWrite() error           { return nil }
+
+func TestTunnelGivesUpOnlyAfterTheCallerHasClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fromCaller, caller := io.Pipe()
+		fromInstance, instance := io.Pipe()
+		defer instance.Close()
+		time.AfterFunc(time.Hour, func() { _ = caller.Close() })
+		time.AfterFunc(time.Hour+59*time.Second, func() { fmt.Fprint(instance, "x") })
+		start, want := time.Now(), time.Hour+119*time.Second
+		if err := join(t.Context(), source{fromCaller}, source{fromInstance}); err == nil || time.Since(start) != want {
+			t.Errorf("got %v after %s, want an error after %s", err, time.Since(start), want)
+		}
+	})
 }
 
 func TestTunnelToAnotherPortLeadsToAnInstance(t *testing.T) {
