@@ -1,6 +1,7 @@
 package lb_test
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -140,6 +141,24 @@ func TestInstanceInTheSubsetOfAFilterIsEjected(t *testing.T) {
 		}
 		if failures != 3 {
 			t.Errorf("%d calls failed, want 3", failures)
+		}
+	})
+}
+
+func TestTagOfACallAppliesWithItsFilter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		list := instances(3)
+		list[0].Tags, list[1].Tags = []string{"v2"}, []string{"V2"}
+		s := newService(t, "round-robin", list)
+		for range 3 {
+			call, err := s.Acquire(t.Context(), lb.Query{Tag: "v2", Filter: `id != "i0000"`})
+			if err != nil || call.Instance().ID != "i0001" {
+				t.Fatalf("got %v and %v, want i0001", call, err)
+			}
+			call.Done(lb.Outcome{})
+		}
+		if _, err := s.Acquire(t.Context(), lb.Query{Tag: "v3"}); !errors.Is(err, registry.ErrNoHealthyInstances) {
+			t.Errorf("got %v for a tag that no instance has, want ErrNoHealthyInstances", err)
 		}
 	})
 }

@@ -1,15 +1,13 @@
 package proxy
 
 import (
-	"bytes"
 	"context"
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"slices"
+	"net/textproto"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -27,18 +25,30 @@ type delivery struct {
 
 // deliver sends the request, and returns when the response headers have arrived.
 func (c *call) deliver(ctx context.Context, r *http.Request) (*http.Response, error) {
-	d := &c.delivery
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: d.getConn, GotConn: c.gotConn, Got100Continue: d.gotContinue, WroteRequest: d.wroteRequest,
-	})
+	c.addHooks(httptrace.ContextClientTrace(ctx))
 	for {
 		response, err := c.transport.RoundTrip(r.WithContext(ctx))
-		if err == nil || !d.mustRepeat() {
+		if err == nil || !c.delivery.mustRepeat() {
 			return response, err
 		}
 		if r.GetBody != nil { // A streamed body is still unread, because the headers are written first.
 			r.Body, _ = r.GetBody()
 		}
+	}
+}
+
+// addHooks extends the trace with which [httputil.ReverseProxy] passes on each status 1xx.
+func (c *call) addHooks(trace *httptrace.ClientTrace) {
+	passOn := trace.Got1xxResponse
+	trace.GetConn, trace.GotConn, trace.WroteRequest = c.delivery.getConn, c.gotConn, c.delivery.wroteRequest
+
+	// Status 100 must pass before the transport reads the body. Otherwise the server sends another, and some clients upload twice.
+	trace.Got100Continue = func() { _ = passOn(http.StatusContinue, nil) }
+	trace.Got1xxResponse = func(status int, header textproto.MIMEHeader) error {
+		if status == http.StatusContinue {
+			return nil
+		}
+		return passOn(status, header)
 	}
 }
 
@@ -78,14 +88,6 @@ func (c *call) gotConn(info httptrace.GotConnInfo) {
 	default:
 		d.unusable = true
 		_ = conn.socket.Close()
-	}
-}
-
-func (d *delivery) gotContinue() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, conn := range d.conns {
-		conn.responded.Store(false)
 	}
 }
 
@@ -131,101 +133,4 @@ func (c *call) halfClose() {
 	for _, conn := range conns {
 		conn.halfClose(c)
 	}
-}
-
-// instanceConn is an HTTP/1 connection to an instance or another host. It knows the call that uses it.
-type instanceConn struct {
-	*socket
-	call      atomic.Pointer[call] // the latest one
-	requested atomic.Bool          // whether its request has begun
-	responded atomic.Bool          // whether its response has begun
-
-	halfClosed bool // guarded by socket.writing
-}
-
-func dialHTTP1(dialer *net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dialer.DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return &instanceConn{socket: newSocket(conn)}, nil
-	}
-}
-
-// take gives the connection to a call. It returns false if the connection is half-closed.
-func (i *instanceConn) take(c *call) bool {
-	i.writing.Lock()
-	defer i.writing.Unlock()
-	if i.halfClosed {
-		return false
-	}
-	i.requested.Store(false)
-	i.responded.Store(false)
-	i.call.Store(c)
-	return true
-}
-
-// halfClose closes the sending side, unless another call has taken the connection.
-func (i *instanceConn) halfClose(c *call) {
-	i.writing.Lock()
-	defer i.writing.Unlock()
-	if i.call.Load() == c {
-		i.halfClosed = true
-		_ = i.CloseWrite()
-	}
-}
-
-func (i *instanceConn) Read(p []byte) (int, error) {
-	n, err := i.socket.Read(p)
-	if n > 0 {
-		i.responded.Store(true)
-	}
-	return n, err
-}
-
-// Write removes the scheme and the host from the request line. net/http can send a raw path that begins with // only as a whole URL.
-func (i *instanceConn) Write(p []byte) (int, error) {
-	if i.requested.Swap(true) {
-		return i.socket.Write(p)
-	}
-	method, rest, _ := bytes.Cut(p, []byte(" "))
-	rest, isURL := bytes.CutPrefix(rest, []byte("http://"))
-	_, rest, hasPath := bytes.Cut(rest, []byte("/"))
-	if !isURL || !hasPath {
-		return i.socket.Write(p)
-	}
-	if n, err := i.socket.Write(slices.Concat(method, []byte(" /"), rest)); err != nil {
-		return n, err
-	}
-	return len(p), nil
-}
-
-// Close lets the request finish in the background, if the instance has responded before its end.
-func (i *instanceConn) Close() error {
-	c := i.call.Load()
-	if c == nil || !i.responded.Load() || isClosed(c.delivery.finished) {
-		return i.closeLike(c)
-	}
-	i.endRead()
-	go func() {
-		select {
-		case <-c.delivery.finished:
-		case <-c.ctx.Done():
-		}
-		time.Sleep(endDelay)
-		_ = i.SetWriteDeadline(time.Now().Add(brokenTimeout))
-		i.writing.Lock()
-		defer i.writing.Unlock()
-		_ = i.closeLike(c)
-	}()
-	return nil
-}
-
-// closeLike closes the connection, with a reset if that of a call's caller is broken. c can be nil.
-func (i *instanceConn) closeLike(c *call) error {
-	if c != nil && c.caller.broken.Load() {
-		_ = i.SetLinger(0)
-	}
-	return i.socket.Close()
 }

@@ -27,11 +27,12 @@ func prepareBody(r *http.Request) (err error) {
 	switch {
 	case r.Body == nil:
 		return nil
+	case r.Header["Expect"] != nil: // A read would respond to it in place of the instance.
+		rest = r.Body
 	case r.ContentLength > 0 && r.ContentLength <= maxKeptBody:
 		head = make([]byte, r.ContentLength)
 		_, err = io.ReadFull(r.Body, head)
-	case r.ContentLength < 0 && r.Header.Get("Expect") == "" && r.Trailer == nil:
-		// A read would respond to Expect in place of the instance. It would also write the trailers while the transport reads them.
+	case r.ContentLength < 0 && r.Trailer == nil: // A read in the background would write the trailers while the transport reads them.
 		head, rest, err = readAvailable(r.Body)
 	default:
 		rest = r.Body
@@ -42,7 +43,6 @@ func prepareBody(r *http.Request) (err error) {
 	case rest != nil:
 		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest), original: r.Body, http2: r.ProtoMajor == 2}
 	default:
-		r.Header.Del("Expect")
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(head)), nil }
 		r.Body, _ = r.GetBody()
 	}

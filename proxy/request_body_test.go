@@ -146,16 +146,13 @@ func TestInstanceRespondsToExpect(t *testing.T) {
 		}
 		echoBody(w, r)
 	})
-	const request = "PUT %s HTTP/1.1\r\nHost: payments\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n"
+	const request = "PUT %s HTTP/1.1\r\nHost: payments\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
 	if got := dial(t, f.address).send(fmt.Sprintf(request, "/refuse")).response(); got.StatusCode != http.StatusForbidden {
 		t.Errorf("got %s, want 403 without the permission to send the body", got.Status)
 	}
 	conn := dial(t, f.address).send(fmt.Sprintf(request, "/accept"))
-	got := conn.response()
-	for conn.send("2\r\nab\r\n0\r\n\r\n"); got.StatusCode == http.StatusContinue; {
-		got = conn.response()
-	}
-	f.read(got).want("ab")
+	expect(t, conn.reader, "HTTP/1.1 100 Continue\r\n\r\n")
+	f.read(conn.send("ab").response()).want("ab")
 }
 
 func TestMalformedBodyReachesNoInstance(t *testing.T) {

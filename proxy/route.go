@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -26,7 +27,7 @@ const maxHops = 10
 func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method == http.MethodConnect:
-		p.connect(p.lifetime, w, r)
+		p.connect(w, r)
 	case p.isForProxy(r):
 		p.serveOwnPage(w, r)
 	case r.ProtoMajor == 2:
@@ -43,10 +44,16 @@ func (p *Proxy) isForProxy(r *http.Request) bool {
 	if _, isService := mesh.ServiceOf(target.Hostname()); isService || callerOf(r).tunnel != "" {
 		return false
 	}
-	if r.URL.IsAbs() && target.Hostname() != "localhost" && target.Hostname() != p.address.IP.String() {
-		return false
+	if r.URL.IsAbs() {
+		return p.isOwnHost(r.Host)
 	}
 	return r.Host == "" || cmp.Or(target.Port(), "80") == strconv.Itoa(p.address.Port)
+}
+
+// isOwnHost reports whether a host with a port is the HTTP listener, without asking DNS.
+func (p *Proxy) isOwnHost(host string) bool {
+	address, err := netip.ParseAddrPort(strings.Replace(host, "localhost:", "127.0.0.1:", 1))
+	return err == nil && reaches(net.TCPAddrFromAddrPort(address), p.address)
 }
 
 func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {

@@ -86,15 +86,18 @@ func TestLoopOfTwoProxiesEnds(t *testing.T) {
 func TestProxyDoesNotCallItself(t *testing.T) {
 	f, port := newTCPFixture(t)
 	f.register("payments", "p1", f.proxy.address.Port)
-	for _, line := range []string{"GET http://payments/", "CONNECT payments:443", "CONNECT " + f.address} {
+	for _, line := range []string{"GET http://payments/", "CONNECT payments:443"} {
 		f.read(dial(t, f.address).send(line+" HTTP/1.1\r\nHost: payments\r\n\r\n").response()).
 			wantError(http.StatusBadGateway, "proxy_loop_detected", "the proxy itself")
 	}
 
-	// These two work without http_proxy, so they work with it.
+	// These work without http_proxy, so they work with it.
 	f.register("postgres", "a", serve(t, respondWith("a")))
 	f.awaitInstances(1)
 	f.get("http://" + port.Addr().String()).want("a")
+	tunnel := dial(t, f.address).send("CONNECT " + f.address + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: postgres\r\n\r\n")
+	tunnel.response()
+	f.read(tunnel.response()).want("a")
 	if got := f.get("http://" + f.address + "/metrics"); !strings.Contains(got.body, "muster_proxy_connections") {
 		t.Errorf("got %s and %q, want the metrics", got.Status, got.body)
 	}

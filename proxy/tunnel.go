@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 )
@@ -34,7 +35,7 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 			if instance, err := p.dial(ctx, service, ""); err != nil {
 				caller.reset()
 			} else {
-				p.runTunnel(caller, instance)
+				runTunnel(ctx, caller, instance)
 			}
 		})
 	}
@@ -42,25 +43,39 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 
 // connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
 // WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
-// Other tunnels lead to one instance or host.
-//
-// ctx is not that of the request, which ends if the caller sends its data and closes without waiting.
-func (p *Proxy) connect(ctx context.Context, w http.ResponseWriter, r *http.Request) {
+// It accepts that tunnel even if the service is unknown, because clients show the cause only for the error of a request.
+func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
+	target := url.URL{Host: r.Host}
+	_, isService := mesh.ServiceOf(target.Hostname())
+	switch {
+	case r.ProtoMajor != 1 || callerOf(r).tunnel != "":
+		err := fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel", errUnsupported)
+		p.recordError(r.Context(), "", r.Host, err)
+		refuseTunnel(w, r, err)
+	case isService && target.Port() == "80":
+		p.serveTunnel(w, r.Host)
+	case p.isOwnHost(r.Host): // The caller wants the proxy itself, and has http_proxy too.
+		p.serveTunnel(w, "")
+	default:
+		p.openTunnel(p.lifetime, w, r) // The context of the request ends if the caller sends its data ahead, and closes.
+	}
+}
+
+// serveTunnel passes the connection of a CONNECT request back to the server. All its requests go to the target, if there is one.
+func (p *Proxy) serveTunnel(w http.ResponseWriter, target string) {
+	if caller, err := acceptTunnel(w); err == nil {
+		caller.tunnel = target
+		p.tunnels.Put(caller)
+	}
+}
+
+// openTunnel joins the connection of a CONNECT request with one instance or host.
+func (p *Proxy) openTunnel(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	target := url.URL{Host: r.Host}
 	service, err := p.destination(ctx, target.Hostname(), r.Header)
-	if err == nil && (r.ProtoMajor != 1 || callerOf(r).tunnel != "") {
-		err = fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel", errUnsupported)
-	}
 	if err != nil {
 		p.recordError(ctx, service, r.Host, err)
 		refuseTunnel(w, r, err)
-		return
-	}
-	if service != "" && target.Port() == "80" {
-		if caller, err := acceptTunnel(w); err == nil {
-			caller.tunnel = r.Host
-			p.tunnels.Put(caller)
-		}
 		return
 	}
 	instance, err := p.dial(ctx, service, r.Host)
@@ -70,7 +85,7 @@ func (p *Proxy) connect(ctx context.Context, w http.ResponseWriter, r *http.Requ
 	}
 	defer func() { _ = instance.Close() }()
 	if caller, err := acceptTunnel(w); err == nil {
-		p.runTunnel(caller, instance)
+		runTunnel(ctx, caller, instance)
 	}
 }
 
@@ -95,7 +110,7 @@ func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, er
 	dialing, cancel := context.WithTimeout(withDestination(ctx, service), connectTimeout)
 	defer cancel()
 	var conn net.Conn
-	if target == "" {
+	if service != "" && target == "" {
 		conn, err = p.dialer.DialService(dialing, service)
 	} else {
 		conn, err = p.dialer.DialContext(dialing, "tcp", target)
@@ -115,8 +130,8 @@ func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, er
 }
 
 // runTunnel joins two connections, and then closes them. If one has failed, it resets both.
-func (p *Proxy) runTunnel(caller *callerConn, instance *socket) {
-	if err := join(p.lifetime, caller, instance); err != nil {
+func runTunnel(ctx context.Context, caller *callerConn, instance *socket) {
+	if err := join(ctx, caller, instance); err != nil {
 		caller.reset()
 		_ = instance.SetLinger(0)
 	}

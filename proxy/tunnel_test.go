@@ -98,7 +98,7 @@ func TestTCPPortReachesAServiceWithADot(t *testing.T) {
 func TestRequestForARefusedTunnelGoesNowhere(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", respondWith("p1"))
-	conn := dial(t, f.address).send("CONNECT missing:80 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: payments\r\nConnection: close\r\n\r\n")
+	conn := dial(t, f.address).send("CONNECT missing:443 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: payments\r\nConnection: close\r\n\r\n")
 	if got := conn.rest(); strings.Contains(got, "200 OK") {
 		t.Errorf("got %q, want only an error", got)
 	}
@@ -137,7 +137,7 @@ func TestTunnelToAnotherPortLeadsToAnInstance(t *testing.T) {
 	f.register("redis", "dead", closedPort)
 	f.read(dial(t, f.address).send("CONNECT redis:6379 HTTP/1.1\r\n\r\n").response()).
 		wantError(http.StatusBadGateway, "connection_refused", "instance dead")
-	f.read(dial(t, f.address).send("CONNECT missing:80 HTTP/1.1\r\n\r\n").response()).
+	f.read(dial(t, f.address).send("CONNECT missing:443 HTTP/1.1\r\n\r\n").response()).
 		wantError(http.StatusServiceUnavailable, "destination_not_found", "missing")
 }
 
@@ -153,4 +153,11 @@ func TestEachRequestInATunnelToPort80IsBalanced(t *testing.T) {
 		return served["p1"] && served["p2"]
 	})
 	f.read(conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").response()).wantError(http.StatusBadGateway, "http_request_error", "tunnel")
+}
+
+func TestRequestInATunnelToAnUnknownServiceGetsTheCause(t *testing.T) {
+	f := newFixture(t)
+	conn := dial(t, f.address).send("CONNECT missing:80 HTTP/1.1\r\n\r\nGET / HTTP/1.0\r\n\r\n")
+	expect(t, conn.reader, "HTTP/1.1 200 OK\r\n\r\n")
+	f.read(conn.response()).wantError(http.StatusServiceUnavailable, "destination_not_found", "missing")
 }
