@@ -26,7 +26,7 @@ const (
 	benchConnections = 32
 	benchRounds      = 60
 	benchSample      = 100 * time.Millisecond // of one proxy with one workload; the speed of a shared machine changes within seconds
-	maxProxyMemory   = 40                     // MiB
+	maxProxyMemory   = 24                     // MiB that are not shared with other processes
 )
 
 // workload is a call of the service backend, and the response that it must get.
@@ -41,10 +41,12 @@ type contender struct {
 	caller
 	name string
 	cpu  map[string]float64 // µs for a call, as the mean of all rounds, by the name of the workload
+	peak float64            // the largest private memory after a sample, in MiB
 }
 
 // BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies alternate,
-// so that a change of the machine's speed affects all of them. Run it with -benchtime 1x.
+// so that a change of the machine's speed affects all of them. Run it with -benchtime 1x. The variable BASELINE can name
+// another build of muster to compare with.
 func BenchmarkProxy(b *testing.B) {
 	kib := bytes.Repeat([]byte("0123456789abcdef"), 64)
 	workloads := []workload{
@@ -66,7 +68,7 @@ func BenchmarkProxy(b *testing.B) {
 	var all []*contender
 	add := func(name string) func(*process, string) *contender {
 		return func(p *process, address string) *contender {
-			c := &contender{p, newCaller(b, address, benchConnections), name, map[string]float64{}}
+			c := &contender{p, newCaller(b, address, benchConnections), name, map[string]float64{}, 0}
 			testutil.Eventually(b, timeout, func() error { return c.check(b, workloads[0], new(bytes.Buffer)) })
 			all = append(all, c)
 			return c
@@ -74,6 +76,9 @@ func BenchmarkProxy(b *testing.B) {
 	}
 	muster := add("Muster")(startProxy(b, nodes))
 	add("Muster, all calls traced")(startProxy(b, nodes, "OTEL_EXPORTER_OTLP_ENDPOINT="+collector.URL))
+	if binary := os.Getenv("BASELINE"); binary != "" {
+		add("Muster, baseline")(startProxyOf(b, binary, nodes))
+	}
 	traefik := add("Traefik")(startTraefikWith(b, backends))
 	add("HAProxy")(startHAProxyWith(b, backends))
 
@@ -84,6 +89,7 @@ func BenchmarkProxy(b *testing.B) {
 				if cpu := c.measure(b, w); round > 0 { // The first round opens the connections and grows the heaps.
 					c.cpu[w.name] += cpu / benchRounds
 				}
+				c.peak = max(c.peak, c.privateMemory(b))
 			}
 		}
 	}
@@ -97,7 +103,7 @@ func BenchmarkProxy(b *testing.B) {
 			b.Errorf("%s: Muster needs %.2f times the CPU time of Traefik, want at most 1", w.name, ratio)
 		}
 	}
-	if memory := muster.peakMemory(b); memory >= maxProxyMemory {
+	if memory := muster.peak; memory >= maxProxyMemory {
 		b.Errorf("Muster needs %.1f MiB, want less than %d", memory, maxProxyMemory)
 	}
 }
@@ -108,13 +114,13 @@ func printComparison(b *testing.B, workloads []workload, all []*contender, traef
 	for _, w := range workloads {
 		fmt.Fprintf(table, "\t%s", w.name)
 	}
-	fmt.Fprintln(table, "\tpeak memory")
+	fmt.Fprintln(table, "\tprivate memory")
 	for _, c := range all {
 		fmt.Fprint(table, c.name)
 		for _, w := range workloads {
 			fmt.Fprintf(table, "\t%.0f µs (%.2f)", c.cpu[w.name], c.ratio(traefik, w))
 		}
-		fmt.Fprintf(table, "\t%.1f MiB\n", c.peakMemory(b))
+		fmt.Fprintf(table, "\t%.1f MiB\n", c.peak)
 	}
 	must(b, table.Flush())
 	fmt.Println()
@@ -164,11 +170,11 @@ func (c *contender) cpuTime(b *testing.B) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// peakMemory returns the largest resident memory since the start, in MiB. It includes the used pages of the binary.
-func (c *contender) peakMemory(b *testing.B) float64 {
+// privateMemory returns the resident memory in MiB, without the pages of the binary, which all its processes share.
+func (c *contender) privateMemory(b *testing.B) float64 {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.command.Process.Pid))
 	must(b, err)
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, rest, _ := strings.Cut(string(status), "RssAnon:")
 	var kib float64
 	_, err = fmt.Sscan(rest, &kib)
 	must(b, err)

@@ -15,8 +15,13 @@ import (
 // startProxy starts muster proxy with more environment variables, and waits until it responds at the returned address.
 func startProxy(t testing.TB, nodes []string, env ...string) (p *process, address string) {
 	t.Helper()
+	return startProxyOf(t, testcluster.Binary(t), nodes, env...)
+}
+
+func startProxyOf(t testing.TB, binary string, nodes []string, env ...string) (p *process, address string) {
+	t.Helper()
 	address = testcluster.FreeAddress(t)
-	p = startProcess(t, env, testcluster.Binary(t), "proxy", "--addr", strings.Join(nodes, ","), "--listen", address)
+	p = startProcess(t, env, binary, "proxy", "--addr", strings.Join(nodes, ","), "--listen", address)
 	testutil.Eventually(t, timeout, func() error {
 		_, err := testcluster.Get(t.Context(), "http://"+address+"/metrics")
 		return err
