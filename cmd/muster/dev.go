@@ -77,7 +77,6 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 	annotate(flags, zeroAllowedFlag, "http-port")
 	flags.StringVar(&d.dataDir, "data-dir", "",
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
-	annotate(flags, nonEmptyFlag, "data-dir")
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster, with TLS and tokens")
 	d.log.addTo(flags, "error")

@@ -29,7 +29,7 @@ func newQueryFlags() queryFlags {
 }
 
 func (q *queryFlags) addTo(flags *pflag.FlagSet) {
-	flags.StringSliceVar(&q.tags, "tag", nil, "only instances with this tag; can be repeated to require several")
+	flags.StringArrayVar(&q.tags, "tag", nil, "only instances with this `tag`; can be repeated to require several")
 	flags.StringVar(&q.zone, "zone", "", "only instances in this zone")
 	flags.Var(q.metadata, "meta", "only instances with this metadata; can be repeated to require several")
 	flags.StringVar(&q.filter, "filter", "",

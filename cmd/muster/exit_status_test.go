@@ -65,7 +65,7 @@ func TestUsageErrors(t *testing.T) {
 		"discover payments --meta version":                         "must have the form key=value",
 		"register payments --port 80":                              "--address is missing",
 		"register payments --address a":                            "--port is missing",
-		"register payments --address a --port x":                   `--port: invalid value "x": invalid syntax`,
+		"register payments --address a --port x":                   `--port: invalid value "x": must be a whole decimal number`,
 		"register payments --address a --port 99999":               "port",
 		"register p --address a --port 1 --id .x":                  `--id: ".x" is not a valid name`,
 		"register p --address a --port 1 --interval 5s":            "--interval requires --check-http",

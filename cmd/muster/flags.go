@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/big"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -16,21 +17,72 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// refuseZeros returns an error if a flag was set to 0 or to an empty string, but would get its default, because the zero value
-// stands for a flag that is not set. This applies to all numbers without [zeroAllowedFlag], and to strings with [nonEmptyFlag].
+var errEmpty = errors.New("must not be empty")
+
+// strictValue refuses the values that a flag would ignore or misread. An empty value usually comes from a variable that a script has
+// not set. pflag would read 010 as 8, and only the first line of a list.
+type strictValue struct{ pflag.Value }
+
+// makeStrict wraps the flags of a command and its subcommands in [strictValue].
+func makeStrict(cmd *cobra.Command) {
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		f.Value = strictValue{f.Value}
+		if f.DefValue == "0s" || f.DefValue == "[]" {
+			f.DefValue = "" // The help leaves these out only for the types of pflag.
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		makeStrict(sub)
+	}
+}
+
+func (v strictValue) Set(text string) error {
+	switch {
+	case strings.TrimSpace(text) == "":
+		return errEmpty
+	case isInteger(v):
+		n, ok := new(big.Int).SetString(text, 10) // The flag checks the range.
+		if !ok {
+			return errors.New("must be a whole decimal number")
+		}
+		return v.Value.Set(n.String())
+	case isCommaList(v):
+		return v.setList(text)
+	}
+	return v.Value.Set(text)
+}
+
+func (v strictValue) setList(text string) error {
+	for element := range strings.SplitSeq(text, ",") {
+		words := strings.Fields(element)
+		if len(words) != 1 || strings.Contains(element, `"`) {
+			return errors.New("must be a list with commas, without quotes and without empty elements")
+		}
+		if err := v.Value.Set(words[0]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isInteger(v pflag.Value) bool {
+	return strings.HasPrefix(strings.TrimPrefix(v.Type(), "u"), "int")
+}
+
+func isCommaList(v pflag.Value) bool { return v.Type() == "stringSlice" || v.Type() == "network" }
+
+// refuseZeros returns an error if a number was set to 0, but would get its default, because 0 stands for a flag that is not set.
+// This applies to all numbers without [zeroAllowedFlag].
 func refuseZeros(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if err != nil || !f.Changed {
 			return
 		}
 		value := f.Value.String()
-		isNumber := slices.Contains([]string{"int", "uint", "uint64", "duration", "bytes"}, f.Value.Type())
-		hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to get the default")
-		switch {
-		case isNumber && (value == "" || value == "0" || value == "0s") && f.Annotations[zeroAllowedFlag] == nil:
+		isNumber := isInteger(f.Value) || f.Value.Type() == "duration" || f.Value.Type() == "bytes"
+		if isNumber && (value == "" || value == "0" || value == "0s") && f.Annotations[zeroAllowedFlag] == nil {
+			hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to get the default")
 			err = usagef("--%s must not be 0; %s", f.Name, hint)
-		case value == "" && f.Annotations[nonEmptyFlag] != nil:
-			err = usagef("--%s must not be empty; %s", f.Name, hint)
 		}
 	})
 	return err
@@ -59,7 +111,7 @@ type byteSize uint64
 
 func (b *byteSize) Set(text string) error {
 	n, err := humanize.ParseBytes(text)
-	if err != nil {
+	if err != nil || strings.Contains(text, ",") { // ParseBytes reads 1,5GiB as 15GiB.
 		return errors.New("must be a number of bytes, such as 268435456 or 256MiB")
 	}
 	*b = byteSize(n)
@@ -83,6 +135,13 @@ func (kv keyValues) Set(text string) error {
 	if !ok || key == "" {
 		return errors.New("must have the form key=value")
 	}
+	return kv.add(key, value)
+}
+
+func (kv keyValues) add(key, value string) error {
+	if earlier, ok := kv[key]; ok && earlier != value {
+		return fmt.Errorf("the key %s already has the value %q", key, earlier)
+	}
 	kv[key] = value
 	return nil
 }
@@ -100,22 +159,12 @@ func (kv keyValues) String() string {
 // networks is a flag for a list of networks. An address stands for a network with only this address.
 type networks []netip.Prefix
 
-func (n *networks) Set(text string) error { return n.add(strings.Split(text, ",")) }
-
-// Replace sets a list from the configuration file, like the method of [pflag.SliceValue].
-func (n *networks) Replace(list []string) error {
-	*n = nil
-	return n.add(list)
-}
-
-func (n *networks) add(list []string) error {
-	for _, text := range list {
-		network, err := parseNetwork(strings.TrimSpace(text))
-		if err != nil {
-			return err
-		}
-		*n = append(*n, network)
+func (n *networks) Set(text string) error {
+	network, err := parseNetwork(text)
+	if err != nil {
+		return err
 	}
+	*n = append(*n, network)
 	return nil
 }
 
@@ -147,16 +196,15 @@ func parseNetwork(text string) (netip.Prefix, error) {
 // flagError converts an error of pflag to the form that values from other sources have.
 func flagError(_ *cobra.Command, err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		if errors.Is(err, errEmpty) {
+			return usagef("--%s %w", invalid.GetFlag().Name, errEmpty)
+		}
 		return usagef("--%s: %w", invalid.GetFlag().Name, invalidValue(invalid.GetValue(), invalid.Unwrap()))
 	}
 	return &usageError{err}
 }
 
-// invalidValue returns nil if err is nil.
 func invalidValue(value string, err error) error {
-	if err == nil {
-		return nil
-	}
 	if number, ok := errors.AsType[*strconv.NumError](err); ok {
 		err = number.Err
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// forEachZeroFlag calls check for each flag of each command that can be parsed from an empty string or 0. The flag has this value,
+// forEachZeroFlag calls check for each flag of each command that can be parsed from 0. The flag has this value,
 // and is the only one in its set.
 func forEachZeroFlag(check func(name string, f *pflag.Flag, set *pflag.FlagSet)) {
 	root := new(process).root(new(bool))
@@ -16,7 +16,7 @@ func forEachZeroFlag(check func(name string, f *pflag.Flag, set *pflag.FlagSet))
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			set := pflag.NewFlagSet("", pflag.ContinueOnError)
 			set.AddFlag(f)
-			if set.Set(f.Name, "") == nil || set.Set(f.Name, "0") == nil {
+			if set.Set(f.Name, "0") == nil {
 				check(cmd.CommandPath()+" --"+f.Name, f, set)
 			}
 		})
@@ -37,11 +37,59 @@ func TestRefuseZerosIgnoresHelp(t *testing.T) {
 // This test finds annotations that were forgotten.
 func TestZerosWorkAsHelpSays(t *testing.T) {
 	forEachZeroFlag(func(name string, f *pflag.Flag, set *pflag.FlagSet) {
-		switch err := refuseZeros(set); {
-		case err != nil && strings.Contains(f.Usage, "; 0 "):
+		if refuseZeros(set) != nil && strings.Contains(f.Usage, "; 0 ") {
 			t.Errorf("%s refuses 0, but its help explains 0: want the annotation zeroAllowedFlag", name)
-		case err == nil && f.Value.Type() == "string" && describedDefault.MatchString(f.Usage):
-			t.Errorf("%s may be empty, but its help describes a default: want the annotation nonEmptyFlag", name)
 		}
 	})
+}
+
+func TestAllFlagsAreStrict(t *testing.T) {
+	root := new(process).root(new(bool))
+	for _, cmd := range append(commandsBelow(root), root) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			refused := []string{"", " "}
+			switch kind := f.Value.Type(); {
+			case strings.Contains(kind, "int"):
+				refused = append(refused, "0x10", "0o7", "0b1", "1_000", "1e3", "18446744073709551616")
+				if err := setFlag(f, "010"); err != nil || f.Value.String() != "10" {
+					t.Errorf("%s --%s 010: got %s and %v, want 10", cmd.CommandPath(), f.Name, f.Value, err)
+				}
+			case strings.HasSuffix(kind, "Slice"), kind == "network":
+				refused = append(refused, "::1,", ",::1", "::1,,::2", "::1\n::2", "::1 ::2", `"::1"`)
+			}
+			for _, text := range refused {
+				if cmd.ParseFlags([]string{"--" + f.Name + "=" + text}) == nil || setFlag(f, text) == nil || setFlag(f, []string{text}) == nil {
+					t.Errorf("%s --%s accepts %q, want an error", cmd.CommandPath(), f.Name, text)
+				}
+			}
+		})
+	}
+}
+
+func TestNoValueIsIgnored(t *testing.T) {
+	run(t, "", "cluster remove --curl", "").wantError(exitUsage, "NODE must not be empty")
+	run(t, "", "services --curl --meta a=1 --meta a=2").wantError(exitUsage, "already has the value")
+	for _, line := range []string{"addr: []", "tag: []", `zone: ""`, "meta: {a: 1, a: 2}"} {
+		run(t, "", "services --curl --config", writeConfig(t, line)).wantError(exitUsage, "line 1")
+	}
+}
+
+func TestOneTagIsOneTag(t *testing.T) {
+	const tag, inQuery, inBody = `a,"b"`, "tag=a%2C%22b%22", `"tags":["a,\"b\""]`
+	withVariable := process{environ: func() []string { return []string{"MUSTER_TAG=" + tag} }}
+	for line, want := range map[string]string{
+		"services": inQuery, "discover web": inQuery, "watch web": inQuery,
+		"register web --address a --port 1": inBody, "run web --address a --port 1 -- true": inBody,
+	} {
+		for source, r := range map[string]result{
+			"flag":     run(t, "", "--curl --tag="+tag+" "+line),
+			"variable": runCLI(t, withVariable, "--curl "+line),
+			"file":     run(t, "", "--curl --config="+writeConfig(t, "tag: "+tag)+" "+line),
+			"list":     run(t, "", "--curl --config="+writeConfig(t, "tag:", "- "+tag)+" "+line),
+		} {
+			if !strings.Contains(r.stdout, want) {
+				t.Errorf("%s with a %s: got %s%s, want %s", line, source, r.stdout, r.stderr, want)
+			}
+		}
+	}
 }

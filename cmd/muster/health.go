@@ -37,7 +37,6 @@ lease and its checks. With --check, report the status of a check instead. That l
 	}
 	cmd.Flags().StringVar(&report.Output, "output", "", "reason for the status")
 	cmd.Flags().StringVar(&report.Check, "check", "", "check to report (default the instance itself)")
-	annotate(cmd.Flags(), nonEmptyFlag, "check")
 	return cmd
 }
 

@@ -92,7 +92,7 @@ their health. Services register with any node, and clients discover them on any 
 
 Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
 Flags override the environment, and the environment overrides the file. Flags that grant permissions count only on the
-command line.
+command line. An empty value is wrong usage, but an empty variable counts as unset.
 
 Exit status:
   0  success        3  not found            6  conflict or failed precondition
@@ -130,6 +130,7 @@ Exit status:
 		root.AddCommand(cmd)
 	}
 	root.AddCommand(p.demo(), p.version())
+	makeStrict(root)
 	return root
 }
 
@@ -154,7 +155,7 @@ func commandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Comm
 	return cmd
 }
 
-// exactArgs requires exactly these arguments. Those called SERVICE and ID must be valid names.
+// exactArgs requires exactly these arguments. None may be empty, and those called SERVICE and ID must be valid names.
 func exactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < len(names) {
@@ -166,6 +167,9 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		for i, arg := range args {
 			if (names[i] == "SERVICE" || names[i] == "ID") && !registry.ValidName(arg) {
 				return invalidName(names[i], arg)
+			}
+			if arg == "" {
+				return usagef("%s %w", names[i], errEmpty)
 			}
 		}
 		return nil

@@ -18,7 +18,6 @@ import (
 // while the command runs.
 func withPprof(cmd *cobra.Command) *cobra.Command {
 	address := cmd.Flags().String("pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
-	annotate(cmd.Flags(), nonEmptyFlag, "pprof-addr")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *address != "" {

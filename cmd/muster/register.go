@@ -33,7 +33,7 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&r.instance.Address, "address", "", "IP address or host name for clients (required)")
 	flags.IntVar(&r.instance.Port, "port", 0, "port for clients (required)")
 	flags.StringVar(&r.instance.ID, "id", "", "id of the instance, unique in the service (default ADDRESS:PORT)")
-	flags.StringSliceVar(&r.instance.Tags, "tag", nil, "tag of the instance; can be repeated")
+	flags.StringArrayVar(&r.instance.Tags, "tag", nil, "one `tag` of the instance, which may contain commas; can be repeated")
 	flags.Var(r.metadata, "meta", "metadata of the instance; can be repeated")
 	flags.StringVar(&r.instance.Zone, "zone", "", "zone of the instance")
 	flags.IntVar(&r.instance.Weight, "weight", 0, "share of the traffic, 1 to 65535 (default 100)")
@@ -45,7 +45,6 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
 	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
 	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
-	annotate(flags, nonEmptyFlag, "id")
 	annotate(flags, zeroAllowedFlag, "port") // build reports it as missing.
 	_ = flags.SetAnnotation("weight", zeroHint, []string{"to take an instance out of the traffic, use 'muster maintenance'"})
 }

@@ -90,7 +90,6 @@ until the process exits, and sets http_proxy and HTTP_PROXY for the process. See
 	cmd.Flags().Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
 	cmd.Flags().Lookup("address").Usage = "IP address or host name for clients " +
 		"(default the one from which this machine reaches the nodes)"
-	annotate(cmd.Flags(), nonEmptyFlag, "address")
 	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
 	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
 	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the application calls other services")

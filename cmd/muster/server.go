@@ -164,7 +164,6 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:7301", "listen address for Raft and requests of other nodes")
 	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:7302", "listen address for gossip, TCP and UDP")
 	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS, TCP and UDP (default no DNS)")
-	annotate(flags, nonEmptyFlag, "node-id", "dns-addr")
 	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may keep a DNS answer; 0 means not at all")
 	annotate(flags, zeroAllowedFlag, "dns-ttl")
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")

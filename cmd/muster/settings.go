@@ -68,7 +68,6 @@ const (
 	filterFlag   = "filter"   // removes instances from a result
 
 	zeroAllowedFlag = "zero-allowed" // a number for which the command itself handles 0; see [refuseZeros]
-	nonEmptyFlag    = "non-empty"    // a string that would get its default if it were empty
 	zeroHint        = "zero-hint"    // its value tells the user what to do instead of setting 0
 )
 
@@ -109,24 +108,20 @@ func (p *process) getenv(name string) (value string) {
 	return value
 }
 
-// setFlag sets a flag to a string, []string or keyValues. Flags for several values split a string at its commas.
+// setFlag sets a flag to a string, []string or keyValues. A list means the same as a flag that is repeated.
 func setFlag(f *pflag.Flag, value any) error {
 	f.Changed = true
-	keyValue, isKeyValue := f.Value.(keyValues)
+	strict, _ := f.Value.(strictValue) // The flags that Cobra adds are not strict.
+	keyValue, isKeyValue := strict.Value.(keyValues)
 	switch value := value.(type) {
 	case string:
-		if !isKeyValue {
-			return invalidValue(value, f.Value.Set(value))
+		if isKeyValue {
+			return setEach(f, strings.Split(value, ",")...)
 		}
-		for pair := range strings.SplitSeq(value, ",") {
-			if err := keyValue.Set(pair); err != nil {
-				return invalidValue(pair, err)
-			}
-		}
-		return nil
+		return setEach(f, value)
 	case []string:
-		if list, ok := f.Value.(interface{ Replace(list []string) error }); ok {
-			return list.Replace(value)
+		if isKeyValue || isCommaList(f.Value) || f.Value.Type() == "stringArray" {
+			return setEach(f, value...)
 		}
 	case keyValues:
 		if isKeyValue {
@@ -135,6 +130,18 @@ func setFlag(f *pflag.Flag, value any) error {
 		}
 	}
 	return fmt.Errorf("must be a single value (%s)", f.Value.Type())
+}
+
+func setEach(f *pflag.Flag, values ...string) error {
+	if len(values) == 0 && (f.DefValue != "" || isFilter(f)) {
+		return errEmpty // The flag would keep its default, or select all instances.
+	}
+	for _, value := range values {
+		if err := f.Value.Set(value); err != nil {
+			return invalidValue(value, err)
+		}
+	}
+	return nil
 }
 
 // configFile is a YAML file whose keys are names of flags. It keeps scalars as they are written: 0123 stays 0123.
@@ -233,7 +240,9 @@ func configValue(n *yaml.Node) (any, error) {
 			if n.Content[i+1].Kind != yaml.ScalarNode {
 				return nil, errors.New("a map can only contain single values")
 			}
-			m[n.Content[i].Value] = n.Content[i+1].Value
+			if err := m.add(n.Content[i].Value, n.Content[i+1].Value); err != nil {
+				return nil, err
+			}
 		}
 		return m, nil
 	}

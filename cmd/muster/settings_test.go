@@ -115,7 +115,7 @@ func TestSettingsErrorsHavePosition(t *testing.T) {
 		"map for string":   {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
 		"number in file":   {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
 		"number in environ": {"", "MUSTER_BOOTSTRAP_EXPECT=three",
-			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": invalid syntax`},
+			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": must be a whole decimal number`},
 		"pair in environ": {"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`},
 		"missing file":    {"", "MUSTER_CONFIG=/missing/muster.yaml", "/missing/muster.yaml: no such file"},
 	} {
@@ -230,7 +230,7 @@ func TestByteSizeFlag(t *testing.T) {
 			t.Errorf("%q: got %d, %v; want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "MiB", "-1", "5%", "16777216TiB", "1MiBs"} {
+	for _, text := range []string{"", "MiB", "-1", "5%", "16777216TiB", "1MiBs", "1,5GiB", "0x10"} {
 		if err := new(byteSize).Set(text); err == nil {
 			t.Errorf("%q is accepted, want an error", text)
 		}

@@ -37,7 +37,6 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.StringArrayVar(&f.nodes, "node", nil,
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
-	annotate(flags, nonEmptyFlag, "cluster")
 	flags.Var((*lifetime)(&f.expires), "expires", "how long the certificates last (default 365d for nodes, 90d for operators)")
 }
 
