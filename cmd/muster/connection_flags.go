@@ -94,14 +94,23 @@ func (c *connectionFlags) explain(err error) error {
 	return &usageError{err}
 }
 
-// loadToken takes the token from the environment, unless there is a token file. It has no flag, which the process list would show.
-// A node ignores the certificate of a client with a token. So --tls-dir on the command line overrides a token from elsewhere.
-func (p *process) loadToken(onlyCertificateGiven bool) {
-	switch c := &p.connection.credentials; {
-	case onlyCertificateGiven:
-		c.TokenFile = ""
-	case c.TokenFile == "":
-		c.Token = auth.Secret(p.getenv(apiclient.EnvToken))
+// chooseCredential treats the token, its file and the certificate as one setting. The first source that has one of them decides: the
+// flags, the environment, or else the file. A token from a later source must go, because it would be used instead of a certificate. A TLS
+// directory stays for its CA.
+//
+// The token itself has no flag, which the process list would show.
+func (p *process) chooseCredential(fromFlags apiclient.Credentials) {
+	fromEnvironment := apiclient.Credentials{
+		Token: auth.Secret(p.getenv(apiclient.EnvToken)), TokenFile: p.getenv(apiclient.EnvTokenFile), TLSDir: p.getenv(apiclient.EnvTLSDir),
+	}
+	for _, source := range []apiclient.Credentials{fromFlags, fromEnvironment} {
+		if source.TokenFile != "" {
+			return // It is the value of the flag already.
+		}
+		if source.Token != "" || source.TLSDir != "" {
+			p.connection.credentials.Token, p.connection.credentials.TokenFile = source.Token, ""
+			return
+		}
 	}
 }
 

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"io"
 	"os/exec"
 	"strings"
 	"testing"
@@ -62,6 +64,36 @@ func TestCurlCommandsWork(t *testing.T) {
 	for _, value := range []string{"$HOME `id` 'x' \\\\ & é", "<b>", `\"fine\"\n!`, "it's late"} {
 		if !strings.Contains(got, value) {
 			t.Errorf("%s is missing in %s", value, got)
+		}
+	}
+}
+
+func TestCredentialIsOneSetting(t *testing.T) {
+	// In the order of precedence. The value of each is its index.
+	settings := []string{
+		"--token-file=0", "--tls-dir=1", "MUSTER_TOKEN_FILE=2", "MUSTER_TOKEN=3", "MUSTER_TLS_DIR=4", "token-file: 5", "tls-dir: 6",
+	}
+	for combination := range 1 << len(settings) {
+		var flags, file []string
+		environ, want := []string{"MUSTER_TOKEN_FILE=", "MUSTER_TOKEN=", "MUSTER_TLS_DIR="}, ""
+		for n, setting := range settings {
+			switch {
+			case combination&(1<<n) == 0:
+				continue
+			case strings.HasPrefix(setting, "--"):
+				flags = append(flags, setting)
+			case strings.HasPrefix(setting, envPrefix):
+				environ = append(environ, setting)
+			default:
+				file = append(file, setting)
+			}
+			want = cmp.Or(want, setting[len(setting)-1:])
+		}
+		p := process{stdout: io.Discard, stderr: t.Output(), environ: func() []string { return environ }}
+		p.run(t.Context(), append(flags, "version", "--config", writeConfig(t, file...)))
+		c := p.connection.credentials
+		if got := cmp.Or(c.TokenFile+string(c.Token), c.TLSDir); got != want {
+			t.Errorf("%q, %q, %q: got the credential %q, want %q", flags, environ, file, got, want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (p *process) loadSettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	onlyCertificateGiven := cmd.Flags().Changed("tls-dir") && !cmd.Flags().Changed("token-file")
+	fromFlags := p.connection.credentials
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err != nil || f.Changed || !isSetting(cmd, f.Name) {
 			return
@@ -45,7 +45,7 @@ func (p *process) loadSettings(cmd *cobra.Command) error {
 			err = usagef("%s: %w", source, setErr)
 		}
 	})
-	p.loadToken(onlyCertificateGiven)
+	p.chooseCredential(fromFlags)
 	return err
 }
 
