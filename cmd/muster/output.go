@@ -96,13 +96,25 @@ func writeYAML(w io.Writer, text []byte) error {
 }
 
 func setBlockStyle(n *yaml.Node) {
-	// Empty lists have no block style, and control characters need quotes.
-	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode && !strings.ContainsFunc(n.Value, unicode.IsControl) {
+	switch {
+	case len(n.Content) > 0, n.Tag == "!!str" && !needsQuotes(n.Value): // Empty lists have no block style.
 		n.Style = 0
+	case n.Tag == "!!float" && !strings.Contains(n.Value, "."):
+		n.Value = strings.Replace(n.Value, "e", ".0e", 1) // In YAML 1.1, 1e-7 is a string.
 	}
 	for _, child := range n.Content {
 		setBlockStyle(child)
 	}
+}
+
+// needsQuotes reports whether a reader might take a string for something else. The encoder knows only YAML 1.2, but YAML 1.1 has more
+// special values, such as no, 1:30 and =. Only a few of them start with a letter.
+func needsQuotes(text string) bool {
+	switch strings.ToLower(text) {
+	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":
+		return true
+	}
+	return strings.IndexFunc(text, unicode.IsLetter) != 0 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
 }
 
 func table(header []string, rows [][]string) string {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -72,5 +73,19 @@ func TestYAMLStyle(t *testing.T) {
 	}
 	if want := "zulu: z\nalpha:\n  - a\n  - \"true\"\nnone: []\n"; got.String() != want {
 		t.Errorf("got\n%swant\n%s", got.String(), want)
+	}
+}
+
+func TestYAMLMeansTheSameInVersion11(t *testing.T) {
+	tests := map[string]string{"1e-7": "1.0e-7", "1e+21": "1.0e+21", "1.5e-7": "1.5e-7", `"a\u2028b"`: `"a\Lb"`, `"a\u0085b"`: `"a\Nb"`}
+	for _, text := range []string{"y", "N", "Yes", "no", "ON", "off", "1:30", "1:30.5", "0x_", "=", "<<", "2026-01-01 10:00:00 +1"} {
+		pair := fmt.Sprintf("%q: %q", text, text)
+		tests["{"+pair+"}"] = pair
+	}
+	for text, want := range tests {
+		var got strings.Builder
+		if err := writeYAML(&got, []byte(text)); err != nil || got.String() != want+"\n" {
+			t.Errorf("%s: got %q and %v, want %s", text, got.String(), err, want)
+		}
 	}
 }
