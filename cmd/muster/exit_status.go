@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
@@ -40,6 +41,9 @@ func exitStatus(err error) int {
 	}
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
 		return exitUnreachable
+	}
+	if start, ok := errors.AsType[*supervisor.StartError](err); ok {
+		return start.Status()
 	}
 	for _, row := range []struct {
 		status int

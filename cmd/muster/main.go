@@ -22,7 +22,11 @@ import (
 func main() {
 	runtime.MemProfileRate = 0 // Its table takes almost 1 MiB. --pprof-addr turns it on.
 	p := process{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
-	os.Exit(p.run(untilSignal(context.Background()), os.Args[1:]))
+	status := p.run(untilSignal(context.Background()), os.Args[1:])
+	if p.childSignal != 0 {
+		supervisor.Raise(p.childSignal) // For systemd, SIGTERM is a clean stop, but the status 143 is a failure.
+	}
+	os.Exit(status)
 }
 
 // untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the process immediately. A
@@ -42,8 +46,9 @@ type process struct {
 	environ        func() []string
 	startNode      startFunc
 
-	connection connectionFlags
-	hints      []string // see [process.hintf]
+	connection  connectionFlags
+	hints       []string       // see [process.hintf]
+	childSignal syscall.Signal // has terminated the child of muster run
 }
 
 // The groups of commands in the help.
@@ -65,6 +70,7 @@ func (p *process) run(ctx context.Context, args []string) int {
 		return exitOK
 	}
 	if child, ok := errors.AsType[*supervisor.ExitError](err); ok {
+		p.childSignal = child.Signal
 		return child.Status
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {

@@ -52,8 +52,9 @@ without a TCP port, use --watch-port=false. The application runs even if no node
 instance over.
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
---drain to notice that. The exit status is that of the process, or 128 plus the number of the signal that has terminated it.
-As the first process of a container, the command also reaps orphaned processes.
+--drain to notice that. The command ends as the process did: with the same exit status, or by the same signal. The status is 127
+if COMMAND is not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned
+processes. There it can't end by a signal, and exits with 128 plus the number of the signal.
 
 With --proxy, the application can call other services by name, such as http://payments/charge. The command then also runs a proxy
 until the process exits, and sets http_proxy and HTTP_PROXY for the process. See 'muster proxy --help'.`,
@@ -62,7 +63,7 @@ until the process exits, and sets http_proxy and HTTP_PROXY for the process. See
   muster run shop --port 8000 --proxy --proxy-tcp 5432=postgres -- node shop.js`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
-			if dash < 0 || dash == len(args) {
+			if dash < 0 || dash == len(args) || args[dash] == "" {
 				return usagef("the command is missing: write it after --, for example: %s", usageLine(cmd))
 			}
 			return exactArgs("SERVICE")(cmd, args[:dash])

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	nethttp "net/http"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -68,7 +69,12 @@ func TestRunWithoutCluster(t *testing.T) {
 func TestRunExitStatus(t *testing.T) {
 	addr := serveCluster(t)
 	run(t, addr, "run web --port 8000 -- sh -c", "kill -9 $$").want(128+9, "")
-	run(t, addr, "run web --port 8000 -- /no/such/command").wantError(exitFailed, "/no/such/command")
+	run(t, addr, "run web --port 8000 -- /no/such/command").wantError(127, "/no/such/command")
+	notExecutable := writeConfig(t)
+	t.Setenv("PATH", filepath.Dir(notExecutable))
+	for command, status := range map[string]int{"missing": 127, notExecutable: 126, filepath.Base(notExecutable): 126, "/": 126} {
+		run(t, addr, "run web --port 8000 --", command).wantError(status, command)
+	}
 	run(t, addr, "run web --port 70000 -- echo started").wantError(exitUsage, "port")
 }
 

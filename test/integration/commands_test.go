@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -49,6 +50,23 @@ func TestRunCommand(t *testing.T) {
 	// hashicorp/raft has a global metrics sink, which the binary must connect.
 	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics), "muster_raft_commit_duration_seconds") {
 		t.Errorf("there are no metrics of Raft:\n%s", metrics)
+	}
+}
+
+// The Go runtime has its own reaction to most of these signals.
+func TestRunEndsBySignalOfItsChild(t *testing.T) {
+	t.Parallel()
+	for _, s := range []syscall.Signal{
+		syscall.SIGTERM, syscall.SIGKILL, syscall.SIGQUIT, syscall.SIGABRT, syscall.SIGSEGV, syscall.SIGUSR1, syscall.SIGPIPE,
+	} {
+		script := fmt.Sprintf(`ulimit -c unlimited; exec "$0" run web --port 1 --addr 127.0.0.1:1 -- sh -c 'ulimit -c 0; kill -%d $$'`, s)
+		run := exec.CommandContext(t.Context(), "sh", "-c", script, testcluster.Binary(t))
+		run.Dir = t.TempDir()
+		output, err := run.CombinedOutput()
+		status := run.ProcessState.Sys().(syscall.WaitStatus)
+		if status.Signal() != s || status.CoreDump() || strings.Contains(string(output), "goroutine") {
+			t.Errorf("got %v, want the signal %q without a dump\n%s", err, s, output)
+		}
 	}
 }
 

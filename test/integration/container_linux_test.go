@@ -34,6 +34,7 @@ func TestPID1ReapsOrphans(t *testing.T) {
 	}{
 		"run": {`exec "$0" run web --port 80 --addr 127.0.0.1:1 -- sh -c 'trap "exit 7" TERM; ` + orphan +
 			`; while :; do sleep 0.05; done'`, 7},
+		"run with a killed child": {`exec "$0" run web --port 80 --addr 127.0.0.1:1 -- sh -c 'kill $$'`, 128 + 15},
 		"server": {`(` + orphan + `) & exec "$0" server --data-dir "$1" ` +
 			`--http-addr 127.0.0.1:0 --peer-addr 127.0.0.1:0 --gossip-addr 127.0.0.1:0`, 0},
 	} {

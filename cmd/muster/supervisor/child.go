@@ -13,13 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExitError reports that the child has failed. Status is its exit status, or 128 plus the number of the signal that has terminated it.
-type ExitError struct{ Status int }
-
-func (e *ExitError) Error() string {
-	return fmt.Sprintf("the process exited with status %d", e.Status)
-}
-
 type childProcess struct {
 	command *exec.Cmd
 	signals chan os.Signal
@@ -38,7 +31,7 @@ func startChild(command *exec.Cmd) (*childProcess, error) {
 	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)...)
 	if err := c.command.Start(); err != nil {
 		signal.Stop(c.signals)
-		return nil, fmt.Errorf("start the process: %w", err)
+		return nil, &StartError{err}
 	}
 	return c, nil
 }
@@ -66,9 +59,9 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	case err != nil:
 		return fmt.Errorf("wait for the process: %w", err)
 	case status.Signaled():
-		return &ExitError{128 + int(status.Signal())}
+		return &ExitError{Status: 128 + int(status.Signal()), Signal: status.Signal()}
 	case status.ExitStatus() != 0:
-		return &ExitError{status.ExitStatus()}
+		return &ExitError{Status: status.ExitStatus()}
 	default:
 		return nil
 	}

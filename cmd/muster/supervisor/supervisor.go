@@ -45,7 +45,7 @@ type Config struct {
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on the first
 // SIGTERM or SIGINT, it drains the instance. Neither the end of ctx nor a failed registration stops the child.
 //
-// Run returns an [ExitError] if the child has failed, and another error if it can't start the child or wait for it.
+// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, and another error if it can't wait.
 // As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	child, err := startChild(command)
