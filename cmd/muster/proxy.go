@@ -61,7 +61,8 @@ func (p *process) proxy() *cobra.Command {
 A service is a host without a dot, such as payments, or NAME.service.muster. On loopback, other hosts are called directly.
 
 The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its own errors
-have the status 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on.
+have the status 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on. For its own
+requests and spans, it ignores http_proxy, and an https_proxy that has one of its ports.
 
 After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts an application with a proxy.`,
 		Example: `  muster proxy --tcp 5432=postgres
@@ -71,6 +72,10 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !registry.ValidName(caller) {
 				return invalidName("--caller", caller)
+			}
+			config, err := flags.open(cmd.Context())
+			if err != nil {
+				return err
 			}
 			p.detachOutput(log.reportLost)
 			logger := log.newLogger(p.stderr)
@@ -87,11 +92,12 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 				return err
 			}
 			defer func() { _ = sdk.Close() }()
-			address, stop, err := flags.start(cmd.Context(), proxy.Config{Client: sdk, Tracers: tracers, Logger: logger})
+			config.Client, config.Tracers, config.Logger = sdk, tracers, logger
+			stop, err := startProxy(cmd.Context(), config)
 			if err != nil {
 				return err
 			}
-			logger.Info("the proxy is ready", "address", address)
+			logger.Info("the proxy is ready", "address", config.HTTP.Addr())
 			<-cmd.Context().Done()
 			logger.Info("the proxy finishes its requests and stops")
 			stop(stopTimeout)
@@ -109,24 +115,33 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	return withPprof(cmd)
 }
 
-// start adds the flags to a configuration, starts a proxy and returns its address. The caller must call stop, which waits up to a
-// limit for open connections.
-func (f *proxyFlags) start(ctx context.Context, c proxy.Config) (address *net.TCPAddr, stop func(limit time.Duration), err error) {
+// open returns the configuration of the flags, with open ports. Call it before this process sends a request; see [unsetOwnProxy].
+func (f *proxyFlags) open(ctx context.Context) (proxy.Config, error) {
+	c := proxy.Config{Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout}
 	if f.tryTimeout < 0 {
-		return nil, nil, usagef("--%stry-timeout must not be negative", f.prefix)
+		return c, usagef("--%stry-timeout must not be negative", f.prefix)
 	}
-	c.Strategy, c.Zone, c.TryTimeout = f.strategy.value, f.zone, f.tryTimeout
 	if err := f.openPorts(ctx, &c); err != nil {
-		return nil, nil, err // The process exits, which closes the other ports.
+		return c, err // The process exits, which closes the other ports.
 	}
+	listeners := []net.Listener{c.HTTP}
+	for l := range c.TCP {
+		listeners = append(listeners, l)
+	}
+	unsetOwnProxy(listeners)
+	return c, nil
+}
+
+// startProxy starts a proxy. The caller must call stop, which waits up to a limit for open connections.
+func startProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Duration), err error) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(proxyGCPercent)
 	}
 	running, err := proxy.Start(c)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	return c.HTTP.Addr().(*net.TCPAddr), func(limit time.Duration) {
+	return func(limit time.Duration) {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		if err := running.Close(closing); err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -57,7 +56,8 @@ if COMMAND is not found, and 126 if it can't be executed. As the first process o
 processes. There it can't end by a signal, and exits with 128 plus the number of the signal.
 
 With --proxy, the application can call other services by name, such as http://payments/charge. The command then also runs a proxy
-until the process exits, and sets http_proxy and HTTP_PROXY for the process. See 'muster proxy --help'.`,
+until the process exits, and sets http_proxy and HTTP_PROXY for the process. It adds localhost to no_proxy and NO_PROXY.
+See 'muster proxy --help'.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy --proxy-tcp 5432=postgres -- node shop.js`,
@@ -141,11 +141,19 @@ func (p *process) setAddress(ctx context.Context, instance *registry.Instance) e
 }
 
 // runRegistered runs an application and keeps it registered until it exits or is told to stop.
-func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) error {
+func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) (err error) {
 	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.stdout, p.stderr
 	p.detachOutput(reportLostLines) // The child process writes directly to the terminal or pipe.
 
+	var config proxy.Config
+	if flags.withProxy {
+		child.Env = os.Environ() // before open removes variables
+		if config, err = flags.proxy.open(ctx); err != nil {
+			return err
+		}
+		child.Env = append(child.Env, proxyVariables(config.HTTP.Addr())...)
+	}
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	tracers, stopTracing := flags.startTracing(ctx, instance.Service, log)
 	defer stopTracing()
@@ -158,12 +166,12 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 	}
 	defer func() { _ = sdk.Close() }()
 	if flags.withProxy {
-		address, stop, err := flags.proxy.start(ctx, proxy.Config{Client: sdk, Tracers: tracers, Logger: log})
+		config.Client, config.Tracers, config.Logger = sdk, tracers, log
+		stop, err := startProxy(ctx, config)
 		if err != nil {
 			return err
 		}
 		defer stop(runProxyStop)
-		child.Env = append(os.Environ(), proxyVariables(address)...)
 	}
 	return supervisor.Run(ctx, child, supervisor.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
@@ -188,15 +196,6 @@ func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.L
 		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
 	}
 	return tracers, stop
-}
-
-// proxyVariables returns the variables that send an application to its proxy. Some applications read only one of the two.
-func proxyVariables(listening *net.TCPAddr) []string {
-	address := *listening
-	if address.IP.IsUnspecified() {
-		address.IP = net.IPv4(127, 0, 0, 1)
-	}
-	return []string{"http_proxy=http://" + address.String(), "HTTP_PROXY=http://" + address.String()}
 }
 
 // withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems] prints in its own words.
