@@ -63,7 +63,6 @@ func TestUsageErrors(t *testing.T) {
 		"discover ..":                                              `SERVICE: ".." is not a valid name`,
 		"discover payments --status well":                          "must be healthy, unhealthy, unknown or any",
 		"discover payments --meta version":                         "must have the form key=value",
-		"register payments --port 80":                              "--address is missing",
 		"register payments --address a":                            "--port is missing",
 		"register payments --address a --port x":                   `--port: invalid value "x": must be a whole decimal number`,
 		"register payments --address a --port 99999":               "port",

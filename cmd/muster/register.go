@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,8 @@ type registrationFlags struct {
 }
 
 func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
-	flags.StringVar(&r.instance.Address, "address", "", "IP address or host name for clients (required)")
+	flags.StringVar(&r.instance.Address, "address", "",
+		"IP address or host name for clients (default the one from which this machine reaches the nodes)")
 	flags.IntVar(&r.instance.Port, "port", 0, "port for clients (required)")
 	flags.StringVar(&r.instance.ID, "id", "", "id of the instance, unique in the service (default ADDRESS:PORT)")
 	flags.StringArrayVar(&r.instance.Tags, "tag", nil, "one `tag` of the instance, which may contain commas; can be repeated")
@@ -49,7 +51,7 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	_ = flags.SetAnnotation("weight", zeroHint, []string{"to take an instance out of the traffic, use 'muster maintenance'"})
 }
 
-// build returns the instance that the flags describe.
+// build returns the instance that the flags describe. It has no address if the flag is missing; see [process.setAddress].
 func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	i := r.instance
 	i.Service = service
@@ -70,8 +72,6 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	switch {
 	case r.ttl == 0 && r.deregisterAfter != 0:
 		return i, usagef("--deregister-after requires --ttl")
-	case i.Address == "":
-		return i, usagef("--address is missing: the IP address or host name for clients")
 	case i.Port == 0:
 		return i, usagef("--port is missing: the port for clients")
 	case i.ID != "" && !registry.ValidName(i.ID):
@@ -79,21 +79,49 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	case len(i.Checks) == 0 && r.interval != 0:
 		return i, usagef("--interval requires --check-http, --check-tcp or --check-grpc")
 	}
-	return i, nil
+	complete := i
+	complete.Address = cmp.Or(i.Address, "localhost") // only to validate the other flags
+	complete = complete.Normalize()
+	return i, complete.Validate()
+}
+
+// setAddress sets the default address of an instance that has none. That may need a response from a node.
+func (p *process) setAddress(ctx context.Context, instance *registry.Instance) error {
+	if instance.Address != "" {
+		return nil
+	}
+	sdk, err := p.connection.sdkClient(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	if instance.Address, err = sdk.LocalAddress(ctx); err != nil {
+		return fmt.Errorf("--address is missing, and its default can't be determined: %w", err)
+	}
+	return nil
+}
+
+func (p *process) registerOnce(ctx context.Context, instance registry.Instance) error {
+	if err := p.setAddress(ctx, &instance); err != nil {
+		return err
+	}
+	return send(ctx, p, apiclient.Register(instance), showRegistration)
 }
 
 func (p *process) register() *cobra.Command {
 	r := registrationFlags{metadata: keyValues{}}
 	var keep bool
 	cmd := &cobra.Command{
-		Use:   "register SERVICE --address ADDRESS --port PORT",
+		Use:   "register SERVICE --port PORT",
 		Short: "Register or replace an instance",
 		Long: `Register or replace an instance.
 
 With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends the
 heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer process
 registers the same id, the command leaves the instance to it and exits with status 6.`,
-		Example: `  muster register payments --address 10.0.0.7 --port 8080
+		Example: `  muster register payments --port 8080
   muster register payments --address 10.0.0.7 --port 8080 --id payments-1 --tag v2 --meta version=2.3.1 --check-http /health
   muster register payments --address 10.0.0.7 --port 8080 --ttl 15s --keep`,
 		Args:              exactArgs("SERVICE"),
@@ -108,7 +136,7 @@ registers the same id, the command leaves the instance to it and exits with stat
 			case keep && !p.connection.curl:
 				return p.keepUntilSignal(cmd.Context(), instance)
 			}
-			return send(cmd.Context(), p, apiclient.Register(instance), showRegistration)
+			return p.registerOnce(cmd.Context(), instance)
 		},
 	}
 	r.addTo(cmd.Flags())
@@ -166,6 +194,9 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 
 // keepUntilSignal keeps an instance registered until ctx ends.
 func (p *process) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
+	if err := p.setAddress(ctx, &instance); err != nil {
+		return err
+	}
 	sdk, err := p.connection.sdkClient(client.Config{})
 	if err != nil {
 		return err

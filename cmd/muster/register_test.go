@@ -195,3 +195,14 @@ func TestKeepExitsWhenANewerProcessRegisters(t *testing.T) {
 	}
 	next.stop(exitOK)
 }
+
+func TestRegisterFindsItsAddress(t *testing.T) {
+	addr := serveInstances(t)
+	run(t, addr, "register web --port 80").wantSuccess()
+	waitForInstance(t, addr, "web", "127.0.0.1:80", true)
+	kept := start(t, addr, "register web --port 81 --ttl 5s --keep")
+	kept.stdout.waitFor(t, "at 127.0.0.1:81")
+	kept.stop(exitOK)
+	run(t, "127.0.0.1:1", "register web --port 80").wantError(exitUnreachable, "--address")
+	run(t, listen(t).Addr().String(), "register web --port 80 --timeout 10ms").wantError(exitTimeout)
+}

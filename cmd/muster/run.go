@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -17,7 +16,6 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
@@ -79,18 +77,13 @@ See 'muster proxy --help'.`,
 			if !p.connection.curl {
 				return p.runRegistered(cmd.Context(), &r, instance, args[1:])
 			}
-			if err := p.setAddress(cmd.Context(), &instance); err != nil {
-				return err
-			}
-			return send(cmd.Context(), p, apiclient.Register(instance), showRegistration)
+			return p.registerOnce(cmd.Context(), instance)
 		},
 	}
 	r.addTo(cmd.Flags())
 	r.ttl = client.DefaultTTL
 	cmd.Flags().Lookup("ttl").DefValue = client.DefaultTTL.String()
 	cmd.Flags().Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
-	cmd.Flags().Lookup("address").Usage = "IP address or host name for clients " +
-		"(default the one from which this machine reaches the nodes)"
 	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
 	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
 	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the application calls other services")
@@ -108,36 +101,11 @@ func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// build returns the instance. It has no address if the flag is missing, because the default may need a response from a node.
 func (r *runFlags) build(service string) (registry.Instance, error) {
 	if r.drain <= 0 || r.drain > api.MaxDrain {
 		return registry.Instance{}, usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, r.drain)
 	}
-	flags := r.registrationFlags
-	flags.instance.Address = cmp.Or(r.instance.Address, "localhost") // only to validate the other flags
-	instance, err := flags.build(service)
-	if err != nil {
-		return instance, err
-	}
-	normalized := instance.Normalize()
-	instance.Address = r.instance.Address
-	return instance, normalized.Validate()
-}
-
-// setAddress sets the default address of an instance that has none.
-func (p *process) setAddress(ctx context.Context, instance *registry.Instance) error {
-	if instance.Address != "" {
-		return nil
-	}
-	sdk, err := p.connection.sdkClient(client.Config{})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = sdk.Close() }()
-	if instance.Address, err = sdk.LocalAddress(ctx); err != nil {
-		return usagef("--address is missing, and its default can't be determined: %w", err)
-	}
-	return nil
+	return r.registrationFlags.build(service)
 }
 
 // runRegistered runs an application and keeps it registered until it exits or is told to stop.
