@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 )
 
@@ -82,6 +84,31 @@ func (c *connectionFlags) sdkClient(config client.Config) (*client.Client, error
 		return nil, c.explain(err)
 	}
 	return sdk, nil
+}
+
+// accessCheckTimeout limits how long a registry that does not respond delays the first message of a command.
+const accessCheckTimeout = time.Second
+
+// checkAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of the services. A
+// registry that is down is no error. The check continues after ctx has ended, so that even a short run reports the cause.
+func (c *connectionFlags) checkAccess(ctx context.Context, services ...string) error {
+	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.addr, Credentials: c.credentials, Hedge: true})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), accessCheckTimeout)
+	defer cancel()
+	me, err := apiclient.Do(ctx, client, apiclient.GetMe())
+	if _, wrongTLS := errors.AsType[*apiclient.TLSError](err); wrongTLS || errors.Is(err, api.ErrUnauthorized) {
+		return err
+	}
+	for _, service := range services {
+		if err == nil && !me.Body.Permissions.Allows(auth.Write, service) {
+			return fmt.Errorf("%s lacks the permission: %s", me.Body.Identity, auth.Write.On(service))
+		}
+	}
+	return nil
 }
 
 // explain returns the error for settings that a client has refused.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"runtime/debug"
@@ -97,7 +98,10 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 			if err != nil {
 				return err
 			}
-			logger.Info("the proxy is ready", "address", config.HTTP.Addr())
+			if err := p.connection.checkAccess(cmd.Context()); err != nil {
+				logger.Error("the proxy has no access to the registry", "error", errorMessage(err))
+			}
+			logger.LogAttrs(cmd.Context(), slog.LevelInfo, "the proxy is ready", proxyAddresses(config)...)
 			<-cmd.Context().Done()
 			logger.Info("the proxy finishes its requests and stops")
 			stop(stopTimeout)
@@ -174,6 +178,22 @@ func (f *proxyFlags) openPorts(ctx context.Context, c *proxy.Config) (err error)
 		c.TCP[listener] = service
 	}
 	return nil
+}
+
+// proxyAddresses says where a proxy listens.
+func proxyAddresses(c proxy.Config) []slog.Attr {
+	addresses := []slog.Attr{slog.String("address", c.HTTP.Addr().String())}
+	tcp := keyValues{}
+	for listener, service := range c.TCP {
+		tcp[listener.Addr().String()] = service
+	}
+	if len(tcp) > 0 {
+		addresses = append(addresses, slog.String("tcp", tcp.String()))
+	}
+	if c.Metrics != nil {
+		addresses = append(addresses, slog.String("metrics", c.Metrics.Addr().String()))
+	}
+	return addresses
 }
 
 // parseTCPMapping parses [HOST:]PORT=SERVICE.

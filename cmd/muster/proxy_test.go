@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	nethttp "net/http"
+	"net/http/httptest"
 	"net/url"
 	"regexp"
 	"strconv"
@@ -68,6 +69,7 @@ func TestProxy(t *testing.T) {
 	addr, tcp := serveInstances(t), unusedAddress(t)
 	c := start(t, addr, "proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=postgres")
 	c.stderr.waitFor(t, "the proxy is ready")
+	c.stderr.waitFor(t, strings.TrimPrefix(tcp, "http://")+"=postgres")
 	proxy := "http://" + regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(c.stderr.String())[1]
 
 	wantPaid(t, proxy, "http://payments/charge")
@@ -134,4 +136,44 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	c.stderr.waitFor(t, "the cache may be outdated")
 	exit()
 	c.wantStatus(exitOK)
+}
+
+func TestRunSaysWhatItHasRegistered(t *testing.T) {
+	t.Parallel()
+	wait, exit := exitOnRequest(t)
+	c := start(t, serveInstances(t), "run shop --id s1 --port 1 --watch-port=false --proxy --proxy-metrics-addr 127.0.0.1:0 -- sh -c", wait)
+	c.stderr.waitFor(t, "\n")
+	exit()
+	c.wantStatus(exitOK)
+	want := regexp.MustCompile(`^muster: registered shop s1 at 127.0.0.1:1; proxy address \S+:\d\d+; proxy metrics \S+:\d\d+\n$`)
+	if got := c.stderr.String(); !want.MatchString(got) {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}
+
+func TestWrongCredentialsAreReportedFirst(t *testing.T) {
+	t.Parallel()
+	const withClosedPort = "run web --address 127.0.0.1 --port 1 -- true"
+	otherCA := httptest.NewTLSServer(nil)
+	defer otherCA.Close()
+	for addr, want := range map[string]string{
+		serveProblem(t, api.NewProblem(api.CodeUnauthorized, "the token is wrong")): "the token is wrong",
+		otherCA.URL: "certificate",
+	} {
+		for _, line := range []string{"proxy --listen 127.0.0.1:0", withClosedPort} {
+			c := start(t, addr, line)
+			c.stderr.waitFor(t, "\n")
+			c.stop(exitOK)
+			if first, _, _ := strings.Cut(c.stderr.String(), "\n"); !strings.Contains(first, want) {
+				t.Errorf("%s: the first line is %q, want %q", line, first, want)
+			}
+		}
+	}
+}
+
+func TestProxyStartsWhileRegistryIsSilent(t *testing.T) {
+	t.Parallel()
+	c := start(t, listen(t).Addr().String(), "proxy --listen 127.0.0.1:0")
+	c.stderr.waitFor(t, "the proxy is ready")
+	c.stop(exitOK)
 }

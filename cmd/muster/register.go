@@ -248,6 +248,21 @@ func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error
 	return client.Status{}, context.Cause(ctx)
 }
 
+// awaitSuccess reports whether the instance was registered before ctx ended. Until then, it reports one error for each change of the state.
+func (r keptRegistration) awaitSuccess(ctx context.Context, report func(error)) bool {
+	var last client.State
+	for status := range r.Changes(ctx) {
+		if !status.LastHeartbeat.IsZero() {
+			return true
+		}
+		if status.Err != nil && status.State != last {
+			report(status.Err)
+		}
+		last = status.State
+	}
+	return false
+}
+
 // reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends. Unless outlast
 // is set, it also returns when the registration is superseded.
 func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {

@@ -133,6 +133,7 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
+	var listening strings.Builder
 	if flags.withProxy {
 		config.Client, config.Tracers, config.Logger = sdk, tracers, log
 		stop, err := startProxy(ctx, config)
@@ -140,14 +141,26 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 			return err
 		}
 		defer stop(runProxyStop)
+		for _, a := range proxyAddresses(config) {
+			fmt.Fprintf(&listening, "; proxy %s %s", a.Key, a.Value)
+		}
+	}
+	notYet := func(err error) {
+		fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s%s\n", err, listening.String())
 	}
 	return supervisor.Run(ctx, child, supervisor.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
-		SetAddress: p.setAddress,
+		CheckAccess: func() error { return p.connection.checkAccess(ctx, instance.Service) },
+		SetAddress:  p.setAddress,
 		Observe: func(ctx context.Context, r *client.Registration) {
-			keptRegistration{r, p.stderr}.reportProblems(ctx, true)
+			kept := keptRegistration{r, p.stderr}
+			if kept.awaitSuccess(ctx, notYet) {
+				i := r.Instance()
+				fmt.Fprintf(p.stderr, "muster: registered %s %s at %s%s\n", i.Service, i.ID, addressOf(&i), listening.String())
+				kept.reportProblems(ctx, true)
+			}
 		},
-		OnRetry: func(err error) { fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s\n", err) },
+		OnRetry: notYet,
 		OnError: func(err error) { fmt.Fprintf(p.stderr, "muster: %s\n", errorMessage(err)) },
 	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	nethttp "net/http"
@@ -82,9 +83,19 @@ func TestRunExitStatus(t *testing.T) {
 func TestRunDeregistersAfterInterruptedRegistration(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)
-	slow, _ := newSlowProxy(t, addr)
-	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 -- true").want(exitOK, "")
-	run(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- true").want(exitOK, "")
+	for _, flags := range []string{"", "--id w1"} {
+		slow, delayed := newSlowProxy(t, addr)
+		wait, exit := exitOnRequest(t)
+		c := start(t, slow, "run web --address 127.0.0.1 --watch-port=false --port 8000 "+flags+" -- sh -c", wait)
+		eventually(t, func() error {
+			if !delayed.Load() {
+				return errors.New("the registration has not started")
+			}
+			return nil
+		})
+		exit()
+		c.wantStatus(exitOK)
+	}
 	time.Sleep(500 * time.Millisecond) // A late registration would arrive in this time.
 	for _, id := range []string{"w1", "127.0.0.1:8000"} {
 		if findInstance(t, addr, "web", id) != nil {

@@ -117,6 +117,7 @@ func TestSecureCluster(t *testing.T) {
 	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the permission: operator")
 	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders")
 	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).wantError(exitDenied, "write on service orders")
+	run(t, addr, "run orders --port 1"+shop+" -- true").wantError(exitOK, "write on service orders")
 
 	watch := start(t, addr, "watch shop"+shop)
 	watch.stdout.waitFor(t, "present")

@@ -272,6 +272,11 @@ func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 	return Call[api.RemoveNodeResponse]{call}
 }
 
+// GetMe returns the name and the permissions of the caller.
+func GetMe() Call[api.Me] {
+	return Call[api.Me]{request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay}}
+}
+
 // CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
 func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
 	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r), func(t api.CreatedToken) bool { return t.Secret != "" })

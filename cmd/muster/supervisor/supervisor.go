@@ -36,10 +36,11 @@ type Config struct {
 	WatchPort bool          // register only when the port accepts TCP connections, and report when it refuses them
 	Drain     time.Duration // longest time that SIGTERM and SIGINT wait for the drain
 
-	SetAddress func(context.Context, *registry.Instance) error // sets the address if it is missing; retried until it succeeds
-	Observe    func(context.Context, *client.Registration)     // follows the registration, and must block until the context ends
-	OnRetry    func(error)                                     // gets the reason why the address or the port delays the registration
-	OnError    func(error)                                     // gets the error of a registration, drain or deregistration
+	CheckAccess func() error                                    // runs first, and must return soon; its error does not stop the registration
+	SetAddress  func(context.Context, *registry.Instance) error // sets the address if it is missing; retried until it succeeds
+	Observe     func(context.Context, *client.Registration)     // follows the registration, and must block until the context ends
+	OnRetry     func(error)                                     // gets the reason why the address or the port delays the registration
+	OnError     func(error)                                     // gets the error of CheckAccess, a registration, drain or deregistration
 }
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on the first
@@ -82,6 +83,9 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 // keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends. It returns the registration,
 // or nil if there is none.
 func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
+	if err := c.CheckAccess(); err != nil {
+		c.OnError(err)
+	}
 	if !c.retry(ctx, time.Second, 0, func() error { return c.SetAddress(ctx, &c.Instance) }) {
 		return nil
 	}

@@ -18,10 +18,11 @@ func runWithClosedPort(t *testing.T, script string) error {
 	s := clienttest.NewServer()
 	defer s.Close()
 	return Run(t.Context(), exec.Command("sh", "-c", script), Config{
-		Client:     s.Client(),
-		Instance:   registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1},
-		WatchPort:  true,
-		SetAddress: func(context.Context, *registry.Instance) error { return nil },
+		Client:      s.Client(),
+		Instance:    registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1},
+		WatchPort:   true,
+		CheckAccess: func() error { return nil },
+		SetAddress:  func(context.Context, *registry.Instance) error { return nil },
 		Observe: func(context.Context, *client.Registration) {
 			t.Error("registered, want no registration while the port is closed")
 		},
