@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/proxy"
@@ -59,7 +60,7 @@ func (p *process) proxy() *cobra.Command {
 		Use:   "proxy",
 		Short: "Balance, retry and trace the calls of applications in any language",
 		Long: `Accept HTTP requests, WebSockets and gRPC calls, and send each to a healthy instance of the service that its host names.
-A service is a host without a dot, such as payments, or NAME.service.muster. On loopback, other hosts are called directly.
+A service is a host without a dot, such as payments, or [TAG.]NAME.service.muster. On loopback, other hosts are called directly.
 
 The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its own errors
 have the status 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on. For its own
@@ -67,7 +68,7 @@ requests and spans, it ignores http_proxy, and an https_proxy that has one of it
 
 After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts an application with a proxy.`,
 		Example: `  muster proxy --tcp 5432=postgres
-  curl -H 'Host: payments' http://127.0.0.1:7380/charge
+  curl --noproxy '*' -H 'Host: payments' http://127.0.0.1:7380/charge
   http_proxy=http://127.0.0.1:7380 curl http://payments/charge`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -98,10 +99,7 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 			if err != nil {
 				return err
 			}
-			if err := p.connection.checkAccess(cmd.Context()); err != nil {
-				logger.Error("the proxy has no access to the registry", "error", errorMessage(err))
-			}
-			logger.LogAttrs(cmd.Context(), slog.LevelInfo, "the proxy is ready", proxyAddresses(config)...)
+			p.announceProxy(cmd.Context(), config)
 			<-cmd.Context().Done()
 			logger.Info("the proxy finishes its requests and stops")
 			stop(stopTimeout)
@@ -178,6 +176,21 @@ func (f *proxyFlags) openPorts(ctx context.Context, c *proxy.Config) (err error)
 		c.TCP[listener] = service
 	}
 	return nil
+}
+
+// announceProxy logs where a proxy listens. With a wrong token or CA it is not ready, but keeps running.
+func (p *process) announceProxy(ctx context.Context, c proxy.Config) {
+	given := p.connection.credentials
+	anonymous := given.Token == "" && given.TokenFile == "" && given.TLSDir == ""
+	switch err := p.connection.checkAccess(ctx); {
+	case err == nil:
+		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", proxyAddresses(c)...)
+	case anonymous && errors.Is(err, api.ErrUnauthorized):
+		c.Logger.LogAttrs(ctx, slog.LevelWarn, "the proxy has no token, so it can call only public services", proxyAddresses(c)...)
+	default:
+		cause := slog.String("error", errorMessage(err))
+		c.Logger.LogAttrs(ctx, slog.LevelError, "the proxy has no access to the registry", append(proxyAddresses(c), cause)...)
+	}
 }
 
 // proxyAddresses says where a proxy listens.
