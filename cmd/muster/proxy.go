@@ -180,17 +180,17 @@ func (f *proxyFlags) openPorts(ctx context.Context, c *proxy.Config) (err error)
 
 // announceProxy logs where a proxy listens. With a wrong token or CA it is not ready, but keeps running.
 func (p *process) announceProxy(ctx context.Context, c proxy.Config) {
-	given := p.connection.credentials
-	anonymous := given.Token == "" && given.TokenFile == "" && given.TLSDir == ""
-	switch err := p.connection.checkAccess(ctx); {
-	case err == nil:
+	err := p.connection.checkAccess(ctx)
+	if err == nil {
 		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", proxyAddresses(c)...)
-	case anonymous && errors.Is(err, api.ErrUnauthorized):
-		c.Logger.LogAttrs(ctx, slog.LevelWarn, "the proxy has no token, so it can call only public services", proxyAddresses(c)...)
-	default:
-		cause := slog.String("error", errorMessage(err))
-		c.Logger.LogAttrs(ctx, slog.LevelError, "the proxy has no access to the registry", append(proxyAddresses(c), cause)...)
+		return
 	}
+	level, message := slog.LevelError, "the proxy has no access to the registry"
+	given := p.connection.credentials
+	if given.Token == "" && given.TokenFile == "" && given.TLSDir == "" && errors.Is(err, api.ErrUnauthorized) {
+		level, message = slog.LevelWarn, "the proxy has no token, so it can call only public services"
+	}
+	c.Logger.LogAttrs(ctx, level, message, append(proxyAddresses(c), slog.String("error", errorMessage(err)))...)
 }
 
 // proxyAddresses says where a proxy listens.

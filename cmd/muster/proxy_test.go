@@ -164,7 +164,7 @@ func TestWrongCredentialsAreReportedFirst(t *testing.T) {
 			c := start(t, addr, line)
 			c.stderr.waitFor(t, "\n")
 			c.stop(exitOK)
-			if first, _, _ := strings.Cut(c.stderr.String(), "\n"); !strings.Contains(first, want) {
+			if first, _, _ := strings.Cut(c.stderr.String(), "\n"); !strings.Contains(first, want) || strings.Contains(c.stderr.String(), "is ready") {
 				t.Errorf("%s: the first line is %q, want %q", line, first, want)
 			}
 		}
