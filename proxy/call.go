@@ -31,25 +31,25 @@ type call struct {
 	w      http.ResponseWriter
 	in     *http.Request
 
-	ctx             context.Context // unlike that of the request, it does not end when the caller closes
-	cancel, abandon func()
-	stall           stallTimer
-	delivery        delivery
+	ctx      context.Context // unlike that of the request, it does not end when the caller closes
+	cancel   context.CancelCauseFunc
+	abandon  func() // see [mesh.WithAbandon]
+	delivery delivery
 
-	// Only the goroutine of the handler uses these.
+	// Only the goroutine of the handler changes these.
 	upload       *streamedBody  // nil unless the request body is streamed
 	bodyKept     bool           // whether the request body is in memory
 	response     *http.Response // nil unless an instance has responded
-	responseBody *watchedReader
+	responseBody responseBody
 	early        bool // whether the response began before the end of an HTTP/1 request
 }
 
 func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
 	c := &call{reverseProxy: rp, caller: callerOf(r), w: w, in: r}
 	c.ctx, c.abandon = mesh.WithAbandon(context.WithoutCancel(r.Context()))
-	c.ctx, c.cancel = context.WithCancel(c.ctx)
-	c.delivery.finished = make(chan struct{})
-	defer c.cancel()
+	c.ctx, c.cancel = context.WithCancelCause(c.ctx)
+	c.delivery.firstWritten = make(chan struct{})
+	defer c.cancel(nil)
 	defer context.AfterFunc(r.Context(), c.passOnEndOfCaller)()
 	defer c.passOnBrokenResponse()
 
@@ -74,7 +74,7 @@ func (c *call) rewrite(r *httputil.ProxyRequest) {
 	out.URL.Scheme, out.URL.Host, out.URL.RawQuery = "http", cmp.Or(c.caller.tunnel, in.Host), in.URL.RawQuery
 	keepRawPath(out)
 	if out.Body != nil {
-		out.Body = c.stall.watch(in.Body)
+		out.Body = callerBody{in.Body, c}
 	}
 	out.Trailer = in.Trailer // Its values arrive with the end of the body.
 	for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
@@ -86,11 +86,18 @@ func (c *call) rewrite(r *httputil.ProxyRequest) {
 		caller, _, _ := net.SplitHostPort(in.RemoteAddr)
 		out.Header.Set("X-Forwarded-For", strings.Join(append(in.Header["X-Forwarded-For"], caller), ", "))
 	}
-	if out.Header.Get("Upgrade") == "h2c" { // All later requests of the connection would go to one instance.
-		out.Header.Del("Upgrade")
-		out.Header.Del("Connection")
+	if !wantsUpgrade(in) {
+		delete(out.Header, "Upgrade")
+		delete(out.Header, "Connection")
 	}
 	out.Header.Add("Via", strings.TrimPrefix(in.Proto, "HTTP/")+" "+proxyName)
+}
+
+// wantsUpgrade reports whether a request asks for an upgrade that the proxy passes on. After one to HTTP/2, all later requests of the
+// connection would go to one instance.
+func wantsUpgrade(r *http.Request) bool {
+	offered := r.Header["Upgrade"]
+	return offered != nil && offered[0] != "h2c"
 }
 
 // keepRawPath makes net/http send a path as it has arrived. It would encode one anew that has a character such as | or {, and %2F
@@ -167,8 +174,8 @@ func (c *call) beginResponse(r *http.Response) error {
 		c.w.Header()[name] = nil // Otherwise net/http adds it if the instance has sent none.
 	}
 	c.closeIfEarly()
-	c.response, c.responseBody = r, c.stall.watch(r.Body)
-	r.Body = c.responseBody
+	c.response, c.responseBody = r, responseBody{ReadCloser: r.Body}
+	r.Body = &c.responseBody
 	if isGRPC(r.ProtoMajor, r.Header) {
 		r.Body = &grpcBody{ReadCloser: r.Body, response: r}
 	}
@@ -191,7 +198,7 @@ func (c *call) upgrade(r *http.Response) error {
 	_ = r.Header.Write(head)
 	head.WriteString("\r\n")
 	_, _ = head.WriteTo(caller) // The next read has the error too.
-	if err := join(c.proxy.lifetime, caller, instance); err != nil {
+	if err := join(c.proxy.lifetime, caller, instance, c.progress); err != nil {
 		caller.reset()
 	}
 	_ = caller.Close()

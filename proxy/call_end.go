@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"time"
 )
 
 // Each direction of a call ends as its sender has ended it, and the other direction may finish. net/http alone ends both at once.
@@ -13,30 +15,66 @@ import (
 // passOnEndOfCaller runs if the caller cancels or closes before the response is complete. The request is still delivered after a
 // close. Then the instance sees the same end as the proxy, and decides whether to continue.
 func (c *call) passOnEndOfCaller() {
-	if !isClosed(c.caller.readEnded) { // The caller has canceled a stream of HTTP/2.
-		c.cancel()
+	if c.isStreamCanceled() {
+		c.cancel(nil)
 		return
 	}
-	defer context.AfterFunc(c.proxy.lifetime, c.cancel)()
+	defer context.AfterFunc(c.proxy.lifetime, func() { c.cancel(nil) })()
 	if c.in.ProtoMajor == 2 || c.caller.broken.Load() { // Nobody waits for a response.
 		delivering, cancel := context.WithTimeout(c.ctx, brokenTimeout)
 		defer cancel()
 		c.delivery.wait(delivering)
-		c.cancel()
+		c.cancel(nil)
 		return
 	}
-	c.stall.start(c.ctx, c.cancel)
-	if c.in.Header["Upgrade"] == nil && c.delivery.wait(c.ctx) { // After an upgrade, the data that were sent ahead come first.
+	go c.giveUpWhenStalled()
+	if !wantsUpgrade(c.in) && c.delivery.wait(c.ctx) { // After an upgrade, the data that were sent ahead come first.
 		c.halfClose()
 	}
 	<-c.ctx.Done()
 }
 
+// isStreamCanceled reports whether the request has ended although its connection is open, as after RST_STREAM in HTTP/2.
+func (c *call) isStreamCanceled() bool {
+	return c.in.Context().Err() != nil && !isClosed(c.caller.readEnded)
+}
+
+// callerBody is the body of a request. It does not read a canceled stream: net/http has already given its bytes back to the window of
+// the connection, would do so again, and panics when the window overflows.
+type callerBody struct {
+	io.ReadCloser
+	call *call
+}
+
+func (b callerBody) Read(p []byte) (int, error) {
+	if b.call.isStreamCanceled() {
+		return 0, context.Canceled
+	}
+	return b.ReadCloser.Read(p)
+}
+
+var errStalled = fmt.Errorf("no byte for %.0f s after the caller has closed: %w", stallTimeout.Seconds(), context.DeadlineExceeded)
+
+func (c *call) giveUpWhenStalled() {
+	if awaitStall(c.ctx, c.progress) {
+		_ = c.caller.SetWriteDeadline(time.Now().Add(brokenTimeout)) // The caller may be the one that does not read.
+		c.cancel(errStalled)
+	}
+}
+
+// responseBody remembers how the body of a response has ended.
+type responseBody struct {
+	io.ReadCloser
+	err error
+}
+
+func (b *responseBody) Read(p []byte) (n int, _ error) {
+	n, b.err = b.ReadCloser.Read(p)
+	return n, b.err
+}
+
 // passOnBrokenResponse ends a response that broke off. It is deferred, because [httputil.ReverseProxy] panics then.
 func (c *call) passOnBrokenResponse() {
-	if c.response == nil {
-		return
-	}
 	err := c.responseBody.err
 	if err == nil || errors.Is(err, io.EOF) {
 		return
@@ -71,20 +109,20 @@ func (c *call) closeIfEarly() {
 // discarded. A close before that would cause a reset, and many clients read a response only after their upload (RFC 9112, section 9.6).
 func (c *call) finishUpload() {
 	c.completeResponse()
-	c.stall.start(c.ctx, c.cancel)
+	go c.giveUpWhenStalled()
 	defer context.AfterFunc(c.ctx, c.caller.reset)()
 	if c.response != nil {
 		select {
-		case <-c.delivery.finished:
+		case <-c.delivery.firstWritten:
 		case <-c.ctx.Done():
 		}
 	}
 	_, _ = io.Copy(io.Discard, c.in.Body) // This is no progress, so it ends after stallTimeout.
-	c.caller.endRead()                    // The last write of net/http will fail, and need not wait for a reader.
+	c.caller.endRead()                    // so that the last write of net/http fails without waiting
 }
 
 // completeResponse sends the end of the last response of an HTTP/1 connection. net/http would do that only when the handler
-// returns, but the caller may wait for it before it ends its upload.
+// returns, but the caller may wait for it before it ends its upload. net/http's own last chunk then fails on the closed side.
 func (c *call) completeResponse() {
 	_ = http.NewResponseController(c.w).Flush()
 	if r := c.response; r != nil && r.ContentLength < 0 && c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead {

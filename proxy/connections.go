@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -98,11 +97,8 @@ func (c *callerConn) Close() error {
 	return err
 }
 
-// reset closes the connection so that the caller sees an error. That discards what the kernel has not sent, so it waits briefly.
 func (c *callerConn) reset() {
-	c.broken.Store(true)
-	time.Sleep(endDelay)
-	_ = c.SetLinger(0)
+	c.socket.reset()
 	_ = c.Close()
 }
 

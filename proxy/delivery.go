@@ -14,8 +14,8 @@ import (
 
 // delivery follows a request on its way through [http.Transport]. It is safe for concurrent use.
 type delivery struct {
-	finished   chan struct{} // closed when net/http has written the request for the first time, or has given up
-	halfClosed atomic.Bool   // whether the close of the caller was passed on
+	firstWritten chan struct{} // closed when net/http has written the request for the first time, or has given up
+	halfClosed   atomic.Bool   // whether the close of the caller was passed on
 
 	mu       sync.Mutex
 	conns    []*instanceConn // the HTTP/1 connections of all tries
@@ -42,8 +42,12 @@ func (c *call) addHooks(trace *httptrace.ClientTrace) {
 	passOn := trace.Got1xxResponse
 	trace.GetConn, trace.GotConn, trace.WroteRequest = c.delivery.getConn, c.gotConn, c.delivery.wroteRequest
 
-	// Status 100 must pass before the transport reads the body. Otherwise the server sends another, and some clients upload twice.
-	trace.Got100Continue = func() { _ = passOn(http.StatusContinue, nil) }
+	// The server sends status 100 at the first read of the body, unless one has passed. After two, some clients upload twice.
+	trace.Got100Continue = func() {
+		if c.upload != nil && !c.upload.begun.Load() {
+			_ = passOn(http.StatusContinue, nil)
+		}
+	}
 	trace.Got1xxResponse = func(status int, header textproto.MIMEHeader) error {
 		if status == http.StatusContinue {
 			return nil
@@ -81,7 +85,7 @@ func (c *call) gotConn(info httptrace.GotConnInfo) {
 	defer d.mu.Unlock()
 	switch {
 	case d.halfClosed.Load(): // The instance has closed in return, and net/http wants to send the request again.
-		c.cancel()
+		c.cancel(nil)
 		_ = conn.socket.Close()
 	case conn.take(c):
 		d.conns = append(d.conns, conn)
@@ -98,8 +102,8 @@ func (d *delivery) wroteRequest(httptrace.WroteRequestInfo) {
 		return
 	}
 	d.written = true
-	if !isClosed(d.finished) {
-		close(d.finished)
+	if !isClosed(d.firstWritten) {
+		close(d.firstWritten)
 	}
 }
 
@@ -120,6 +124,19 @@ func (d *delivery) wait(ctx context.Context) bool {
 			return true
 		}
 	}
+}
+
+// progress returns a number that changes while the caller or an instance accepts data.
+func (c *call) progress() int64 {
+	c.delivery.mu.Lock()
+	defer c.delivery.mu.Unlock()
+	sum := c.caller.progress()
+	for _, conn := range c.delivery.conns {
+		if conn.call.Load() == c {
+			sum += conn.progress()
+		}
+	}
+	return sum
 }
 
 // halfClose closes the sending side of the connections that the call still uses.

@@ -23,7 +23,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// After an early response, net/http sleeps for 500 ms, which is longer than goleak waits.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*conn).closeWriteAndWait"))
+}
 
 // waitLimit limits each wait of a test. It is reached only if the test fails.
 const waitLimit = 30 * time.Second

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/codes"
@@ -27,10 +28,9 @@ const (
 // http2Config returns settings like those of a gRPC channel: any number of streams, and only their own windows hold data back.
 // With a small window for the connection, one stream that is not read would stop all others.
 func http2Config(streamWindow int) *http.HTTP2Config {
-	const initialWindow = 1<<16 - 1 // A client of net/http adds it, and the sum must fit into 31 bits.
 	return &http.HTTP2Config{
 		MaxConcurrentStreams:          math.MaxInt32,
-		MaxReceiveBufferPerConnection: math.MaxInt32 - initialWindow,
+		MaxReceiveBufferPerConnection: 1 << 30, // Half of the maximum, because net/http can give bytes back twice.
 		MaxReceiveBufferPerStream:     streamWindow,
 	}
 }
@@ -76,29 +76,35 @@ type grpcBody struct {
 	io.ReadCloser
 	response *http.Response
 
-	held  bytes.Buffer
-	ready int64 // how many bytes may be returned; more than are held if a message is streamed
+	held  *bytes.Buffer // nil while nothing is held
+	ready int64         // how many bytes may be returned; more than are held if a message is streamed
 	ended bool
 }
 
+var heldBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
 func (b *grpcBody) Read(p []byte) (int, error) {
-	for b.ready == 0 || b.held.Len() == 0 {
+	for b.ready == 0 || b.held == nil {
 		if b.ended {
 			return 0, io.EOF
-		}
-		if b.held.Len() == 0 && b.held.Cap() > bufferSize {
-			b.held = bytes.Buffer{} // The next message may take hours.
 		}
 		b.receive(p)
 	}
 	n, _ := b.held.Read(p[:min(int64(len(p)), b.ready)])
 	b.ready -= int64(n)
+	if b.held.Len() == 0 { // The next message may take hours.
+		heldBuffers.Put(b.held)
+		b.held = nil
+	}
 	return n, nil
 }
 
 // receive reads once from the instance.
 func (b *grpcBody) receive(scratch []byte) {
 	n, err := b.ReadCloser.Read(scratch)
+	if b.held == nil {
+		b.held = heldBuffers.Get().(*bytes.Buffer)
+	}
 	b.held.Write(scratch[:n])
 	held := int64(b.held.Len())
 	for b.ready+messagePrefix <= held {

@@ -196,3 +196,28 @@ func TestGRPCCallDoesNotWaitForOtherStreams(t *testing.T) {
 	_, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 	must(t, err)
 }
+
+func TestCanceledUploadsLeaveTheGRPCChannelOpen(t *testing.T) {
+	f := newFixture(t)
+	service := f.grpcInstance("p1", grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		for stream.RecvMsg(new(healthpb.HealthCheckRequest)) == nil {
+		}
+		return nil
+	}))
+	ctx, conn := f.grpcConn("payments")
+	watch, err := healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{})
+	must(t, err)
+	_, err = watch.Recv()
+	must(t, err)
+	upload := &healthpb.HealthCheckRequest{Service: flood[:100_000]}
+	for range 100 {
+		uploading, cancel := context.WithCancel(ctx)
+		stream, err := conn.NewStream(uploading, &grpc.StreamDesc{ClientStreams: true}, "/test.Test/Upload")
+		must(t, err)
+		must(t, errors.Join(stream.SendMsg(upload), stream.SendMsg(upload), stream.SendMsg(upload)))
+		cancel()
+	}
+	service.Shutdown()
+	_, err = watch.Recv()
+	must(t, err)
+}

@@ -85,13 +85,13 @@ func (i *instanceConn) Write(p []byte) (int, error) {
 // Close lets the request finish in the background, if the instance has responded before its end.
 func (i *instanceConn) Close() error {
 	c := i.call.Load()
-	if c == nil || !i.responded.Load() || isClosed(c.delivery.finished) {
+	if c == nil || !i.responded.Load() || isClosed(c.delivery.firstWritten) {
 		return i.closeLike(c)
 	}
 	i.endRead()
 	go func() {
 		select {
-		case <-c.delivery.finished:
+		case <-c.delivery.firstWritten:
 		case <-c.ctx.Done():
 		}
 		time.Sleep(endDelay)
@@ -106,7 +106,8 @@ func (i *instanceConn) Close() error {
 // closeLike closes the connection, with a reset if that of a call's caller is broken. c can be nil.
 func (i *instanceConn) closeLike(c *call) error {
 	if c != nil && c.caller.broken.Load() {
-		_ = i.SetLinger(0)
+		i.reset()
+		return nil
 	}
 	return i.socket.Close()
 }

@@ -106,13 +106,14 @@ func (p *pendingRead) Read(buffer []byte) (int, error) {
 
 // streamedBody is a request body that goes to the instance as it arrives.
 type streamedBody struct {
-	reader   io.Reader
-	original io.Closer
-	http2    bool
-	ended    atomic.Bool
+	reader       io.Reader
+	original     io.Closer
+	http2        bool
+	begun, ended atomic.Bool
 }
 
 func (b *streamedBody) Read(p []byte) (int, error) {
+	b.begun.Store(true)
 	n, err := b.reader.Read(p)
 	if errors.Is(err, io.EOF) {
 		b.ended.Store(true)

@@ -10,6 +10,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -40,7 +44,8 @@ type socket struct {
 	tcpConn
 	broken atomic.Bool // whether the connection was reset or has timed out
 
-	writing sync.Mutex // held during a write
+	writing sync.Mutex   // held during a write
+	written atomic.Int64 // in bytes
 
 	readEnded chan struct{} // closed when there is nothing more to read
 	endRead   func()
@@ -72,6 +77,7 @@ func (s *socket) Read(p []byte) (int, error) {
 func (s *socket) Write(p []byte) (int, error) {
 	s.writing.Lock()
 	n, err := s.tcpConn.Write(p)
+	s.written.Add(int64(n))
 	s.record(err)
 	s.writing.Unlock()
 	if err != nil {
@@ -86,6 +92,39 @@ func (s *socket) Write(p []byte) (int, error) {
 func (s *socket) Close() error {
 	s.endRead()
 	return s.tcpConn.Close()
+}
+
+// reset closes the connection so that the peer sees an error. That discards what the kernel has not sent, so it first waits as long
+// as the peer accepts data.
+func (s *socket) reset() {
+	s.broken.Store(true)
+	queued, err := s.queued()
+	if err != nil {
+		time.Sleep(endDelay)
+	}
+	for moved := time.Now(); queued > 0 && s.isConnected() && time.Since(moved) < brokenTimeout; {
+		time.Sleep(endDelay)
+		if now, _ := s.queued(); now != queued {
+			queued, moved = now, time.Now()
+		}
+	}
+	_ = s.SetLinger(0)
+	_ = s.Close()
+}
+
+// progress returns a number that changes while the peer accepts data. Writes alone do not show that: the kernel holds megabytes.
+func (s *socket) progress() int64 {
+	queued, _ := s.queued()
+	return s.written.Load() - int64(queued)
+}
+
+// queued returns how many written bytes the peer has not acknowledged. Only Linux tells that in this way.
+func (s *socket) queued() (n int, err error) {
+	raw, err := s.SyscallConn()
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { n, err = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ) })
+	}
+	return n, err
 }
 
 // record notes an error of the kernel. EPIPE is a write after an orderly close, or follows an error that was already reported.
@@ -112,33 +151,15 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// stallTimer gives up on a transfer after stallTimeout without progress. It is safe for concurrent use.
-type stallTimer struct{ timer atomic.Pointer[time.Timer] }
-
-// start starts the timer, unless it runs. It ends with ctx.
-func (s *stallTimer) start(ctx context.Context, giveUp func()) {
-	if timer := time.AfterFunc(stallTimeout, giveUp); s.timer.CompareAndSwap(nil, timer) {
-		context.AfterFunc(ctx, func() { timer.Stop() })
-	} else {
-		timer.Stop()
+// awaitStall returns true when progress has not changed for stallTimeout, or false when ctx ends.
+func awaitStall(ctx context.Context, progress func() int64) bool {
+	for last, moved := progress(), time.Now(); time.Since(moved) < stallTimeout; {
+		if !concurrent.Sleep(ctx, time.Second) {
+			return false
+		}
+		if now := progress(); now != last {
+			last, moved = now, time.Now()
+		}
 	}
-}
-
-// watch returns a reader whose data count as progress.
-func (s *stallTimer) watch(r io.ReadCloser) *watchedReader {
-	return &watchedReader{ReadCloser: r, stall: s}
-}
-
-type watchedReader struct {
-	io.ReadCloser
-	stall *stallTimer
-	err   error // of the last Read
-}
-
-func (r *watchedReader) Read(p []byte) (n int, _ error) {
-	n, r.err = r.ReadCloser.Read(p)
-	if timer := r.stall.timer.Load(); n > 0 && timer != nil {
-		timer.Reset(stallTimeout)
-	}
-	return n, r.err
+	return true
 }

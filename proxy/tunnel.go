@@ -131,9 +131,11 @@ func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, er
 
 // runTunnel joins two connections, and then closes them. If one has failed, it resets both.
 func runTunnel(ctx context.Context, caller *callerConn, instance *socket) {
-	if err := join(ctx, caller, instance); err != nil {
+	progress := func() int64 { return caller.progress() + instance.progress() }
+	if err := join(ctx, caller, instance, progress); err != nil {
+		defer context.AfterFunc(ctx, func() { _, _ = instance.SetLinger(0), instance.Close() })() // A slow instance must not delay a stop.
 		caller.reset()
-		_ = instance.SetLinger(0)
+		instance.reset()
 	}
 	_, _ = caller.Close(), instance.Close()
 }
@@ -144,14 +146,13 @@ type duplexConn interface {
 	CloseWrite() error
 }
 
-// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if the instance is silent
+// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if there is no progress
 // for stallTimeout after the caller has closed. The copying then ends when the connections are closed.
-func join(ctx context.Context, caller, instance duplexConn) error {
+func join(ctx context.Context, caller, instance duplexConn, progress func() int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var stall stallTimer
 	ended := make(chan struct{}, 2)
-	pass := func(to duplexConn, from io.Reader) {
+	pass := func(to, from duplexConn) {
 		if _, err := io.Copy(to, from); err != nil {
 			cancel()
 			return
@@ -159,10 +160,12 @@ func join(ctx context.Context, caller, instance duplexConn) error {
 		_ = to.CloseWrite() // If the connection is broken, the other direction finds that after the last data.
 		ended <- struct{}{}
 	}
-	go pass(caller, stall.watch(instance))
+	go pass(caller, instance)
 	go func() {
 		pass(instance, caller)
-		stall.start(ctx, cancel)
+		if awaitStall(ctx, progress) {
+			cancel()
+		}
 	}()
 	for range cap(ended) {
 		select {

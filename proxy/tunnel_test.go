@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -116,9 +117,10 @@ func TestTunnelGivesUpOnlyAfterTheCallerHasClosed(t *testing.T) {
 		fromInstance, instance := io.Pipe()
 		defer instance.Close()
 		time.AfterFunc(time.Hour, func() { _ = caller.Close() })
-		time.AfterFunc(time.Hour+59*time.Second, func() { fmt.Fprint(instance, "x") })
+		var progress atomic.Int64
+		time.AfterFunc(time.Hour+58500*time.Millisecond, func() { progress.Add(1) })
 		start, want := time.Now(), time.Hour+119*time.Second
-		if err := join(t.Context(), source{fromCaller}, source{fromInstance}); err == nil || time.Since(start) != want {
+		if err := join(t.Context(), source{fromCaller}, source{fromInstance}, progress.Load); err == nil || time.Since(start) != want {
 			t.Errorf("got %v after %s, want an error after %s", err, time.Since(start), want)
 		}
 	})

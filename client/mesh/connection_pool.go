@@ -50,7 +50,7 @@ func newPool(base *http.Transport, e endpoint) *pool {
 		if err != nil {
 			return nil, err
 		}
-		return &pooledConn{c, context.AfterFunc(open, func() { _ = c.Close() })}, nil
+		return &pooledConn{Conn: c, leavePool: context.AfterFunc(open, func() { _ = c.Close() })}, nil
 	}
 	if dialTLS != nil {
 		t.DialTLSContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -186,6 +186,13 @@ func (p *pools) closeIdle() {
 type pooledConn struct {
 	net.Conn
 	leavePool func() bool
+	written   atomic.Int64 // in bytes
+}
+
+func (c *pooledConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.written.Add(int64(n))
+	return n, err
 }
 
 func (c *pooledConn) Close() error {

@@ -162,12 +162,16 @@ type sending struct {
 	http2     bool // of the last connection
 	reused    bool // of the last connection
 
+	conn   *pooledConn // the last connection, unless it has TLS
+	offset int64       // how many bytes it had written before this request
+
 	wrote, writeError atomic.Bool
 }
 
 func (t *try) getConn(string) {
 	s := &t.sending
-	if s.connected && !s.http2 {
+	wroteNothing := s.conn != nil && s.conn.written.Load() == s.offset
+	if s.connected && !s.http2 && !wroteNothing {
 		s.resent = t.call.idempotent
 		t.pool.transport.CloseIdleConnections() // They may be broken as well. net/http gives up after a new connection.
 	}
@@ -179,6 +183,9 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	refused := s.http2 // A request leaves a connection of HTTP/2 only if the instance has refused it.
 	s.asked, s.connected, s.http2, s.reused = true, true, t.pool.isHTTP2(info.Conn), info.Reused
 	s.writeError.Store(false)
+	if s.conn, _ = info.Conn.(*pooledConn); s.conn != nil {
+		s.offset = s.conn.written.Load()
+	}
 	switch {
 	case t.permit.Load() == 0:
 		if !t.group.takePermit(t) {

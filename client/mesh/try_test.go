@@ -500,3 +500,27 @@ func TestTLSServerName(t *testing.T) {
 	r, err := c.Get("https://example.com/")
 	checkResponse(t, r, err, 200, "HTTP/2.0 example.com")
 }
+
+// A connection that accepts no byte has not carried the request.
+func TestResendOfAnUnwrittenRequestIsNoRetry(t *testing.T) {
+	s := newTestService(t)
+	s.serve(func(http.ResponseWriter, *http.Request) {})
+	tr := s.transport()
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if info.Reused {
+			_ = info.Conn.Close()
+		}
+	}})
+	for range 3 {
+		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://payments/", nil)
+		response, err := tr.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+	}
+	budget := tr.service("payments").budget
+	if spent := budget.retries.Sum(time.Since(budget.start)); spent != 0 {
+		t.Errorf("the calls have spent %d retries, want none", spent)
+	}
+}
