@@ -62,31 +62,19 @@ func (c *call) giveUpWhenStalled() {
 	}
 }
 
-// responseBody remembers how the body of a response has ended.
-type responseBody struct {
-	io.ReadCloser
-	err error
-}
-
-func (b *responseBody) Read(p []byte) (n int, _ error) {
-	n, b.err = b.ReadCloser.Read(p)
-	return n, b.err
-}
-
-// passOnBrokenResponse ends a response that broke off. It is deferred, because [httputil.ReverseProxy] panics then.
-func (c *call) passOnBrokenResponse() {
-	err := c.responseBody.err
-	if err == nil || errors.Is(err, io.EOF) {
-		return
+// breakOff ends a response so that the caller does not take it for complete. It does not return.
+func (c *call) breakOff(cause error) {
+	if c.in.Context().Err() == nil {
+		c.proxy.log.WarnContext(c.ctx, "a response broke off", "host", c.in.Host, "error", cause)
 	}
-	_ = http.NewResponseController(c.w).Flush()
 	switch {
 	case c.in.ProtoMajor == 2: // net/http resets the stream.
-	case errors.Is(err, io.ErrUnexpectedEOF) && c.in.ProtoAtLeast(1, 1): // In HTTP/1.0, a close would look like the end of the body.
+	case errors.Is(cause, io.ErrUnexpectedEOF) && c.in.ProtoAtLeast(1, 1): // In HTTP/1.0, a close would look like the end of the body.
 		_ = c.caller.CloseWrite()
 	default:
 		c.caller.reset()
 	}
+	panic(http.ErrAbortHandler)
 }
 
 // isUploading reports whether the caller has more of a request body to send over HTTP/1.
@@ -97,21 +85,14 @@ func (c *call) isUploading() bool {
 	return c.upload == nil || !c.upload.ended.Load()
 }
 
-// closeIfEarly makes a response the last one of its connection, if the upload has not ended. Otherwise net/http would read and
-// discard the rest before it sends the response, and the instance would not get it.
-func (c *call) closeIfEarly() {
-	if c.early = c.isUploading(); c.early {
-		c.w.Header().Set("Connection", "close")
-	}
-}
-
 // finishUpload follows an early response. The instance gets the rest of the request body as long as it reads, and what is left is
 // discarded. A close before that would cause a reset, and many clients read a response only after their upload (RFC 9112, section 9.6).
-func (c *call) finishUpload() {
-	c.completeResponse()
+// response is nil after an error of the proxy.
+func (c *call) finishUpload(response *http.Response) {
+	c.completeResponse(response)
 	go c.giveUpWhenStalled()
 	defer context.AfterFunc(c.ctx, c.caller.reset)()
-	if c.response != nil {
+	if response != nil {
 		select {
 		case <-c.delivery.firstWritten:
 		case <-c.ctx.Done():
@@ -123,9 +104,9 @@ func (c *call) finishUpload() {
 
 // completeResponse sends the end of the last response of an HTTP/1 connection. net/http would do that only when the handler
 // returns, but the caller may wait for it before it ends its upload. net/http's own last chunk then fails on the closed side.
-func (c *call) completeResponse() {
-	_ = http.NewResponseController(c.w).Flush()
-	if r := c.response; r != nil && r.ContentLength < 0 && c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead {
+func (c *call) completeResponse(r *http.Response) {
+	_ = c.flush()
+	if r != nil && r.ContentLength < 0 && c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead {
 		lastChunk := bytes.NewBufferString("0\r\n")
 		_ = r.Trailer.Write(lastChunk)
 		lastChunk.WriteString("\r\n")

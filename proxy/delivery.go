@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"net/textproto"
 	"sync"
 	"sync/atomic"
 
@@ -24,35 +23,23 @@ type delivery struct {
 }
 
 // deliver sends the request, and returns when the response headers have arrived.
-func (c *call) deliver(ctx context.Context, r *http.Request) (*http.Response, error) {
-	c.addHooks(httptrace.ContextClientTrace(ctx))
+func (c *call) deliver(r *http.Request) (*http.Response, error) {
 	for {
-		response, err := c.transport.RoundTrip(r.WithContext(ctx))
+		response, err := c.transport.RoundTrip(r)
 		if err == nil || !c.delivery.mustRepeat() {
 			return response, err
 		}
 		if r.GetBody != nil { // A streamed body is still unread, because the headers are written first.
+			r = r.WithContext(r.Context())
 			r.Body, _ = r.GetBody()
 		}
 	}
 }
 
-// addHooks extends the trace with which [httputil.ReverseProxy] passes on each status 1xx.
-func (c *call) addHooks(trace *httptrace.ClientTrace) {
-	passOn := trace.Got1xxResponse
-	trace.GetConn, trace.GotConn, trace.WroteRequest = c.delivery.getConn, c.gotConn, c.delivery.wroteRequest
-
-	// The server sends status 100 at the first read of the body, unless one has passed. After two, some clients upload twice.
-	trace.Got100Continue = func() {
-		if c.upload != nil && !c.upload.begun.Load() {
-			_ = passOn(http.StatusContinue, nil)
-		}
-	}
-	trace.Got1xxResponse = func(status int, header textproto.MIMEHeader) error {
-		if status == http.StatusContinue {
-			return nil
-		}
-		return passOn(status, header)
+func (c *call) hooks() *httptrace.ClientTrace {
+	return &httptrace.ClientTrace{
+		GetConn: c.delivery.getConn, GotConn: c.gotConn, WroteRequest: c.delivery.wroteRequest,
+		Got100Continue: c.gotContinue, Got1xxResponse: c.gotInterimResponse,
 	}
 }
 

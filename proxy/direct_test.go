@@ -196,7 +196,7 @@ type message struct {
 func drawMessage(t *rapid.T, label string, lengths ...int) message {
 	m := message{body: drawData(t, label+" body", lengths...), hasLength: rapid.Bool().Draw(t, label+" has a length")}
 	m.header = drawFields(t, label+" header", "x-a", "x_a", "authorization", "set-cookie", "accept-encoding", "content-encoding",
-		"content-type", "x-forwarded-for", "forwarded", "traceparent", "location", "date")
+		"content-type", "x-forwarded-for", "forwarded", "traceparent", "location", "date", "checksum")
 	if m.hasLength {
 		m.header = m.header.with("content-length", len(m.body))
 	} else if m.trailer = drawFields(t, label+" trailer", "checksum"); len(m.trailer) > 0 {

@@ -7,7 +7,7 @@
 // The rule is that what works directly works through the proxy, with the same result. direct_test.go compares the two.
 //
 //   - route.go decides where a request goes, and tunnel.go joins TCP connections.
-//   - call.go passes on a request and its response, and grpc.go has what only gRPC needs.
+//   - call.go passes on a request, and response.go its response. grpc.go has what only gRPC needs.
 //   - call_end.go passes on closes, resets and early responses. net/http has no interface for those, so delivery.go and
 //     instance_conn.go follow a request to its connection.
 package proxy

@@ -1,12 +1,9 @@
 package proxy
 
 import (
-	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
@@ -30,8 +27,6 @@ type reverseProxy struct {
 	proxy     *Proxy
 	transport *mesh.Transport
 	handler   http.Handler
-	buffers   bufferPool
-	errorLog  *log.Logger
 }
 
 func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options []mesh.Option) (*reverseProxy, error) {
@@ -54,7 +49,7 @@ func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options
 	if err != nil {
 		return nil, err
 	}
-	rp := &reverseProxy{proxy: p, transport: transport, errorLog: slog.NewLogLogger(p.log.Handler(), slog.LevelWarn)}
+	rp := &reverseProxy{proxy: p, transport: transport}
 	rp.handler = traced(tracers, http.HandlerFunc(rp.serve))
 	return rp, nil
 }
@@ -71,18 +66,3 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 		h.ServeHTTP(w, r.WithContext(r.Context())) // otelhttp replaces the body, but net/http must find its own in the original.
 	})
 }
-
-// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds one.
-const bufferSize = 48 << 10
-
-// bufferPool holds the buffers for copying response bodies.
-type bufferPool struct{ pool sync.Pool }
-
-func (p *bufferPool) Get() []byte {
-	if buffer, ok := p.pool.Get().(*[bufferSize]byte); ok {
-		return buffer[:]
-	}
-	return make([]byte, bufferSize)
-}
-
-func (p *bufferPool) Put(buffer []byte) { p.pool.Put((*[bufferSize]byte)(buffer)) }

@@ -64,9 +64,8 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	t.cancel = cancel
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
-	t.sending.trace = httptrace.ClientTrace{GetConn: t.getConn, GotConn: t.gotConn, WroteRequest: t.wroteRequest}
 	t.sending.canMove = c.maxRetries > 0 && c.tries == 0
-	t.request = c.req.WithContext(httptrace.WithClientTrace(ctx, &t.sending.trace))
+	t.request = c.req.WithContext(t.withHooks(ctx))
 	if c.tries > 0 || c.hedging != nil { // The caller may change its request while a try that has lost is still running.
 		t.request = t.request.Clone(t.request.Context())
 		t.request.Trailer = c.req.Trailer // The caller can set its values while the body is read.
@@ -154,7 +153,8 @@ func (t *try) end(err error, r lb.Result) {
 // It calls getConn and gotConn in the goroutine of RoundTrip, so their fields need no lock.
 type sending struct {
 	trace   httptrace.ClientTrace
-	canMove bool // whether a refused request goes to another instance
+	outer   *httptrace.ClientTrace // of the caller; can be nil
+	canMove bool                   // whether a refused request goes to another instance
 
 	asked     bool // whether net/http has asked for a connection
 	connected bool // whether the request has a connection now
@@ -168,7 +168,28 @@ type sending struct {
 	wrote, writeError atomic.Bool
 }
 
-func (t *try) getConn(string) {
+// withHooks returns a context with the hooks of the try, which call those of the caller. Package httptrace would join the two by
+// reflection, which takes 5% of the CPU time of a call through the proxy.
+func (t *try) withHooks(ctx context.Context) context.Context {
+	s := &t.sending
+	if s.outer = httptrace.ContextClientTrace(ctx); s.outer != nil {
+		s.trace, ctx = *s.outer, withoutHooks{ctx}
+	}
+	s.trace.GetConn, s.trace.GotConn, s.trace.WroteRequest = t.getConn, t.gotConn, t.wroteRequest
+	return httptrace.WithClientTrace(ctx, &s.trace)
+}
+
+type withoutHooks struct{ context.Context }
+
+func (c withoutHooks) Value(key any) any {
+	value := c.Context.Value(key)
+	if _, ok := value.(*httptrace.ClientTrace); ok {
+		return nil
+	}
+	return value
+}
+
+func (t *try) getConn(address string) {
 	s := &t.sending
 	wroteNothing := s.conn != nil && s.conn.written.Load() == s.offset
 	if s.connected && !s.http2 && !wroteNothing {
@@ -176,6 +197,9 @@ func (t *try) getConn(string) {
 		t.pool.transport.CloseIdleConnections() // They may be broken as well. net/http gives up after a new connection.
 	}
 	s.asked, s.connected = true, false
+	if s.outer != nil && s.outer.GetConn != nil {
+		s.outer.GetConn(address)
+	}
 }
 
 func (t *try) gotConn(info httptrace.GotConnInfo) {
@@ -198,6 +222,9 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	case s.resent:
 		c.service.budget.spend() // A plain client would send the request, so an exhausted budget does not prevent that.
 	}
+	if s.outer != nil && s.outer.GotConn != nil {
+		s.outer.GotConn(info)
+	}
 }
 
 // abort ends a try that has just got a connection, before anything is sent. Over HTTP/2, net/http looks at the context before
@@ -214,8 +241,12 @@ func (t *try) abort(conn net.Conn, cause error) {
 }
 
 func (t *try) wroteRequest(info httptrace.WroteRequestInfo) {
-	t.sending.wrote.Store(true)
-	t.sending.writeError.Store(info.Err != nil)
+	s := &t.sending
+	s.wrote.Store(true)
+	s.writeError.Store(info.Err != nil)
+	if s.outer != nil && s.outer.WroteRequest != nil {
+		s.outer.WroteRequest(info)
+	}
 }
 
 // writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a write can also be a reset by the

@@ -1,0 +1,146 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/textproto"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+// headerWait is how long the headers of a response with a Content-Length wait for its body, so that both fit into one packet.
+const headerWait = 20 * time.Millisecond
+
+// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds one.
+const bufferSize = 48 << 10
+
+var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
+
+// gotContinue passes on status 100, before the transport reads the body. The server sends its own at the first read, unless one has
+// passed. After two, some clients upload twice.
+func (c *call) gotContinue() {
+	if c.upload != nil && !c.upload.begun.Load() {
+		c.writeInterimResponse(http.StatusContinue, nil)
+	}
+}
+
+func (c *call) gotInterimResponse(status int, header textproto.MIMEHeader) error {
+	if status != http.StatusContinue {
+		c.writeInterimResponse(status, http.Header(header))
+	}
+	return nil
+}
+
+func (c *call) writeInterimResponse(status int, header http.Header) {
+	c.interim.Lock()
+	defer c.interim.Unlock()
+	if !c.finalNext && c.in.ProtoAtLeast(1, 1) {
+		copyEndToEnd(c.w.Header(), header)
+		c.w.WriteHeader(status)
+		clear(c.w.Header())
+	}
+}
+
+// endInterimResponses must precede the final response. A try that has lost can still receive a status 1xx.
+func (c *call) endInterimResponses() {
+	c.interim.Lock()
+	defer c.interim.Unlock()
+	c.finalNext = true
+}
+
+// writeResponse passes on a response as it arrives. It returns an error if the body breaks off.
+func (c *call) writeResponse(r *http.Response) error {
+	header := c.w.Header()
+	header["Content-Type"], header["Content-Length"], header["Date"] = nil, nil, nil // Otherwise net/http adds those that are missing.
+	copyEndToEnd(header, r.Header)
+	if len(r.Trailer) > 0 {
+		header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(r.Trailer)), ", "))
+	}
+	c.w.WriteHeader(r.StatusCode)
+
+	body := r.Body
+	if isGRPC(r.ProtoMajor, r.Header) {
+		body = &grpcBody{ReadCloser: body, response: r}
+	}
+	if err := c.copyBody(body, r.ContentLength); err != nil {
+		return err
+	}
+	for name, values := range r.Trailer {
+		delete(c.w.Header(), name) // A header of the same name would be sent again.
+		header[http.TrailerPrefix+name] = values
+	}
+	return nil
+}
+
+// copyBody flushes each part of a body but the last, which net/http sends together with the end. length is -1 if it is unknown.
+func (c *call) copyBody(body io.Reader, length int64) error {
+	buffer := buffers.Get().(*[bufferSize]byte)
+	defer buffers.Put(buffer)
+	for n, readErr := c.readFirst(body, length, buffer[:]); ; n, readErr = body.Read(buffer[:]) {
+		if n > 0 {
+			if _, err := c.w.Write(buffer[:n]); err != nil {
+				return err
+			}
+		}
+		if errors.Is(readErr, io.EOF) {
+			return nil
+		}
+		if err := c.flush(); readErr != nil || err != nil {
+			return cmp.Or(readErr, err)
+		}
+	}
+}
+
+// readFirst reads the first part of a body, and flushes the headers if that may take long. It does not flush those of an empty
+// body: gRPC sends an error as headers that end the stream.
+func (c *call) readFirst(body io.Reader, length int64, buffer []byte) (int, error) {
+	if length < 0 {
+		_ = c.flush() // The next write has the error too.
+	}
+	if length <= 0 {
+		return body.Read(buffer)
+	}
+	flushed := make(chan struct{})
+	timer := time.AfterFunc(headerWait, func() {
+		defer close(flushed)
+		_ = c.flush()
+	})
+	n, err := body.Read(buffer)
+	if !timer.Stop() {
+		<-flushed
+	}
+	return n, err
+}
+
+func (c *call) flush() error { return http.NewResponseController(c.w).Flush() }
+
+// upgrade passes on a response with status 101, and then the connection, like a tunnel. It returns an error only if it has not responded.
+func (c *call) upgrade(r *http.Response) error {
+	instance, ok := r.Body.(duplexConn)
+	offered := r.Request.Header["Upgrade"]
+	if !ok || !httpguts.HeaderValuesContainsToken(offered, r.Header.Get("Upgrade")) || c.isUploading() {
+		return &hostError{r.Request.URL.Host, fmt.Errorf("unexpected switch to the protocol %q", r.Header.Get("Upgrade"))}
+	}
+	caller, err := hijack(c.w)
+	if err != nil {
+		return err
+	}
+	head := bytes.NewBufferString("HTTP/1.1 " + r.Status + "\r\n")
+	_ = r.Header.Write(head)
+	head.WriteString("\r\n")
+	_, _ = head.WriteTo(caller) // The next read has the error too.
+	if err := join(c.proxy.lifetime, caller, instance, c.progress); err != nil {
+		caller.reset()
+	}
+	_ = caller.Close()
+	return nil
+}
