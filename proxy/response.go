@@ -21,7 +21,8 @@ import (
 const headerWait = 20 * time.Millisecond
 
 // bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds one.
-const bufferSize = 48 << 10
+// It fits into one segment on loopback, which has just under 64 KiB.
+const bufferSize = 62 << 10
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 

@@ -253,3 +253,23 @@ func TestOptionsOfTheServerAndUpgradeToHTTP2(t *testing.T) {
 	}))
 	f.read(dial(t, f.address).send("OPTIONS * HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n").response()).want("*[]")
 }
+
+func TestHeadersOfOneConnectionAreRemoved(t *testing.T) {
+	got := http.Header{}
+	copyEndToEnd(got, http.Header{"Connection": {"close, x-hop"}, "X-Hop": {"1"}, "Keep-Alive": {"timeout=5"}, "X-End": {"1", "2"}})
+	if diff := cmp.Diff(http.Header{"X-End": {"1", "2"}}, got); diff != "" {
+		t.Errorf("-want +got:\n%s", diff)
+	}
+}
+
+func TestHeadersDoNotWaitForALateBody(t *testing.T) {
+	f := newFixture(t)
+	f.instance("p1", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Length", "5")
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	})
+	if got := f.open(f.request(http.MethodGet, "http://payments/", nil)); got.ContentLength != 5 {
+		t.Errorf("got %s with %v, want the headers of the instance", got.Status, got.Header)
+	}
+}

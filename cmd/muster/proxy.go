@@ -24,7 +24,7 @@ import (
 
 // proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The heap of a proxy is so small that
 // Go's default of 100 spends a tenth of the CPU time on collections. `make bench-proxy` shows the effect on CPU time and memory.
-const proxyGCPercent = 190
+const proxyGCPercent = 300
 
 // proxyFlags are the flags that the commands proxy and run share.
 type proxyFlags struct {
