@@ -116,7 +116,7 @@ func copyEndToEnd(to, from http.Header) {
 // connection would go to one instance.
 func wantsUpgrade(r *http.Request) bool {
 	offered := r.Header["Upgrade"]
-	return offered != nil && offered[0] != "h2c" && httpguts.HeaderValuesContainsToken(r.Header["Connection"], "Upgrade")
+	return len(offered) > 0 && offered[0] != "h2c" && httpguts.HeaderValuesContainsToken(r.Header["Connection"], "Upgrade")
 }
 
 // keepRawPath makes net/http send a path as it has arrived. It would encode one anew that has a character such as | or {, and %2F
