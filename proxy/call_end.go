@@ -39,20 +39,6 @@ func (c *call) isStreamCanceled() bool {
 	return c.in.Context().Err() != nil && !isClosed(c.caller.readEnded)
 }
 
-// callerBody is the body of a request. It does not read a canceled stream: net/http has already given its bytes back to the window of
-// the connection, would do so again, and panics when the window overflows.
-type callerBody struct {
-	io.ReadCloser
-	call *call
-}
-
-func (b callerBody) Read(p []byte) (int, error) {
-	if b.call.isStreamCanceled() {
-		return 0, context.Canceled
-	}
-	return b.ReadCloser.Read(p)
-}
-
 var errStalled = fmt.Errorf("no byte for %.0f s after the caller has closed: %w", stallTimeout.Seconds(), context.DeadlineExceeded)
 
 func (c *call) giveUpWhenStalled() {

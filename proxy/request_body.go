@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -130,4 +131,18 @@ func (b *streamedBody) Close() error {
 		return b.original.Close()
 	}
 	return nil
+}
+
+// callerBody is the body of a request. It does not read a canceled stream: net/http has already given its bytes back to the window of
+// the connection, would do so again, and panics when the window overflows.
+type callerBody struct {
+	io.ReadCloser
+	call *call
+}
+
+func (b callerBody) Read(p []byte) (int, error) {
+	if b.call.isStreamCanceled() {
+		return 0, context.Canceled
+	}
+	return b.ReadCloser.Read(p)
 }

@@ -1,0 +1,62 @@
+package proxy
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// isOwnHost reports whether a host with a port is the HTTP listener, without asking DNS.
+func (p *Proxy) isOwnHost(host string) bool {
+	address, err := netip.ParseAddrPort(strings.Replace(host, "localhost:", "127.0.0.1:", 1))
+	return err == nil && reaches(net.TCPAddrFromAddrPort(address), p.address)
+}
+
+type otherHostKey struct{}
+
+// withDestination tells [Proxy.refuseOwnAddress] what is dialed. service is empty for another host.
+func withDestination(ctx context.Context, service string) context.Context {
+	if service == "" {
+		return context.WithValue(ctx, otherHostKey{}, true)
+	}
+	return ctx
+}
+
+// refuseOwnAddress is the [net.Dialer.ControlContext] of all connections, so it sees each address after its name was resolved.
+// A TCP listener often has the usual port of its service. If an instance has that port on this machine, the proxy would connect to
+// itself without end. The mesh takes the error for a failed dial, and tries another instance.
+func (p *Proxy) refuseOwnAddress(ctx context.Context, _, address string, _ syscall.RawConn) error {
+	target, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return err
+	}
+	own := p.addresses
+	if ctx.Value(otherHostKey{}) != nil {
+		own = []*net.TCPAddr{p.address} // A caller that names a TCP listener causes no loop.
+	}
+	if slices.ContainsFunc(own, func(listener *net.TCPAddr) bool { return reaches(target, listener) }) {
+		return errOwnAddress
+	}
+	return nil
+}
+
+// reaches reports whether a connection to a target arrives at a listener of this machine.
+func reaches(target, listener *net.TCPAddr) bool {
+	if target.Port != listener.Port {
+		return false
+	}
+	if target.IP == nil || target.IP.IsUnspecified() { // As a target, that means loopback.
+		return listener.IP.IsLoopback() || listener.IP.IsUnspecified()
+	}
+	if !listener.IP.IsUnspecified() {
+		return target.IP.Equal(listener.IP)
+	}
+	local, _ := net.InterfaceAddrs()
+	return target.IP.IsLoopback() || slices.ContainsFunc(local, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(target.IP)
+	})
+}
