@@ -35,8 +35,8 @@ type call struct {
 	upload   *streamedBody // nil unless the request body is streamed
 	bodyKept bool          // whether the request body is in memory
 
-	interim   sync.Mutex // held while a status 1xx is passed on
-	finalNext bool       // whether it is too late for that
+	interim      sync.Mutex // held while a status 1xx is passed on
+	interimEnded bool       // whether it is too late for that
 }
 
 func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
@@ -73,10 +73,13 @@ func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
 
 // newRequest returns the request for an instance or another host.
 func (c *call) newRequest(ctx context.Context, host string) *http.Request {
-	in, out, target := c.in, c.in.WithContext(ctx), *c.in.URL
-	target.Scheme, target.Host = "http", host
-	out.URL, out.Host, out.Close, out.Body = &target, cmp.Or(in.Host, c.caller.tunnel), false, nil
+	in, out := c.in, c.in.WithContext(ctx)
+	out.URL = new(*in.URL)
+	out.URL.Scheme, out.URL.Host = "http", host
+	out.Host = cmp.Or(in.Host, c.caller.tunnel)
 	keepRawPath(out)
+	out.Close = false // It is meant for the caller's connection.
+	out.Body = nil
 	if in.ContentLength != 0 {
 		out.Body = callerBody{in.Body, c}
 	}

@@ -1,13 +1,14 @@
 package proxy
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // Each direction of a call ends as its sender has ended it, and the other direction may finish. net/http alone ends both at once.
@@ -79,10 +80,7 @@ func (c *call) finishUpload(response *http.Response) {
 	go c.giveUpWhenStalled()
 	defer context.AfterFunc(c.ctx, c.caller.reset)()
 	if response != nil {
-		select {
-		case <-c.delivery.firstWritten:
-		case <-c.ctx.Done():
-		}
+		concurrent.Receive(c.ctx, c.delivery.firstWritten)
 	}
 	_, _ = io.Copy(io.Discard, c.in.Body) // This is no progress, so it ends after stallTimeout.
 	c.caller.endRead()                    // so that the last write of net/http fails without waiting
@@ -93,10 +91,7 @@ func (c *call) finishUpload(response *http.Response) {
 func (c *call) completeResponse(r *http.Response) {
 	_ = c.flush()
 	if r != nil && r.ContentLength < 0 && c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead {
-		lastChunk := bytes.NewBufferString("0\r\n")
-		_ = r.Trailer.Write(lastChunk)
-		lastChunk.WriteString("\r\n")
-		_, _ = lastChunk.WriteTo(c.caller)
+		c.caller.writeFields("0", r.Trailer) // the last chunk
 	}
 	_ = c.caller.CloseWrite()
 }

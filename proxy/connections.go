@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"maps"
 	"net"
@@ -100,6 +101,14 @@ func (c *callerConn) Close() error {
 func (c *callerConn) reset() {
 	c.socket.reset()
 	_ = c.Close()
+}
+
+// writeFields writes a line, and then headers or trailers in the form of HTTP/1. If that fails, so does the next read.
+func (c *callerConn) writeFields(line string, fields http.Header) {
+	text := bytes.NewBufferString(line + "\r\n")
+	_ = fields.Write(text)
+	text.WriteString("\r\n")
+	_, _ = text.WriteTo(c)
 }
 
 // hijack takes the connection of a request from net/http.

@@ -89,14 +89,20 @@ func (b *grpcBody) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		}
 		b.receive(p)
+		b.releaseIfEmpty()
 	}
 	n, _ := b.held.Read(p[:min(int64(len(p)), b.ready)])
 	b.ready -= int64(n)
-	if b.held.Len() == 0 { // The next message may take hours.
+	b.releaseIfEmpty()
+	return n, nil
+}
+
+// releaseIfEmpty returns the buffer to the pool. The next message may take hours, or never come.
+func (b *grpcBody) releaseIfEmpty() {
+	if b.held.Len() == 0 {
 		heldBuffers.Put(b.held)
 		b.held = nil
 	}
-	return n, nil
 }
 
 // receive reads once from the instance.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // instanceConn is an HTTP/1 connection to an instance or another host. It knows the call that uses it.
@@ -90,10 +92,7 @@ func (i *instanceConn) Close() error {
 	}
 	i.endRead()
 	go func() {
-		select {
-		case <-c.delivery.firstWritten:
-		case <-c.ctx.Done():
-		}
+		concurrent.Receive(c.ctx, c.delivery.firstWritten)
 		time.Sleep(endDelay)
 		_ = i.SetWriteDeadline(time.Now().Add(brokenTimeout))
 		i.writing.Lock()

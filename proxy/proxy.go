@@ -161,7 +161,7 @@ func (p *Proxy) recordEvent(e lb.Event) {
 	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
 }
 
-// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it closes
+// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it resets
 // those that are left, and returns an error with their number. It must be called only once.
 func (p *Proxy) Close(ctx context.Context) error {
 	for _, l := range p.listeners {

@@ -42,7 +42,7 @@ func prepareBody(r *http.Request) (err error) {
 	case err != nil:
 		return fmt.Errorf("%w: %w", errRequestBody, err)
 	case rest != nil:
-		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest), original: r.Body, http2: r.ProtoMajor == 2}
+		r.Body = &streamedBody{reader: io.MultiReader(bytes.NewReader(head), rest), Closer: r.Body}
 	default:
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(head)), nil }
 		r.Body, _ = r.GetBody()
@@ -107,9 +107,8 @@ func (p *pendingRead) Read(buffer []byte) (int, error) {
 
 // streamedBody is a request body that goes to the instance as it arrives.
 type streamedBody struct {
+	io.Closer
 	reader       io.Reader
-	original     io.Closer
-	http2        bool
 	begun, ended atomic.Bool
 }
 
@@ -124,15 +123,6 @@ func (b *streamedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close ends a pending Read over HTTP/2, where the transport waits for that before it reports a lost instance. Over HTTP/1 it does
-// nothing, because an upload may outlast its response.
-func (b *streamedBody) Close() error {
-	if b.http2 {
-		return b.original.Close()
-	}
-	return nil
-}
-
 // callerBody is the body of a request. It does not read a canceled stream: net/http has already given its bytes back to the window of
 // the connection, would do so again, and panics when the window overflows.
 type callerBody struct {
@@ -145,4 +135,13 @@ func (b callerBody) Read(p []byte) (int, error) {
 		return 0, context.Canceled
 	}
 	return b.ReadCloser.Read(p)
+}
+
+// Close ends a pending Read over HTTP/2, where the transport waits for that before it reports a lost instance. Over HTTP/1 it does
+// nothing, because an upload may outlast its response.
+func (b callerBody) Close() error {
+	if b.call.in.ProtoMajor == 2 {
+		return b.ReadCloser.Close()
+	}
+	return nil
 }

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -44,7 +43,7 @@ func (c *call) gotInterimResponse(status int, header textproto.MIMEHeader) error
 func (c *call) writeInterimResponse(status int, header http.Header) {
 	c.interim.Lock()
 	defer c.interim.Unlock()
-	if !c.finalNext && c.in.ProtoAtLeast(1, 1) {
+	if !c.interimEnded && c.in.ProtoAtLeast(1, 1) {
 		copyEndToEnd(c.w.Header(), header)
 		c.w.WriteHeader(status)
 		clear(c.w.Header())
@@ -55,7 +54,7 @@ func (c *call) writeInterimResponse(status int, header http.Header) {
 func (c *call) endInterimResponses() {
 	c.interim.Lock()
 	defer c.interim.Unlock()
-	c.finalNext = true
+	c.interimEnded = true
 }
 
 // writeResponse passes on a response as it arrives. It returns an error if the body breaks off.
@@ -135,10 +134,7 @@ func (c *call) upgrade(r *http.Response) error {
 	if err != nil {
 		return err
 	}
-	head := bytes.NewBufferString("HTTP/1.1 " + r.Status + "\r\n")
-	_ = r.Header.Write(head)
-	head.WriteString("\r\n")
-	_, _ = head.WriteTo(caller) // The next read has the error too.
+	caller.writeFields("HTTP/1.1 "+r.Status, r.Header)
 	if err := join(c.proxy.lifetime, caller, instance, c.progress); err != nil {
 		caller.reset()
 	}

@@ -93,7 +93,7 @@ func (p *Proxy) openTunnel(ctx context.Context, w http.ResponseWriter, r *http.R
 func acceptTunnel(w http.ResponseWriter) (*callerConn, error) {
 	caller, err := hijack(w)
 	if err == nil {
-		_, _ = io.WriteString(caller, "HTTP/1.1 200 OK\r\n\r\n") // The next read has the error too.
+		caller.writeFields("HTTP/1.1 200 OK", nil)
 	}
 	return caller, err
 }

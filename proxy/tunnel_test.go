@@ -69,18 +69,23 @@ func TestTCPConnectionsAreBalanced(t *testing.T) {
 }
 
 func TestTCPPortDoesNotConnectToItself(t *testing.T) {
-	f, port := newTCPFixture(t)
-	f.registry.Register(registry.Instance{Service: "postgres", ID: "self", Address: "LocalHost", Port: portOf(port)})
-	f.awaitInstances(1)
-	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", port.Addr().String())
-	if err == nil { // On a slow machine, the dial already sees the reset.
-		defer conn.Close()
-		_, err = io.ReadAll(conn)
+	for _, address := range []string{"127.0.0.1", "LocalHost"} {
+		f, port := newTCPFixture(t)
+		f.registry.Register(registry.Instance{Service: "postgres", ID: "self", Address: address, Port: portOf(port)})
+		f.awaitInstances(1)
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", port.Addr().String())
+		if err == nil { // The dial itself can already see the reset.
+			_, err = io.ReadAll(conn)
+			_ = conn.Close()
+		}
+		if err == nil {
+			t.Errorf("%s: the connection looks like one that an instance has closed", address)
+		}
+		f.wantMetrics(`muster_proxy_tunnels_total{service="postgres"} 1`)
+		if address == "127.0.0.1" { // For the name, the first error can be that of ::1.
+			f.wantMetrics(`muster_proxy_errors_total{service="postgres",type="proxy_loop_detected"} 1`)
+		}
 	}
-	if err == nil {
-		t.Error("the connection looks like one that an instance has closed")
-	}
-	f.wantMetrics(`muster_proxy_tunnels_total{service="postgres"} 1`)
 }
 
 func TestTCPPortReachesAServiceWithADot(t *testing.T) {

@@ -179,6 +179,7 @@ func (t *try) withHooks(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &s.trace)
 }
 
+// withoutHooks hides the hooks of a context from package httptrace.
 type withoutHooks struct{ context.Context }
 
 func (c withoutHooks) Value(key any) any {
