@@ -72,11 +72,11 @@ const maxPatterns = 256
 // Patterns select services. Each is the name of a service, or a prefix of names followed by *.
 type Patterns []string
 
-// Match reports whether a pattern selects the service.
+// Match reports whether a pattern selects the service. Both may have any case.
 func (p Patterns) Match(service string) bool {
 	for _, pattern := range p {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		if pattern == service || isPrefix && strings.HasPrefix(service, prefix) {
+		if n := len(prefix); (len(service) == n || isPrefix && len(service) > n) && strings.EqualFold(service[:n], prefix) {
 			return true
 		}
 	}

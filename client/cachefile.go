@@ -92,7 +92,7 @@ func readCacheFile(path string) ([]savedService, error) {
 func (c *cache) load(saved savedService) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !registry.ValidName(saved.Service) || len(c.services) >= maxServices {
+	if !registry.ValidName(saved.Service) || saved.Service != registry.FoldName(saved.Service) || len(c.services) >= maxServices {
 		return
 	}
 	c.services[saved.Service] = &cachedService{

@@ -32,7 +32,7 @@ var _ traffic.Recorder = (*Client)(nil)
 // RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry asks. Calls are lost if a
 // report fails, or if the client is closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
-	if c.callCounter.Add(service, latency, failed) {
+	if c.callCounter.Add(registry.FoldName(service), latency, failed) {
 		concurrent.Notify(c.newCallee)
 	}
 }

@@ -27,6 +27,7 @@ const refreshTimeout = time.Second
 // [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of the instances,
 // which are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
+	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	if s := c.cache.services[service]; s != nil && s.data != nil {
+	if s := c.cache.services[registry.FoldName(service)]; s != nil && s.data != nil {
 		return max(time.Since(s.version.verifiedAt), 0), true
 	}
 	return 0, false
@@ -181,6 +182,7 @@ func Any() ReadOption { return func(q *readOptions) { q.Status = registry.Status
 // DiscoverWith returns the instances that the options select, by default those of [Client.Discover]. It always asks a
 // node. The result is never older than what the client has already seen.
 func (c *Client) DiscoverWith(ctx context.Context, service string, options ...ReadOption) ([]registry.Instance, error) {
+	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
 )
 
 // CacheError returns why the cached instances of a service may be outdated, and how old they are. It returns nil while the client
@@ -21,7 +22,7 @@ import (
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	s := c.cache.services[service]
+	s := c.cache.services[registry.FoldName(service)]
 	if s == nil || s.data == nil || s.excluded == nil && c.cache.outdated == nil {
 		return nil
 	}

@@ -199,7 +199,7 @@ func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	handled := new(uint64(math.MaxUint64))
-	if s := c.cache.services[service]; s != nil {
+	if s := c.cache.services[registry.FoldName(service)]; s != nil {
 		*handled = s.handledIndex()
 	}
 	c.cache.delayedAcks[handled] = struct{}{}

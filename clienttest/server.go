@@ -107,7 +107,7 @@ func (s *Server) ReportHealth(service, id, check string, status registry.Status)
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)
-	known, err := state.Service(service)
+	known, err := state.Service(registry.FoldName(service))
 	if err != nil {
 		return nil // The service does not exist.
 	}

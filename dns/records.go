@@ -63,11 +63,10 @@ func (l *lookup) find(view node.View) int {
 			l.addAddresses(host.Address)
 		}
 	case kindService:
-		services, _, err := view.InAnyCase(l.name.subject)
-		if err != nil {
+		if _, err := view.ServiceIndex(l.name.subject); err != nil {
 			return dns.RcodeRefused
 		}
-		exists = l.addService(hosts, hosts.InService(l.name.subject, services))
+		exists = l.addService(hosts, hosts.InService(l.name.subject))
 	}
 	if !exists {
 		return dns.RcodeNameError

@@ -150,6 +150,17 @@ func (p *params) name(name string) string {
 	return text
 }
 
+// service takes a parameter that is the name of a service, and returns it in lower case.
+func (p *params) service(name string) string { return registry.FoldName(p.name(name)) }
+
+// services takes the names of services, and returns them in lower case. It does not validate them.
+func (p *params) services() (names []string) {
+	for _, name := range p.list(api.ParamService) {
+		names = append(names, registry.FoldName(name))
+	}
+	return names
+}
+
 // time takes a parameter that is a time, or a duration before now. The default is the zero time.
 func (p *params) time(name string) time.Time {
 	text, ok := p.text(name)
@@ -204,8 +215,14 @@ func (p *params) status() registry.Status {
 	return status
 }
 
+// pathService returns the service in the path, in lower case.
+func pathService(r *nethttp.Request) (string, error) {
+	name, err := pathName(r, "service")
+	return registry.FoldName(name), err
+}
+
 func pathInstance(r *nethttp.Request) (service, id string, err error) {
-	if service, err = pathName(r, "service"); err != nil {
+	if service, err = pathService(r); err != nil {
 		return "", "", err
 	}
 	id, err = pathName(r, "id")

@@ -24,7 +24,7 @@ type targetGroup struct {
 // the metrics of an unhealthy instance tell what is wrong with it.
 func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	services := p.list(api.ParamService)
+	services := p.services()
 	query := h.query(w, r, p)
 	if query.Status = p.status(); query.Status == "" {
 		query.Status = registry.StatusAny

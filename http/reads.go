@@ -28,7 +28,7 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) discover(w *response, r *nethttp.Request) error {
-	name, err := pathName(r, "service")
+	name, err := pathService(r)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 // calls returns the calls that clients have reported to any node. It needs neither a leader nor the state.
 func (h *handler) calls(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	service := p.name(api.ParamService)
+	service := p.service(api.ParamService)
 	if err := p.err(); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 // callSeries returns the calls to some services over time. It needs neither a leader nor the state.
 func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	services := p.list(api.ParamService)
+	services := p.services()
 	if err := p.err(); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 
 // watchers returns the open watches of a service on all nodes. The service may have no instances.
 func (h *handler) watchers(w *response, r *nethttp.Request) error {
-	service, err := pathName(r, "service")
+	service, err := pathService(r)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 // transitions returns the transitions of all services, or of one, also of those without instances.
 func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	query := history.Query{Service: p.name(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
+	query := history.Query{Service: p.service(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
 	query.Since, query.Until = p.period()
 	view, err := h.readOrPoll(w, r, p, node.Poll{Transitions: &query})
 	if err != nil {

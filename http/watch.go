@@ -21,10 +21,10 @@ import (
 func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.WatchRequest, error) {
 	p := newParams(r)
 	req := node.WatchRequest{
-		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.list(api.ParamService), Query: h.query(w, r, p)},
+		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.services(), Query: h.query(w, r, p)},
 		Consistency: p.minIndex(),
 		Transitions: p.flag(api.ParamTransitions),
-		Application: p.name(api.ParamCaller),
+		Application: p.service(api.ParamCaller),
 	}
 	req.Query.Status = p.status()
 	req.Index, req.Resume = p.index(api.ParamIndex)

@@ -27,23 +27,21 @@ func (h *handler) write(w *response, r *nethttp.Request, drain time.Duration, op
 }
 
 func (h *handler) putInstance(w *response, r *nethttp.Request) error {
-	service, id, err := pathInstance(r)
+	_, id, err := pathInstance(r)
 	if err != nil {
 		return err
 	}
-	return h.register(w, r, service, id)
+	return h.register(w, r, id)
 }
 
 // postInstance registers or replaces an instance. The body has its id, or the id is derived from its address.
-func (h *handler) postInstance(w *response, r *nethttp.Request) error {
-	service, err := pathName(r, "service")
+func (h *handler) postInstance(w *response, r *nethttp.Request) error { return h.register(w, r, "") }
+
+func (h *handler) register(w *response, r *nethttp.Request, id string) error {
+	service, err := pathName(r, "service") // The instance keeps this spelling for display.
 	if err != nil {
 		return err
 	}
-	return h.register(w, r, service, "")
-}
-
-func (h *handler) register(w *response, r *nethttp.Request, service, id string) error {
 	p := newParams(r)
 	again := p.flag(api.ParamAgain)
 	condition, err := precondition(r)
@@ -53,6 +51,9 @@ func (h *handler) register(w *response, r *nethttp.Request, service, id string) 
 	var instance registry.Instance
 	if err := h.decodeBody(w, r, &instance); err != nil {
 		return err
+	}
+	if registry.FoldName(instance.Service) == registry.FoldName(service) {
+		service = instance.Service
 	}
 	if err := cmp.Or(setFromPath("service", &instance.Service, service), setFromPath("id", &instance.ID, id)); err != nil {
 		return err
@@ -253,6 +254,9 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 	var body api.HeartbeatRequest
 	if err := h.decodeBody(w, r, &body); err != nil {
 		return err
+	}
+	for n, report := range body.Calls {
+		body.Calls[n].From, body.Calls[n].To = registry.FoldName(report.From), registry.FoldName(report.To)
 	}
 	return w.respond(h.node.Heartbeat(r.Context(), w.caller, body))
 }

@@ -54,8 +54,8 @@ func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 
 func (b *Balancer) now() time.Duration { return time.Since(b.created) }
 
-// Service returns the handle of a service.
-func (b *Balancer) Service(name string) *Service { return &Service{b, name} }
+// Service returns the handle of a service. Names match in any case: the source is asked for the name in lower case.
+func (b *Balancer) Service(name string) *Service { return &Service{b, registry.FoldName(name)} }
 
 // Filter returns the filter of [WithFilter], or nil.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
@@ -63,7 +63,7 @@ func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 // SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are those
 // of [Service.Acquire].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
-	c, err := b.candidatesOf(ctx, service)
+	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
 		return registry.Instance{}, err
 	}

@@ -141,10 +141,14 @@ func (h Hosts) MembersAndRecords() (hosts []Host) {
 	return hosts
 }
 
-// InService yields the instances of the services that [View.InAnyCase] has returned for a name. For [MembersService], it also
-// yields one for each member that is alive.
-func (h Hosts) InService(name string, services []*catalog.Service) iter.Seq[*registry.Instance] {
-	return h.instancesOf(slices.Values(services), strings.EqualFold(name, MembersService))
+// InService yields the instances of a service, if the caller may read it. For [MembersService], it also yields one for each member
+// that is alive.
+func (h Hosts) InService(name string) iter.Seq[*registry.Instance] {
+	var services []*catalog.Service
+	if s := h.view.state.Service(name); s != nil && h.view.mayRead(name) {
+		services = append(services, s)
+	}
+	return h.instancesOf(slices.Values(services), name == MembersService)
 }
 
 // AllInstances yields all instances that the caller may read, including those of [MembersService].

@@ -167,7 +167,7 @@ func (e *Edit) draftOf(service, id string) *draft {
 // Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has Consul's ID
 // on the same host, even one of another service. With keepChecks, checks stay that it does not name.
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
-	if i.Service == registry.HostService {
+	if i = i.Normalize(); i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)
 	}
 	i.ID = consulhost.InstanceID(i.Consul.ID, i.Consul.Host)

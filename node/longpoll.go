@@ -1,10 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"math/rand/v2"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -20,9 +18,8 @@ type Poll struct {
 	After   uint64        // the index that the caller has
 	Timeout time.Duration // at most 10 minutes; the node adds up to a sixteenth
 
-	Service     string         // a change of this service
+	Service     string         // a change of [View.ServiceIndex]
 	Transitions *history.Query // or a transition that this query includes
-	InAnyCase   string         // or a change of the services of [View.InAnyCase]
 	AnyService  bool           // or a change of [View.ChangeIndex]
 	Nothing     bool           // or only the timeout
 }
@@ -44,9 +41,6 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 		return View{}, err
 	}
 	view, err := n.view(caller, c, confirmedAt) // Report errors before the wait.
-	if err == nil && p.InAnyCase != "" {
-		_, _, err = view.InAnyCase(p.InAnyCase)
-	}
 	if err != nil {
 		return view, err
 	}
@@ -72,9 +66,14 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 	latest := func() View { return View{state: n.state(), node: n, caller: caller} }
 	switch {
 	case p.Service != "":
-		return waitFor(ctx, n.machine.Catalog().Subscribe(p.Service), func() bool {
-			return serviceChanged(n.state(), p.Service, p.After)
-		})
+		changed := func() bool {
+			index, err := latest().ServiceIndex(p.Service)
+			return err != nil || index > p.After
+		}
+		if p.Service == MembersService {
+			return n.waitForMembers(ctx, changed)
+		}
+		return waitFor(ctx, n.machine.Catalog().Subscribe(p.Service), changed)
 	case p.Transitions != nil:
 		q := *p.Transitions
 		q.UpTo, q.Limit = p.After, 1
@@ -82,15 +81,6 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 			q.After, q.UpTo = q.UpTo, n.Applied() // Each transition is read once.
 			return len(n.machine.Transitions(q).Transitions) > 0
 		})
-	case p.InAnyCase != "":
-		changed := func() bool {
-			_, index, err := latest().InAnyCase(p.InAnyCase)
-			return err != nil || index > p.After
-		}
-		if strings.EqualFold(p.InAnyCase, MembersService) {
-			return n.waitForMembers(ctx, changed)
-		}
-		return waitFor(ctx, n.machine.Catalog().Subscribe(p.InAnyCase), changed)
 	case p.AnyService:
 		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool { return latest().ChangeIndex() > p.After })
 	case p.Nothing:
@@ -99,16 +89,6 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 	default:
 		return n.machine.WaitForIndex(ctx, p.After+1)
 	}
-}
-
-// serviceChanged reports whether a service has changed after an index. If the service does not exist and the change log does not
-// reach back to the index, it counts as changed.
-func serviceChanged(state *catalog.State, name string, index uint64) bool {
-	service := cmp.Or(state.Service(name), state.Tombstone(name))
-	if service == nil {
-		return index < state.ChangeLogFloor()
-	}
-	return service.Index() > index
 }
 
 // waitFor waits until a condition holds. It checks the condition after each change, and closes the subscription.

@@ -17,7 +17,7 @@ import (
 )
 
 // View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit other services.
-// A method for one of them returns a refusal, whether the service exists or not.
+// A method for one of them returns a refusal, whether the service exists or not. Methods take names from [registry.FoldName].
 type View struct {
 	Age time.Duration // how old the state may be
 
@@ -45,23 +45,17 @@ func (v View) Service(name string) (*catalog.Service, error) {
 // do not see.
 func (v View) ChangeIndex() uint64 { return max(v.state.ChangeIndex(), v.membersIndex()) }
 
-// InAnyCase returns the services whose names differ from a name only in case, and an index after which they have not changed. They
-// may have no instances. The error is a refusal if the caller may read none of them, and not the name itself.
-func (v View) InAnyCase(name string) (services []*catalog.Service, index uint64, err error) {
-	services = slices.DeleteFunc(v.state.InAnyCase(name), func(s *catalog.Service) bool { return !v.mayRead(s.Name()) })
-	if len(services) == 0 && !v.mayRead(strings.ToLower(name)) {
-		err = v.authorize(name)
+// ServiceIndex returns an index after which a service has not changed. The service need not exist. For [MembersService], the index
+// also covers the members. The error is a refusal.
+func (v View) ServiceIndex(name string) (uint64, error) {
+	index := v.state.ChangeLogFloor()
+	if service := cmp.Or(v.state.Service(name), v.state.Tombstone(name)); service != nil {
+		index = service.Index()
 	}
-	if len(services) == 0 {
-		index = v.state.ChangeLogFloor()
-	}
-	for _, s := range services {
-		index = max(index, s.Index())
-	}
-	if strings.EqualFold(name, MembersService) {
+	if name == MembersService {
 		index = max(index, v.membersIndex())
 	}
-	return services, index, err
+	return index, v.authorize(name)
 }
 
 // Discover returns the instances of a service that match a query, as a line of JSON in the form of [api.DiscoverResponse]. The
@@ -139,7 +133,7 @@ func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.Servic
 
 func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
 	summary := api.ServiceSummary{
-		Name: s.Name(), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
+		Name: strings.Clone(instances[0].Spelling()), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
 	}
 	var consulDefault, ownDefault bool

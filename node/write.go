@@ -51,10 +51,11 @@ type WriteResult struct {
 // After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
 // [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
 func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
-	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: make([]operation.Operation, len(r.Operations))}
+	r.Operations = slices.Clone(r.Operations)
 	for i, op := range r.Operations {
-		write.Operations[i] = operation.Normalize(op)
+		r.Operations[i] = operation.Normalize(op)
 	}
+	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: r.Operations}
 	if owner := caller.owner(); r.Key != "" && owner != "" {
 		write.Key += " of " + owner // A key has no spaces, so no other caller can send this one.
 	}
@@ -85,7 +86,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 		defer cancel()
 		ctx, s := span.Child(ctx, "drain")
 		defer s.End()
-		service, _ := r.Operations[0].Target()
+		service, _ := write.Operations[0].Target()
 		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
 	}
 	return result, nil

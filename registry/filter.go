@@ -215,9 +215,9 @@ func (s filterScope) checkMatch(e *grammar.MatchExpression) error {
 		if !validLiteral(t.Kind(), e.Value.Raw) {
 			return fmt.Errorf("%s is %s, not %q", e.Selector, kindName(t), e.Value.Raw)
 		}
-		if stored := canonicalAddress(e.Value.Raw); len(e.Selector.Path) == 1 && e.Selector.Path[0] == "address" &&
-			stored != e.Value.Raw {
-			return fmt.Errorf("the address %q is registered as %q; use this spelling", e.Value.Raw, stored)
+		canonical := map[string]string{"address": canonicalAddress(e.Value.Raw), "service": FoldName(e.Value.Raw)}
+		if stored, ok := canonical[strings.Join(e.Selector.Path, ".")]; ok && stored != e.Value.Raw {
+			return fmt.Errorf("the %s %q is registered as %q; use this spelling", e.Selector, e.Value.Raw, stored)
 		}
 	case grammar.MatchIn, grammar.MatchNotIn, grammar.MatchContains, grammar.MatchNotContains:
 		kinds = []reflect.Kind{reflect.String, reflect.Map}

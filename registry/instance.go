@@ -21,7 +21,7 @@ const DefaultWeight = 100
 // In Go, the zero value of a field means that it is not set, so it gets its default. In a JSON request, an explicit zero
 // is refused.
 type Instance struct {
-	Service  string            `json:"service" bexpr:"service"`
+	Service  string            `json:"service" bexpr:"service"` // in any case; the registry returns it in lower case
 	ID       string            `json:"id,omitempty" bexpr:"id"` // unique within the service; default "<address>:<port>"
 	Address  string            `json:"address" bexpr:"address"` // an IP address or a host name
 	Port     int               `json:"port" bexpr:"port"`
@@ -31,6 +31,9 @@ type Instance struct {
 	Metadata map[string]string `json:"metadata,omitempty" bexpr:"metadata"`
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
+
+	// DisplayName is Service as it was registered, if that had capital letters. It is only for display; see [Instance.Spelling].
+	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
 	// RegistrationID is a random string that identifies the process which has registered the instance. It is optional. A
 	// registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded]. The Go SDK
@@ -62,6 +65,9 @@ type Instance struct {
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
 }
 
+// Spelling returns the name of the service as this instance has registered it. Use Service to compare names.
+func (i *Instance) Spelling() string { return cmp.Or(i.DisplayName, i.Service) }
+
 // Clone returns a deep copy.
 func (i *Instance) Clone() *Instance {
 	c := *i
@@ -85,7 +91,7 @@ func (i *Instance) Clone() *Instance {
 }
 
 // Normalize returns a deep copy in the form in which instances are compared and stored: with defaults for missing
-// fields, the address in its canonical form, each tag once, nil for empty lists and maps, and without the fields that
+// fields, the service and the address in their canonical forms, each tag once, nil for empty lists and maps, and without the fields that
 // the registry sets. Call [Instance.Validate] on the result.
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
@@ -96,6 +102,11 @@ func (i *Instance) Normalize() Instance {
 		n.Lease.ExpiredAt = 0
 	}
 
+	if n.Service = FoldName(i.Service); n.Service != i.Service {
+		n.DisplayName = i.Service
+	} else if FoldName(n.DisplayName) != n.Service {
+		n.DisplayName = "" // The client has copied an instance of another service.
+	}
 	n.Address = canonicalAddress(n.Address)
 	if n.ID == "" && n.Address != "" { // Without an address, Validate must complain about the address and not about the ID.
 		n.ID = n.Address + ":" + strconv.Itoa(n.Port)
@@ -146,7 +157,7 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// sameDocument reports whether the client's fields of two instances are equal, except for the registration ID.
+// sameDocument reports whether the client's fields of two instances are equal, except for the registration ID and the display name.
 func (i *Instance) sameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&

@@ -99,6 +99,7 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 
 // Deregister removes an instance. The error is [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) Deregister(service, id string) error {
+	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {
 		return err
 	}
@@ -120,6 +121,7 @@ func (r *Registry) Deregister(service, id string) error {
 // An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever its
 // checks say. A report about a check applies until the results of the check contradict it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
+	service = FoldName(service)
 	report = report.Normalize()
 	if err := cmp.Or(ValidateNames(service, id), report.Validate(check)); err != nil {
 		return err
@@ -139,6 +141,7 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 // checks. As with other checks, the worse status counts: the result replaces a report of [Registry.ReportHealth] only if
 // that is healthy and the result is not. The error is [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
+	service = FoldName(service)
 	result = result.Normalize()
 	if err := result.Validate(""); err != nil {
 		return err
@@ -160,6 +163,7 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 // [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [DefaultMaintenanceRetention], and can
 // be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
+	service = FoldName(service)
 	if err := cmp.Or(ValidateNames(service, id), m.Validate()); err != nil {
 		return err
 	}
@@ -217,7 +221,7 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 // Discover returns the instances of a service that are healthy and not in maintenance, sorted by ID. The error is
 // [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances qualifies.
 func (r *Registry) Discover(service string) ([]Instance, error) {
-	s := r.services.Load().get(service)
+	s := r.services.Load().get(FoldName(service))
 	if s == nil {
 		return nil, serviceNotFound(service)
 	}
@@ -231,12 +235,12 @@ func (r *Registry) Discover(service string) ([]Instance, error) {
 
 // Select returns the instances of a service that match a query, sorted by ID. An unknown service has none.
 func (r *Registry) Select(service string, q Query) []Instance {
-	return q.selectFrom(r.services.Load().get(service))
+	return q.selectFrom(r.services.Load().get(FoldName(service)))
 }
 
 // Instance returns one instance with any status. The error is [ErrServiceNotFound] or [ErrInstanceNotFound].
 func (r *Registry) Instance(service, id string) (Instance, error) {
-	s := r.services.Load().get(service)
+	s := r.services.Load().get(FoldName(service))
 	if s == nil {
 		return Instance{}, serviceNotFound(service)
 	}
@@ -246,7 +250,7 @@ func (r *Registry) Instance(service, id string) (Instance, error) {
 	return Instance{}, instanceNotFound(service, id)
 }
 
-// Services returns the sorted names of all services. A service exists while it has an instance with any status.
+// Services returns the sorted names of all services, in lower case. A service exists while it has an instance with any status.
 func (r *Registry) Services() []string {
 	var names []string
 	for name := range r.services.Load().Scan {

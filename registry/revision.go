@@ -26,6 +26,10 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 		return nil, err
 	}
 	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
+		if old.DisplayName != i.DisplayName { // Tools that compare what they read with what they want would otherwise register again.
+			old = new(*old)
+			old.DisplayName = i.DisplayName
+		}
 		return r.restartTTLs(r.SetExpired(old, false), &i), nil
 	}
 

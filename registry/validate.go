@@ -59,6 +59,9 @@ const (
 // Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
 // [InvalidError] for the first invalid field.
 func (i *Instance) Validate() error {
+	if FoldName(i.Spelling()) != i.Service {
+		return invalid("service", "is not normalized: %.130q must be %.130q in lower case", i.Service, i.Spelling())
+	}
 	minPort, address := 1, i.Address
 	if i.Consul != nil { // Docker Compose makes host names with underscores.
 		minPort, address = 0, strings.ReplaceAll(address, "_", "x")
@@ -132,6 +135,17 @@ func (i *Instance) validateChecks() error {
 // "A-Z a-z 0-9 . _ : - /", without a dot at the beginning. A slash has no meaning, but "." and ".." must not stand between
 // slashes, because a proxy could resolve them as a path.
 func ValidName(s string) bool { return validateName("", s) == nil }
+
+// FoldName returns the name of a service in lower case. Names match in any case, and the registry stores and returns this form.
+// Only ASCII letters change, so an invalid name stays invalid: [strings.ToLower] would turn the Kelvin sign into a "k".
+func FoldName(name string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= 'A' && r <= 'Z' {
+			return r + 'a' - 'A'
+		}
+		return r
+	}, name)
+}
 
 func validateName(field, s string) error {
 	switch {

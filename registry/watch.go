@@ -10,7 +10,7 @@ import (
 // Snapshot is a copy of one service at one index. Its instances share their tags, maps and checks with all readers: do not
 // change these.
 type Snapshot struct {
-	Service string
+	Service string // in lower case
 
 	// Index is that of the last change of the service. If the service does not exist, it is an index at which the
 	// service had disappeared, or 0 if the watch has never seen it. It never decreases within a watch.
@@ -42,6 +42,7 @@ func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 }
 
 func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Change) {
+	service = FoldName(service)
 	s := v.get(service)
 	snapshot = Snapshot{Service: service, Instances: Query{Status: StatusAny}.selectFrom(s)}
 	if s == nil {

@@ -169,7 +169,7 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
 			"remove the option, or use grpcresolver.DialOptions")
 	}
-	service := withoutPort(target.Endpoint())
+	service := registry.FoldName(withoutPort(target.Endpoint()))
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
 		return nil, fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query", target.URL.String(), Scheme)
 	}

@@ -63,7 +63,7 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 
 // DialService is like [Dialer.DialContext], but takes the name of a service, which may have dots.
 func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, error) {
-	return d.dialService(ctx, "tcp", service, "")
+	return d.dialService(ctx, "tcp", registry.FoldName(service), "")
 }
 
 type dialResult struct {

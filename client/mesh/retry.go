@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/window"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
 )
 
 // repeatPause is the average pause before a call tries all instances a second time. One of them may have recovered.
@@ -81,7 +82,7 @@ func better(a, b result) result {
 func newCall(t *Transport, s *service, req *http.Request) *call {
 	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{original: req.Body, getBody: req.GetBody}}
 	c.options = callOptionsOf(c.ctx)
-	if tag, name := splitDomainName(req.URL.Hostname()); name == s.name {
+	if tag, name := splitDomainName(req.URL.Hostname()); registry.FoldName(name) == s.name {
 		c.tag = tag
 	}
 	c.idempotent = c.options.idempotent || isIdempotent(req)

@@ -139,6 +139,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !ok {
 		return t.callHost(req)
 	}
+	name = registry.FoldName(name)
 	c := newCall(t, t.service(name), req)
 	defer c.body.close()
 	start := time.Now()
@@ -249,11 +250,13 @@ const serviceDomain = ".service.muster"
 
 // ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides. If the
 // registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
+// The result is in lower case.
 func ServiceOf(host string) (service string, ok bool) {
+	host = registry.FoldName(host)
 	if _, service := splitDomainName(host); service != "" {
 		return service, true
 	}
-	return host, !strings.ContainsAny(host, ".:") && !strings.EqualFold(host, "localhost") && registry.ValidName(host)
+	return host, !strings.ContainsAny(host, ".:") && host != "localhost" && registry.ValidName(host)
 }
 
 // TagOf returns the tag in a host of the form TAG.NAME.service.muster, or "" for another host. As in DNS, a tag can have dots.

@@ -219,7 +219,7 @@ func parseTCPMapping(text, defaultHost string) (address, service string, err err
 	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 || !registry.ValidName(service) {
 		return "", "", errors.New("use PORT=SERVICE or HOST:PORT=SERVICE, such as 5432=postgres")
 	}
-	return address, service, nil
+	return address, registry.FoldName(service), nil
 }
 
 func listenTCP(ctx context.Context, address, flag string) (*net.TCPListener, error) {

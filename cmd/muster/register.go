@@ -151,7 +151,7 @@ func showRegistration(response apiclient.Response[registry.Instance]) string {
 		action = "registered"
 	}
 	return fmt.Sprintf("%s %s %s at %s: %s (index %d)\n",
-		action, i.Service, i.ID, addressOf(&i), statusOf(&i), response.Index)
+		action, i.Spelling(), i.ID, addressOf(&i), statusOf(&i), response.Index)
 }
 
 func (p *process) deregister() *cobra.Command {
@@ -226,9 +226,9 @@ func (p *process) keepUntilSignal(ctx context.Context, instance registry.Instanc
 		if ctx.Err() != nil {
 			return nil // The user has stopped the command, and there is nothing to deregister.
 		}
-		return fmt.Errorf("%s %s: %w", response.Body.Service, response.Body.ID, status.Err)
+		return fmt.Errorf("%s %s: %w", response.Body.Spelling(), response.Body.ID, status.Err)
 	}
-	fmt.Fprintf(p.stderr, "muster: deregistered %s %s\n", response.Body.Service, response.Body.ID)
+	fmt.Fprintf(p.stderr, "muster: deregistered %s %s\n", response.Body.Spelling(), response.Body.ID)
 	return nil
 }
 
@@ -270,7 +270,7 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 	failing, reregistered := false, 0
 	for status := range r.Changes(ctx) {
 		if status.Reregistered > reregistered {
-			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Service, i.ID, status.Index, status.Reason)
+			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Spelling(), i.ID, status.Index, status.Reason)
 		}
 		switch {
 		case status.State == client.Superseded && !outlast:
@@ -278,9 +278,9 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 		case status.State == client.Superseded:
 			fmt.Fprintf(r.stderr, "muster: %s; the application continues without a registration until that process is gone\n", status.Err)
 		case status.Err != nil && !failing:
-			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Service, i.ID, errorMessage(status.Err))
+			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Spelling(), i.ID, errorMessage(status.Err))
 		case status.Err == nil && failing:
-			fmt.Fprintf(r.stderr, "muster: %s %s is registered again, and heartbeats succeed\n", i.Service, i.ID)
+			fmt.Fprintf(r.stderr, "muster: %s %s is registered again, and heartbeats succeed\n", i.Spelling(), i.ID)
 		}
 		failing, reregistered = status.Err != nil, status.Reregistered
 	}

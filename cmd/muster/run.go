@@ -156,7 +156,7 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 			kept := keptRegistration{r, p.stderr}
 			if kept.awaitSuccess(ctx, notYet) {
 				i := r.Instance()
-				fmt.Fprintf(p.stderr, "muster: registered %s %s at %s%s\n", i.Service, i.ID, addressOf(&i), listening.String())
+				fmt.Fprintf(p.stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, addressOf(&i), listening.String())
 				kept.reportProblems(ctx, true)
 			}
 		},

@@ -205,13 +205,13 @@ func (t *watchTable) update(i *registry.Instance) {
 		t.services[i.Service] = instancesByID{}
 	}
 	t.services[i.Service][i.ID] = i
-	t.rows = append(t.rows, []string{change, i.Service, i.ID, addressOf(i), statusOf(i), strings.Join(i.Tags, ",")})
+	t.rows = append(t.rows, []string{change, i.Spelling(), i.ID, addressOf(i), statusOf(i), strings.Join(i.Tags, ",")})
 }
 
 func (t *watchTable) remove(service, id string) {
-	if _, ok := t.services[service][id]; ok {
+	if i, ok := t.services[service][id]; ok {
 		delete(t.services[service], id)
-		t.rows = append(t.rows, []string{"removed", service, id, "", "", ""})
+		t.rows = append(t.rows, []string{"removed", i.Spelling(), id, "", "", ""})
 	}
 }
 
@@ -220,7 +220,7 @@ func (t *watchTable) print() error {
 	if !t.printed {
 		t.printed = true
 		for _, service := range t.requested {
-			if len(t.services[service]) == 0 {
+			if len(t.services[registry.FoldName(service)]) == 0 {
 				fmt.Fprintf(t.stderr, "%s has no matching instance yet\n", service)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -95,11 +96,12 @@ func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.H
 	all := make([]sentHeartbeat, len(heartbeats))
 	for n, h := range heartbeats {
 		all[n].Heartbeat = h
+		all[n].Service = registry.FoldName(h.Service)
 	}
 	if err := f.send(ctx, all); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	return renewal(all), nil
+	return renewal(heartbeats, all), nil
 }
 
 // SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this status and
@@ -232,11 +234,12 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	return nil
 }
 
-func renewal(heartbeats []sentHeartbeat) api.HeartbeatResponse {
+// renewal returns the results with the names as the client has spelled them, so that it recognizes its instances.
+func renewal(heartbeats []api.Heartbeat, sent []sentHeartbeat) api.HeartbeatResponse {
 	r := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
-	for _, h := range heartbeats {
+	for n, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
-		switch h.result {
+		switch sent[n].result {
 		case missing:
 			r.Missing = append(r.Missing, name)
 		case conflict:

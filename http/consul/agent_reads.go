@@ -127,7 +127,7 @@ func agentHealthByName(c *call) (Response, error) {
 	response, err := serveAgent[agentHealth](c, func(l *list, _ node.Hosts, host node.Host, own []*registry.Instance) []byte {
 		var checks []wireCheck
 		for _, i := range own {
-			if strings.EqualFold(i.Service, c.argument) {
+			if i.Service == registry.FoldName(c.argument) {
 				health := c.showHealth(i, host)
 				l.add(health, i.Consul.ID)
 				checks = append(checks, health.Checks...)

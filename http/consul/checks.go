@@ -33,7 +33,7 @@ type wireCheck struct {
 	Notes       string
 	Output      string
 	ServiceID   string
-	ServiceName string
+	ServiceName serviceName
 	ServiceTags []string
 	Type        string
 	Interval    string
@@ -149,7 +149,7 @@ func registeredChecks(host node.Host) (checks []wireCheck) {
 // checksOfInstance returns the checks of an instance. Its maintenance, its lease and the reports about it are shown as checks too.
 func checksOfInstance(i *registry.Instance, host node.Host) (checks []wireCheck) {
 	common := wireCheck{
-		Node: nameOf(host), ServiceID: idOf(i), ServiceName: i.Service, ServiceTags: i.Tags,
+		Node: nameOf(host), ServiceID: idOf(i), ServiceName: serviceName(i.Spelling()), ServiceTags: i.Tags,
 		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
 	}
 	// An instance of the native API always has this check, because fabio and a watching Traefik only see instances with one.

@@ -169,6 +169,9 @@ func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate,
 }
 
 func equalTo(literal string, t reflect.Type) (predicate, error) {
+	if t == reflect.TypeFor[serviceName]() {
+		return func(v reflect.Value) bool { return strings.EqualFold(v.String(), literal) }, nil
+	}
 	switch t.Kind() {
 	case reflect.String:
 		return func(v reflect.Value) bool { return v.String() == literal }, nil

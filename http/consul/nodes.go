@@ -148,7 +148,7 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 			s := showService(i)
 			key := s.ID
 			if taken[key] { // The IDs of the native API are unique only within a service.
-				key = s.Service + "/" + s.ID
+				key = i.Service + "/" + s.ID
 			}
 			taken[key] = true
 			l.add(s, key)

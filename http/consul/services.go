@@ -19,7 +19,7 @@ import (
 // wireService is an instance as Consul's catalog shows it.
 type wireService struct {
 	ID                string
-	Service           string
+	Service           serviceName
 	Kind              string `json:",omitzero"`
 	Tags              []string
 	Address           string
@@ -38,6 +38,9 @@ type wireService struct {
 	CreateIndex       uint64    `json:",omitzero"`
 	ModifyIndex       uint64    `json:",omitzero"`
 }
+
+// serviceName is the name of a service as it was registered. A filter compares it in any case.
+type serviceName string
 
 type taggedAddress struct {
 	Address string
@@ -74,7 +77,7 @@ func idOf(i *registry.Instance) string {
 
 func showService(i *registry.Instance) wireService {
 	s := wireService{
-		ID: idOf(i), Service: i.Service, Tags: i.Tags, Address: i.Address, Meta: i.Metadata, Port: i.Port,
+		ID: idOf(i), Service: serviceName(i.Spelling()), Tags: i.Tags, Address: i.Address, Meta: i.Metadata, Port: i.Port,
 		Weights: weights{i.Weight, i.Weight}, Proxy: &proxy{}, Connect: &connect{},
 		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
 	}
@@ -112,7 +115,7 @@ type catalogEntry struct {
 	NodeMeta                 map[string]string
 	ServiceKind              string
 	ServiceID                string
-	ServiceName              string
+	ServiceName              serviceName
 	ServiceTags              []string
 	ServiceAddress           string
 	ServiceTaggedAddresses   map[string]taggedAddress `json:",omitempty"`
@@ -170,37 +173,34 @@ func catalogService(c *call) (Response, error) {
 // serveService responds to a blocking query about the service in the path with a list of elements of type T. Calls with the same query
 // share the response.
 func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Response, error) {
-	name := c.argument
+	name := registry.FoldName(c.argument)
 	if name == "" {
 		return Response{}, badRequest("Missing service name")
 	}
 	if err := takeFilter[T](c); err != nil {
 		return Response{}, err
 	}
-	var services []*catalog.Service
-	view, err := c.read(node.Poll{InAnyCase: name}, func(v node.View) (index uint64, err error) {
-		services, index, err = v.InAnyCase(name)
-		return index, err
-	})
+	view, err := c.read(node.Poll{Service: name}, func(v node.View) (uint64, error) { return v.ServiceIndex(name) })
 	if err != nil {
 		return Response{}, err
 	}
 	hosts := view.Hosts()
 	build := func(l *list) []byte {
-		for i := range l.from(hosts.InService(name, services)) {
+		for i := range l.from(hosts.InService(name)) {
 			if host := hosts.Of(i); node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
 				add(l, i, host)
 			}
 		}
 		return l.array()
 	}
-	if len(services) != 1 || strings.EqualFold(name, node.MembersService) {
+	service, err := view.Service(name)
+	if err != nil || name == node.MembersService {
 		return c.serveList(build)
 	}
 	var shared *catalog.Encoding
 	counted := false
 	err = c.compute(func(ctx context.Context) error {
-		shared, err = services[0].EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
+		shared, err = service.EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
 			l := &list{call: c, ctx: ctx}
 			body := build(l)
 			counted = true
@@ -233,17 +233,22 @@ func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 func catalogServices(c *call) (Response, error) {
 	return serveAll[catalogEntry](c, func(view node.View, l *list) []byte {
 		hosts, tags := view.Hosts(), map[string][]string{}
-		instances := hosts.AllInstances()
+		instances, spellings := hosts.AllInstances(), map[string]string{}
+		add := func(name string, more []string) { // A service is listed once, in its first spelling.
+			folded := registry.FoldName(name)
+			spellings[folded] = cmp.Or(spellings[folded], name)
+			tags[spellings[folded]] = append(tags[spellings[folded]], more...)
+		}
 		if c.filter == nil && !c.params.Has("node-meta") { // Then the summaries are enough, which each service keeps.
 			summaries, _ := view.Summaries(l.ctx, registry.Query{}) // Only a filter can fail.
 			for _, s := range summaries {
-				tags[s.Name] = slices.Clip(s.Tags)
+				add(s.Name, s.Tags)
 			}
-			instances = hosts.InService(node.MembersService, nil)
+			instances = hosts.InService(node.MembersService)
 		}
 		for i := range l.from(instances) {
 			if host := hosts.Of(i); c.hasNodeMeta(host) && (c.filter == nil || c.filter.matches(c.showInCatalog(i, host))) {
-				tags[i.Service] = append(tags[i.Service], i.Tags...)
+				add(i.Spelling(), i.Tags)
 			}
 		}
 		for name, list := range tags {

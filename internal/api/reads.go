@@ -14,7 +14,7 @@ type ServiceList struct {
 
 // ServiceSummary counts the instances of a service that match the query.
 type ServiceSummary struct {
-	Name        string   `json:"name"`
+	Name        string   `json:"name"` // as the first instance has registered it
 	Instances   int      `json:"instances"`
 	Healthy     int      `json:"healthy"` // the instances that a discovery returns by default
 	Tags        []string `json:"tags"`    // of all instances, sorted, without duplicates

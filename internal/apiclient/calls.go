@@ -60,7 +60,7 @@ func ListServices(q Query) Call[api.ServiceList] {
 // Discover returns the instances of a service.
 func Discover(service string, q Query) Call[api.DiscoverResponse] {
 	return validated(q.read(api.PathService(service)), func(d api.DiscoverResponse) bool {
-		return d.Service == service && !slices.Contains(d.Instances, nil)
+		return d.Service == registry.FoldName(service) && !slices.Contains(d.Instances, nil)
 	})
 }
 
@@ -104,9 +104,9 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 // server owns, such as the status, are not sent.
 func Register(i registry.Instance) Call[registry.Instance] {
 	if i.ID == "" {
-		return validated(write(http.MethodPost, api.PathInstances(i.Service), registrationOf(i)), isInstance(i.Service, ""))
+		return validated(write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i)), isInstance(i.Service, ""))
 	}
-	return validated(write(http.MethodPut, api.PathInstance(i.Service, i.ID), registrationOf(i)), isInstance(i.Service, i.ID))
+	return validated(write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i)), isInstance(i.Service, i.ID))
 }
 
 // RegisterAll registers or replaces up to [api.MaxOperations] instances. Either all are registered or none.
@@ -123,7 +123,7 @@ func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 		Operations []operation `json:"operations"`
 	}
 	for _, i := range instances {
-		body.Operations = append(body.Operations, operation{namedRegistration{i.Service, i.ID, registrationOf(i)}})
+		body.Operations = append(body.Operations, operation{namedRegistration{i.Spelling(), i.ID, registrationOf(i)}})
 	}
 	return validated(write(http.MethodPost, api.PathBatch, body), func(r api.BatchResponse) bool {
 		return len(r.Results) == len(instances)
@@ -174,7 +174,7 @@ func ListMaintenance() Call[api.MaintenanceList] {
 // isInstance returns a function that checks the service and id of an instance. An empty id accepts any.
 func isInstance(service, id string) func(registry.Instance) bool {
 	return func(i registry.Instance) bool {
-		return i.Service == service && i.ID != "" && (id == "" || i.ID == id)
+		return i.Service == registry.FoldName(service) && i.ID != "" && (id == "" || i.ID == id)
 	}
 }
 

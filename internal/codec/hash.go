@@ -14,7 +14,7 @@ import (
 const DigestSize = 32
 
 // Digest identifies the document that a client registered. It does not depend on what the
-// registry adds, such as the status, the indexes and the results of the checks, on the registration ID, or on the
+// registry adds, such as the status, the indexes and the results of the checks, on the registration ID, the display name, or the
 // order of tags and checks.
 func Digest(i *registry.Instance) string {
 	document := *i

@@ -46,6 +46,7 @@ func instanceFields(c *Coder, i *registry.Instance) {
 		Number(c, 5, "warning_weight", &consul.WarningWeight)
 		String(c, 6, "details", &consul.Details)
 	})
+	String(c, 24, "display_name", &i.DisplayName)
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time of the expiry are not a part

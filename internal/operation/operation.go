@@ -33,7 +33,13 @@ func Normalize(op Operation) Operation {
 		op.Instance = op.Instance.Normalize()
 		return op
 	case ReportHealth:
-		op.Report = op.Report.Normalize()
+		op.Service, op.Report = registry.FoldName(op.Service), op.Report.Normalize()
+		return op
+	case Deregister:
+		op.Service = registry.FoldName(op.Service)
+		return op
+	case SetMaintenance:
+		op.Service = registry.FoldName(op.Service)
 		return op
 	}
 	return op

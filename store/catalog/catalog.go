@@ -5,7 +5,6 @@ import (
 	"context"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -122,7 +121,7 @@ type Subscription struct {
 }
 
 // Subscribe returns a subscription to services, which may not exist yet. Read the State after this call, so that no
-// change is missed. Services whose names differ only in case count too. The caller must close the subscription.
+// change is missed. The caller must close the subscription.
 func (c *Catalog) Subscribe(services ...string) *Subscription { return c.subscriptions.add(services) }
 
 // SubscribeAll returns a subscription to all services, including future ones.
@@ -135,7 +134,7 @@ func (s *Subscription) C() <-chan struct{} { return s.c }
 // Close ends the subscription. It may be called more than once.
 func (s *Subscription) Close() { s.owner.remove(s) }
 
-// subscriptions holds the subscriptions by the name of the service in lower case.
+// subscriptions holds the subscriptions by the name of the service.
 type subscriptions struct {
 	mu        sync.Mutex
 	byService map[string]map[*Subscription]struct{}
@@ -152,7 +151,6 @@ func (s *subscriptions) add(services []string) *Subscription {
 		s.byService = map[string]map[*Subscription]struct{}{}
 	}
 	for _, name := range services {
-		name = strings.ToLower(name)
 		if s.byService[name] == nil {
 			s.byService[name] = map[*Subscription]struct{}{}
 		}
@@ -165,7 +163,6 @@ func (s *subscriptions) remove(sub *Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range sub.services {
-		name = strings.ToLower(name)
 		if delete(s.byService[name], sub); len(s.byService[name]) == 0 {
 			delete(s.byService, name)
 		}
@@ -180,7 +177,7 @@ func (s *subscriptions) notify(changed []string) {
 	defer s.mu.Unlock()
 	s.notifyService(allServices)
 	for _, name := range changed {
-		s.notifyService(strings.ToLower(name))
+		s.notifyService(name)
 	}
 }
 

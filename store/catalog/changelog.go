@@ -202,14 +202,11 @@ func (s *State) limitTombstones() {
 	}
 	oldest := slices.SortedFunc(values(h.tombstones), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 	h.floor = max(h.floor, oldest[len(oldest)/2].index)
-	h.tombstones, s.lookups = clone(h.tombstones), clone(s.lookups)
+	h.tombstones = clone(h.tombstones)
 	for _, service := range oldest {
 		if service.index <= h.floor {
 			h.tombstones.Delete(service.name)
 			h.bytes -= service.changes.bytes()
-			if key, needed := spellingKey(service.name); needed {
-				s.lookups.Delete(key)
-			}
 		}
 	}
 }

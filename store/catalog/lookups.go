@@ -9,26 +9,18 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// lookups finds services and instances by the names that Consul's API and DNS use. It follows from the services, so it is not stored.
+// lookups finds instances by the names that Consul's API uses. It follows from the services, so it is not stored.
 // A key consists of its kind and of strings. Each part ends with a zero byte, which no valid string contains.
 type lookups = *tree[struct{}]
 
 // The kinds of keys, and their strings. Only instances of Consul's API have keys.
 const (
-	bySpelling = "s" // the name of a service or tombstone in lower case, and the name if it differs
 	byHost     = "h" // host, service, ID
 	byConsulID = "i" // Consul's ID, host, service, ID
 	byCheckID  = "c" // Consul's ID of a check, host, service, ID
 )
 
 func lookupKey(parts ...string) string { return strings.Join(parts, "\x00") + "\x00" }
-
-func spellingKey(service string) (key string, needed bool) {
-	if lower := strings.ToLower(service); lower != service {
-		return lookupKey(bySpelling, lower, service), true
-	}
-	return "", false
-}
 
 // lookupKeys returns the keys of an instance, which may be nil.
 func lookupKeys(i *registry.Instance) (keys []string) {
@@ -85,18 +77,6 @@ func (s *State) instancesAt(parts ...string) iter.Seq[*registry.Instance] {
 			}
 		}
 	}
-}
-
-// InAnyCase returns the services and tombstones whose names differ from a name only in case.
-func (s *State) InAnyCase(name string) (services []*Service) {
-	name = strings.ToLower(name)
-	if service := s.serviceOrTombstone(name); service != nil {
-		services = append(services, service)
-	}
-	for key := range find(s.lookups, bySpelling, name) {
-		services = append(services, s.serviceOrTombstone(key[2]))
-	}
-	return services
 }
 
 // OnHost yields the instances of Consul's API on a host, without the record of the host.

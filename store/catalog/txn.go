@@ -218,9 +218,6 @@ func (t *Txn) service(name string) *Service {
 	} else {
 		s = &Service{instances: newTree[record]()}
 		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
-		if key, needed := spellingKey(name); needed {
-			t.lookups().Set(key, struct{}{})
-		}
 	}
 	t.services[name] = s
 	return s

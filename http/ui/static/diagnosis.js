@@ -45,7 +45,8 @@ const summarize = memoize(service => {
   if (!available.length) group = 'down';
   else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
-  return {name: service.name, all, available, unhealthy, unknown, warning, maintenance, preserved, zones, changed, group};
+  const label = all[0]?.display_name ?? service.name;
+  return {name: service.name, label, all, available, unhealthy, unknown, warning, maintenance, preserved, zones, changed, group};
 });
 
 /** Returns the summary of a service by name. If the service is not registered, it is down and has no instances. */

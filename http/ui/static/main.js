@@ -21,7 +21,7 @@ let current;
 
 function pathOfURL() {
   try {
-    const path = location.hash.split('/').slice(1).filter(Boolean).map(decodeURIComponent);
+    const path = location.hash.split('/').slice(1).filter(Boolean).map(part => decodeURIComponent(part).toLowerCase());
     if (['services', 'calls', 'cluster'].includes(path[0])) return path;
   } catch {
     // The URL has a malformed escape.

@@ -92,7 +92,7 @@ export function overview(view) {
 }
 
 const matches = (summary, words) => words.every(word =>
-  summary.name.toLowerCase().includes(word) || summary.all.some(instance => searchText(instance).includes(word)));
+  summary.name.includes(word) || summary.all.some(instance => searchText(instance).includes(word)));
 
 // The last transitions of services that lost all instances to expired leases. The registry no longer lists them.
 const expiredServices = () => [...latestTransitions().values()]
@@ -214,14 +214,14 @@ function row(summary, plots) {
   const why = h('td', {class: 'why'}, problemsOf(summary));
   const when = h('td', {class: 'num when'}, changed > 0 && age(changed));
   return h('tr', {key: summary.name, class: className, 'data-go': true, onclick},
-    h('th', {scope: 'row'}, rowLink(summary.name, target)),
+    h('th', {scope: 'row'}, rowLink(summary.label, target)),
     h('td', {class: 'num available'}, h('b', {}, number(summary.available.length)), ` of ${number(summary.all.length)}`),
     marksCell(summary),
     plots ? [callCells(summary, plots), when, why] : [why, h('td', {class: 'num wide'}, callerCount(summary) || ''), when]);
 }
 
 const healthyItem = memoize(summary => h('li', {key: summary.name},
-  rowLink(summary.name, href('services', summary.name)),
+  rowLink(summary.label, href('services', summary.name)),
   h('span', {class: 'sr-only'}, `, ${count(summary.all.length, 'instance')}`),
   strip(summary, 6)));
 

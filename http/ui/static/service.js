@@ -45,9 +45,9 @@ export function service(view, name) {
 
 // The summary in words
 
-function headline({name, all, available}) {
+function headline({label, all, available}) {
   const share = available.length === all.length && all.length > 1 ? 'all' : `${number(available.length)} of`;
-  return [name, ' ', h('span', {class: !available.length && 'none'}, `${share} ${count(all.length, 'instance')} available`)];
+  return [label, ' ', h('span', {class: !available.length && 'none'}, `${share} ${count(all.length, 'instance')} available`)];
 }
 
 const callersOf = name => calls().filter(call => call.to === name).map(call => call.from);
