@@ -13,7 +13,8 @@ func TestPatterns(t *testing.T) {
 		pattern, service string
 		want             bool
 	}{
-		{"pay", "pay", true}, {"pay", "payments", false}, {"pay", "Pay", false}, {"pay", "", false},
+		{"pay", "pay", true}, {"pay", "payments", false}, {"pay", "", false},
+		{"pay", "Pay", true}, {"PAY*", "payroll", true}, {"k*", "\u212a", false},
 		{"pay*", "pay", true}, {"pay*", "payments", true}, {"pay*", "pa", false}, {"pay*", "repay", false},
 		{"team/*", "team/a", true}, {"team/*", "team", false},
 		{"*", "a", true}, {"*", AllServices, true}, {"a*", AllServices, false},

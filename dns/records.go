@@ -58,8 +58,8 @@ func (l *lookup) find(view node.View) int {
 			l.addAddresses(ip.String())
 		}
 	case kindHost:
-		host := hosts.Named(l.name.subject)
-		if exists = hosts.Exists(host); exists {
+		var host node.Host
+		if host, exists = hosts.Visible(hosts.Named(l.name.subject)); exists {
 			l.addAddresses(host.Address)
 		}
 	case kindService:

@@ -176,7 +176,7 @@ func TestNodeAnswersWithoutALeaderButNotBeforeItHasCaughtUp(t *testing.T) {
 
 func TestSecureNodeAnswersOnlyForPublicServices(t *testing.T) {
 	f := newFixture(t, func(c *node.Config) { c.Access = &node.Access{Public: []string{"web"}} })
-	for service, address := range map[string]string{"web": "10.0.0.1", "WEB": "10.0.0.2", "db": "10.0.0.3"} {
+	for service, address := range map[string]string{"web": "10.0.0.1", "db": "10.0.0.3"} {
 		onHost := &registry.Consul{Host: address, ID: "i"}
 		f.register(registry.Instance{Service: service, ID: "i:" + address, Address: address, Consul: onHost})
 	}

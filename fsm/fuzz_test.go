@@ -136,6 +136,7 @@ func (r *scriptRun) instance() registry.Instance {
 	if n>>5 != 1 {
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"A": "b"}}}
 	}
+	i.Address = "10.0.0.1"
 	if kind := r.choose(6); kind < 2 {
 		i.Consul, i.Lease = &registry.Consul{Host: pick(r, "10.0.0.1", "10.0.0.1", "x1"), ID: i.ID}, nil
 		if kind == 0 {
@@ -147,24 +148,29 @@ func (r *scriptRun) instance() registry.Instance {
 			DeregisterAfter: registry.Duration(time.Second),
 			Status:          pick(r, registry.Healthy, registry.Unhealthy), Consul: &registry.ConsulCheck{},
 		}}
+		if kind == 0 && n&1 == 0 {
+			i.Checks[0].Name = consulhost.MaintenanceCheck
+		}
 	}
 	return i.Normalize()
 }
 
-// checkHosts checks that each instance of Consul's API agrees with the record of its host, and that the lookups find it.
+// checkHosts checks that each instance agrees with the record of its host, and that the lookups find it.
 func (r *scriptRun) checkHosts() {
 	state, onHosts, hosts := r.leader.Catalog().State(), 0, map[string]bool{"x1": true}
 	for s := range state.Services() {
 		for i := range s.Instances() {
-			if i.Consul == nil || i.Service == registry.HostService {
+			if i.Service == registry.HostService {
 				continue
 			}
-			onHosts++
-			hosts[consulhost.Of(i)] = true
+			if i.Consul != nil {
+				onHosts++
+				hosts[consulhost.Of(i)] = true
+			}
 			record := state.HostRecord(consulhost.Of(i))
-			want := consulhost.ApplyRecord(registry.Revision{}, i, record)
-			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status &&
-				(record != nil || !consulhost.IsNamed(consulhost.Of(i)))
+			want := consulhost.Apply(registry.Revision{}, i, state.HostRecord)
+			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && want.Maintenance == i.Maintenance &&
+				(record != nil || i.Consul == nil || !consulhost.IsNamed(consulhost.Of(i)))
 			if !agrees && !r.restored {
 				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
 			}

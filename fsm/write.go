@@ -93,6 +93,7 @@ func (w Write) apply(t *txn) (Result, error) {
 	if record := t.machine.records[w.Key]; record != nil {
 		return t.repeat(record, w)
 	}
+	t.registry.SetClient(cmp.Or(w.By.Identity, w.By.Address))
 	results, err := t.registry.Apply(t.entry.index, w.Operations...)
 	if w.Key != "" {
 		t.remember(w, results, err)

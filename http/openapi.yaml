@@ -245,20 +245,53 @@ paths:
 
         If the instance is deregistered, by a client or after its lease, its maintenance is retained for 24 hours
         (`--maintenance-retention`), by the clock of the leader. A registration of the same service and id in this time continues it, and
-        `{"enabled": false}` ends it. Retained maintenances are limited to 2 MiB, which is about 10,000 with short reasons; those that end
-        first are removed first. Permission: `write` on the service.
+        `{"enabled": false}` ends it. Retained maintenances are limited to 2 MiB, which is about 10,000 with short reasons. Beyond that,
+        the client that has started most of them loses its oldest. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
         required: true
-        content: {application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/MaintenanceRequest'}}}
       responses:
         '200':
           description: The instance. If the call has ended a retained maintenance, all fields but `service` and `id` are empty.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/Instance'}}}
         '404': {$ref: '#/components/responses/InstanceNotFound'}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/hosts/{host}/maintenance:
+    parameters:
+      - name: host
+        in: path
+        required: true
+        description: An IP address or a host name, as the instances have registered it, or the name of a node. Names are not resolved.
+        schema: {type: string}
+    put:
+      operationId: setHostMaintenance
+      tags: [instances]
+      summary: Start or end the maintenance of a machine
+      description: >-
+        Covers all instances at the address, and those that the host has registered through Consul's API. Instances that register later
+        are covered too. It lasts until it is ended. An instance with a maintenance of its own keeps that. The call may be repeated.
+        Permission: `write` on the service `_hosts`.
+      parameters:
+        - name: drain
+          in: query
+          description: >-
+            After a start, wait up to this time until all [acknowledging watches](api-concepts.md#acknowledging) of the services on the
+            host have confirmed it. More than `0s`, and at most `1m`.
+          schema: {$ref: '#/components/schemas/Duration'}
+        - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/MaintenanceRequest'}}}
+      responses:
+        '200':
+          description: The change is made, even if some watches have not confirmed it.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/HostMaintenanceResponse'}}}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/services/{service}/instances/{id}/heartbeat:
@@ -1120,7 +1153,7 @@ components:
       type: string
       description: >-
         The name of a service or the id of an instance: 1 to 128 of `A-Z a-z 0-9 . _ : - /`. It does not begin with a dot, and no part
-        between slashes may be `.` or `..`.
+        between slashes may be `.` or `..`. The name of a service [matches in any case](api-concepts.md#names), and an id does not.
       pattern: '^[A-Za-z0-9_:/-][A-Za-z0-9._:/-]{0,127}$'
       examples: [payments]
     Index:
@@ -1176,6 +1209,7 @@ components:
         service:
           $ref: '#/components/schemas/Name'
           description: Required in a batch. Otherwise it must be that of the path, or missing. `_hosts` is reserved for Consul's API.
+        display_name: {type: string, description: Another spelling of the service. It is only used if the service is given in lower case.}
         id:
           $ref: '#/components/schemas/Name'
           description: If the path has an id, it must be the same, or missing. Otherwise the default is `address:port`.
@@ -1236,6 +1270,7 @@ components:
         expired: {type: boolean, description: The lease has expired.}
         reported: {$ref: '#/components/schemas/Report'}
         maintenance: {$ref: '#/components/schemas/Maintenance'}
+        display_name: {type: string, description: 'The service as it was registered, if that had capital letters.'}
         host_failure: {type: string, description: Which check of its host makes an instance of Consul's API unhealthy.}
         create_index: {$ref: '#/components/schemas/Index', description: The index of the first registration.}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change that watches see.}
@@ -1325,6 +1360,22 @@ components:
       properties:
         enabled: {type: boolean}
         reason: {type: string, maxLength: 1024}
+        host: {type: string, description: The host whose maintenance this is. Absent for an instance's own maintenance.}
+    MaintenanceRequest:
+      type: object
+      required: [enabled]
+      properties:
+        enabled: {type: boolean}
+        reason: {type: string, maxLength: 1024}
+    HostMaintenanceResponse:
+      type: object
+      required: [index, host, instances]
+      properties:
+        index: {$ref: '#/components/schemas/Index'}
+        host: {type: string, description: The address or the name in its stored form.}
+        instances: {type: integer, description: How many instances are on the host now.}
+        confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
+        unconfirmed: {type: array, items: {type: string}, description: 'With `drain`. The others, as after a deregistration.'}
     HealthReport:
       type: object
       required: [status]
@@ -1469,7 +1520,7 @@ components:
       description: '`healthy`, `unhealthy`, `unknown` and `maintenance` add up to `instances`.'
       required: [name, instances, healthy, unhealthy, unknown, maintenance, warning, preserved, tags, zones, modify_index]
       properties:
-        name: {$ref: '#/components/schemas/Name'}
+        name: {$ref: '#/components/schemas/Name', description: As the first instance has registered it.}
         instances: {type: integer}
         healthy: {type: integer}
         unhealthy: {type: integer}
@@ -1498,6 +1549,10 @@ components:
       properties:
         index: {$ref: '#/components/schemas/Index'}
         instances: {type: array, items: {$ref: '#/components/schemas/MaintenanceEntry'}}
+        hosts:
+          type: array
+          items: {$ref: '#/components/schemas/Maintenance'}
+          description: The hosts in maintenance, if the caller may read `_hosts`.
     MaintenanceEntry:
       type: object
       required: [service, id, registered]
@@ -1506,6 +1561,7 @@ components:
         id: {$ref: '#/components/schemas/Name'}
         reason: {type: string}
         registered: {type: boolean}
+        host: {type: string, description: Set if the instance is only in maintenance because this host is.}
         until: {$ref: '#/components/schemas/Time', description: The end of a retained maintenance.}
 
     WatchEvent:

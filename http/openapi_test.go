@@ -114,7 +114,7 @@ func TestOpenAPIHasTheQueryParameters(t *testing.T) {
 					documented = append(documented, p.Name)
 				}
 			}
-			url := strings.NewReplacer("{service}", "payments", "{id}", "payments-1").Replace(path)
+			url := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").Replace(path)
 			for _, name := range names {
 				detail := f.call(strings.ToUpper(method), url+"?zzz=1&"+name+"=1", "").wantProblem(api.CodeInvalidRequest).Detail
 				if !strings.Contains(detail, "is not a parameter") || strings.Contains(detail, "zzz") {
@@ -155,12 +155,11 @@ func TestOpenAPIHasTheFieldsOfTheTypes(t *testing.T) {
 		api.History{}, api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{}, api.ClusterAddresses{},
 		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{}, api.TransferRequest{},
 		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{}, api.CreatedToken{},
-		api.TokenList{},
+		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{},
 	} {
 		c.compareNamed(reflect.TypeOf(body).Name(), reflect.TypeOf(body))
 	}
 	c.compareNamed("ServiceInstances", reflect.TypeFor[api.DiscoverResponse]())
-	c.compareNamed("Maintenance", reflect.TypeFor[api.MaintenanceRequest]())
 	for name, schema := range c.schemas {
 		if !c.compared[name] && (schema.Properties != nil || schema.AllOf != nil) && !strings.HasSuffix(name, "Event") {
 			t.Errorf("the schema %s was compared with no type: add its type to this test", name)

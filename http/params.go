@@ -141,6 +141,15 @@ func (p *params) duration(name string) (time.Duration, bool) {
 	return d, true
 }
 
+// drain takes the time for a drain. It returns 0 if the parameter is missing.
+func (p *params) drain() time.Duration {
+	timeout, ok := p.duration(api.ParamDrain)
+	if ok && timeout == 0 {
+		p.fail(api.ParamDrain, "must be more than 0s")
+	}
+	return timeout
+}
+
 // name takes a parameter that is the name of a service or the ID of an instance.
 func (p *params) name(name string) string {
 	text, ok := p.text(name)

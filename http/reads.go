@@ -78,9 +78,7 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.computeResponse(w, r, func(context.Context) (any, error) {
-		return api.MaintenanceList{Index: view.Index(), Instances: view.Maintenances()}, nil
-	})
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Maintenances(), nil })
 }
 
 // calls returns the calls that clients have reported to any node. It needs neither a leader nor the state.

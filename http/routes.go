@@ -60,6 +60,7 @@ func (h *handler) routes() []route {
 		{"deregister", del, instance, maxBody, h.deleteInstance},
 		{"report_health", put, instance + "/health", maxBody, noParams(h.reportHealth)},
 		{"set_maintenance", put, instance + "/maintenance", maxBody, noParams(h.setMaintenance)},
+		{"host_maintenance", put, api.PathHosts + "/{host}/maintenance", maxBody, h.setHostMaintenance},
 		{"maintenance", get, api.PathMaintenances, maxBody, h.listMaintenance},
 		{"history", get, instance + "/history", maxBody, h.history},
 		{"transitions", get, api.PathTransitions, maxBody, h.transitions},

@@ -27,7 +27,7 @@ func forEachRoute(t *testing.T, test func(t *testing.T, name, method, path strin
 		if err != nil {
 			return err
 		}
-		path := strings.NewReplacer("{service}", "payments", "{id}", "payments-1").Replace(template)
+		path := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").Replace(template)
 		for _, method := range methods {
 			count++
 			t.Run(rt.GetName()+" "+method, func(t *testing.T) { test(t, rt.GetName(), method, path) })
@@ -109,6 +109,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2),
+		"host_maintenance": `{"enabled": true}`,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 	}

@@ -58,7 +58,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "prometheus_targets": readPayments,
 		"register": writePayments, "register_as": writePayments, "deregister": writePayments, "report_health": writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments, "batch": writePayments,
-		"metrics": "metrics", "cluster_events": "metrics",
+		"metrics": "metrics", "cluster_events": "metrics", "host_maintenance": "write on service _hosts",
 		"healthz": "nothing", "readyz": "nothing", "openapi": "nothing",
 		"me": "any token", "cluster": "any token", "self": "any token",
 		"services": "any token", "maintenance": "any token", // see TestListsShowOnlyReadableServices
@@ -72,10 +72,13 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"metrics":     {{Metrics: true}, {Write: auth.Patterns{"*"}, Checks: true}},
 		"operator":    {operator, {Write: auth.Patterns{"*"}, Checks: true, Metrics: true}},
 		"any token":   {reads("orders")},
+
+		"write on service _hosts": {writes("_hosts"), {Read: auth.Patterns{"*"}, Write: auth.Patterns{"payments"}}},
 	}
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2), "acknowledge": `{"index": 1}`,
+		"host_maintenance": `{"enabled": true}`,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 		"create_token":     `{"name": "new", "rights": {"metrics": true}}`,

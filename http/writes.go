@@ -89,10 +89,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	}
 	p := newParams(r)
 	registrationID, _ := p.text(api.ParamRegistrationID)
-	timeout, draining := p.duration(api.ParamDrain)
-	if draining && timeout == 0 {
-		p.fail(api.ParamDrain, "must be more than 0s")
-	}
+	timeout := p.drain()
 	condition, err := precondition(r)
 	if err := cmp.Or(p.err(), refuseHeaders(r, ifNoneMatch), err); err != nil {
 		return err
@@ -104,8 +101,8 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 	var body api.HealthReport
-	service, id, err := h.decodeUpdate(w, r, &body)
-	if err != nil {
+	service, id, err := pathInstance(r)
+	if err := cmp.Or(err, refuseHeaders(r, ifMatch, ifNoneMatch), h.decodeBody(w, r, &body)); err != nil {
 		return err
 	}
 	return h.update(w, r, reportOperation(service, id, body))
@@ -117,27 +114,38 @@ func reportOperation(service, id string, body api.HealthReport) operation.Report
 }
 
 func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
-	var body api.MaintenanceRequest
-	service, id, err := h.decodeUpdate(w, r, &body)
-	if err != nil {
+	service, id, err := pathInstance(r)
+	m, bodyErr := h.decodeMaintenance(w, r)
+	if err := cmp.Or(err, bodyErr); err != nil {
 		return err
 	}
-	if body.Enabled == nil {
-		return invalid("enabled", "is missing: true removes the instance from discovery, false returns it")
-	}
-	return h.update(w, r, operation.SetMaintenance{
-		Service: service, ID: id,
-		Maintenance: registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason},
-	})
+	return h.update(w, r, operation.SetMaintenance{Service: service, ID: id, Maintenance: m})
 }
 
-// decodeUpdate decodes a request that changes the instance in the path.
-func (h *handler) decodeUpdate(w *response, r *nethttp.Request, body any) (service, id string, err error) {
-	service, id, err = pathInstance(r)
-	if err := cmp.Or(err, refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
-		return "", "", err
+func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	timeout := p.drain()
+	host, err := pathName(r, "host")
+	m, bodyErr := h.decodeMaintenance(w, r)
+	if err := cmp.Or(err, p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), bodyErr); err != nil {
+		return err
 	}
-	return service, id, h.decodeBody(w, r, body)
+	result, err := h.node.SetHostMaintenance(r.Context(), w.caller, host, m, timeout)
+	if err == nil {
+		w.setIndex(result.Index)
+	}
+	return w.respond(result, err)
+}
+
+func (h *handler) decodeMaintenance(w *response, r *nethttp.Request) (registry.Maintenance, error) {
+	var body api.MaintenanceRequest
+	if err := cmp.Or(refuseHeaders(r, ifMatch, ifNoneMatch), h.decodeBody(w, r, &body)); err != nil {
+		return registry.Maintenance{}, err
+	}
+	if body.Enabled == nil {
+		return registry.Maintenance{}, invalid("enabled", "is missing: true removes the instance from discovery, false returns it")
+	}
+	return registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason}, nil
 }
 
 // update commits an operation and returns the changed instance.

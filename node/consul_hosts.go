@@ -23,11 +23,13 @@ type Host struct {
 	Record *registry.Instance // see package consulhost; nil if there is none
 }
 
+// canonicalHost returns the key of a host with a name or an address.
 func canonicalHost(name string) string {
+	name = registry.FoldName(strings.TrimRight(name, "."))
 	if ip, err := netip.ParseAddr(name); err == nil {
 		return ip.Unmap().WithZone("").String()
 	}
-	return strings.ToLower(name)
+	return name
 }
 
 // Hosts finds the hosts of a [View]. It must not be used concurrently.
@@ -72,7 +74,9 @@ func (h Hosts) describe(key string, record *registry.Instance) Host {
 	if host.Member != nil {
 		host.Name, host.Address = host.Member.ID, host.Member.Address
 	} else if record != nil {
-		host.Address = record.Address
+		if host.Address = record.Address; h.members.named(key) != nil {
+			host.Name += "." // see [Hosts.Named]
+		}
 	}
 	return host
 }
@@ -99,31 +103,34 @@ func (n *Node) HostOf(caller Caller) (Host, error) {
 	return Hosts{members: members}.describe(members.keyOf(caller), nil), n.authorizeAny(caller)
 }
 
-// Named returns the host with a name in any case. It may not exist; see [Hosts.Exists].
+// Named returns the host with a name in any case. It may not exist, or be hidden from the caller: use [Hosts.Visible] for reads.
+//
+// The name of a member always means the member. A host that had the name before the member joined has a dot at its end from then on.
 func (h Hosts) Named(name string) Host {
 	host := h.withKey(canonicalHost(name))
-	for _, m := range h.members.all {
-		if host.Record == nil && strings.EqualFold(m.ID, name) {
-			return h.withKey(m.HostKey)
-		}
+	if m := h.members.named(host.Key); m != nil && (host.Record == nil || !strings.HasSuffix(name, ".")) {
+		return h.withKey(m.HostKey)
 	}
 	return host
 }
 
-// Exists reports whether a host is a member, has a record, or has an instance of Consul's API. An anonymous caller sees only hosts
-// with an instance that it may read.
-func (h Hosts) Exists(host Host) bool {
-	for range h.Instances(host) {
-		return true
+// Visible returns what the caller may see of a host, and whether the host exists for it. That needs the permission to read all hosts,
+// or a readable instance of Consul's API on the host. A native instance is not enough, because it can have any address.
+func (h Hosts) Visible(host Host) (_ Host, exists bool) {
+	if (host.Member != nil || host.Record != nil) && h.maySeeAll() || host.Member != nil && h.view.mayRead(MembersService) {
+		return host, true
 	}
-	return (host.Member != nil || host.Record != nil) && h.maySeeAll()
+	for range h.Instances(host) {
+		return host, true
+	}
+	return h.describe(host.Key, nil), false
 }
 
 func (h Hosts) maySeeAll() bool {
-	return h.view.node.config.Access == nil || !h.view.caller.isAnonymous()
+	return h.view.node.allows(h.view.caller, auth.Read, registry.HostService)
 }
 
-// MembersAndRecords returns the members and the hosts with a record, unless the caller is anonymous. Other hosts exist through instances.
+// MembersAndRecords returns the members and the hosts with a record, if the caller may read all hosts. Other hosts exist through instances.
 func (h Hosts) MembersAndRecords() (hosts []Host) {
 	if !h.maySeeAll() {
 		return nil
@@ -178,7 +185,7 @@ func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
 		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
 	}
-	return consulhost.ApplyRecord(registry.Revision{Index: 1}, i, h.withKey(m.HostKey).Record)
+	return consulhost.Apply(registry.Revision{Index: 1}, i, h.view.state.HostRecord)
 }
 
 // WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.
@@ -213,49 +220,19 @@ func (h Hosts) Instances(host Host) iter.Seq[*registry.Instance] {
 	}
 }
 
-// AgentInstance returns the instance that the caller means with one of Consul's IDs, or nil. The error is a refusal.
+// AgentInstance returns the instance that has one of Consul's IDs on the caller's host, or nil. The error is a refusal.
 func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
-	return h.resolveID(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithConsulID(id, host) })
+	for i := range h.view.state.WithConsulID(id, h.OfCaller().Key) {
+		return i, h.view.authorizeFound(auth.Read, i.Service)
+	}
+	return nil, nil
 }
 
-// AgentCheck is like [Hosts.AgentInstance] for the ID of a check. The result may be the record of the caller's host.
+// AgentCheck is like [Hosts.AgentInstance] for the ID of a check that the caller wants to change. The result may be the record of
+// the caller's host.
 func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
-	return h.resolveID(func(host string) iter.Seq[*registry.Instance] { return h.view.state.WithCheck(id, host) })
-}
-
-// resolveID returns the match on the caller's host. People also deregister instances from their own machines, so it otherwise returns
-// the only match on all hosts, unless its ID is the default, which every host may have.
-func (h Hosts) resolveID(matches func(host string) iter.Seq[*registry.Instance]) (*registry.Instance, error) {
-	for i := range matches(h.OfCaller().Key) {
-		if i.Service == registry.HostService {
-			return i, h.view.node.authorizeAny(h.view.caller)
-		}
-		return i, h.view.authorize(i.Service)
+	for i := range h.view.state.WithCheck(id, h.OfCaller().Key) {
+		return i, h.view.authorizeFound(auth.Write, i.Service)
 	}
-	var only *registry.Instance
-	for i := range matches("") {
-		if only != nil {
-			return nil, nil
-		}
-		only = i
-	}
-	if only == nil || !only.Consul.Agent || only.Consul.ID == only.Service || only.Service == registry.HostService {
-		return nil, nil
-	}
-	return only, h.view.authorize(only.Service)
-}
-
-// authorizeHost checks the permissions for an operation on the record of a host, which changes all instances on the host.
-func (n *Node) authorizeHost(caller Caller, record *registry.Instance) error {
-	if caller.chain == nil && (caller.token == nil || len(caller.token.Permissions.Write) == 0) { // It may change nothing at all.
-		return n.authorize(caller, auth.Write, registry.HostService)
-	}
-	if record != nil {
-		for i := range n.state().OnHost(consulhost.Of(record)) {
-			if err := n.authorize(caller, auth.Write, i.Service); err != nil {
-				return err
-			}
-		}
-	}
-	return n.authorizeAny(caller)
+	return nil, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
 )
 
 // MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
@@ -74,6 +75,14 @@ func (v View) membersIndex() uint64 { return min(v.node.members().index, v.Index
 
 func (l *memberList) find(key string) *MemberHost {
 	if n := slices.IndexFunc(l.all, func(m MemberHost) bool { return m.HostKey == key }); n >= 0 {
+		return &l.all[n]
+	}
+	return nil
+}
+
+// named returns the member whose name is a key, or nil.
+func (l *memberList) named(key string) *MemberHost {
+	if n := slices.IndexFunc(l.all, func(m MemberHost) bool { return registry.FoldName(m.ID) == key }); n >= 0 {
 		return &l.all[n]
 	}
 	return nil

@@ -31,6 +31,8 @@ type Edit struct {
 type draft struct {
 	old  *registry.Instance // nil if the instance is new
 	next *registry.Instance // nil if it is removed
+
+	putChecks []registry.Check // that the call adds or replaces
 }
 
 // Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If another write
@@ -70,52 +72,27 @@ func isOutdated(err error) bool {
 }
 
 func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
-	var ops, unchanged []operation.Operation
-	otherHost, own := false, e.Hosts.OfCaller().Key
+	var ops []operation.Operation
 	for _, d := range e.drafts {
-		switch op, changes := d.operation(); {
-		case changes:
-			ops, otherHost = append(ops, op), otherHost || e.affectsOtherHost(d, own)
-		case d.old != nil && d.old.Service != registry.HostService:
-			unchanged = append(unchanged, op)
+		op, changes := d.operation(e.Hosts.view.Index())
+		if op == nil {
+			continue
+		}
+		// Each is checked by itself, because the positions in the write mean nothing to the caller.
+		if err := cmp.Or(e.authorize(d, changes), n.authorizeChecks(caller, d.putChecks), op.Validate()); err != nil {
+			return err
+		}
+		if changes {
+			ops = append(ops, op)
 		}
 	}
 	ops = append(ops, e.updates...)
-	for _, op := range slices.Concat(ops, unchanged) { // One by one: the positions in the write mean nothing to the caller.
-		if err := cmp.Or(n.authorizeOperation(caller, op), op.Validate()); err != nil {
-			return err
-		}
-	}
-	if otherHost {
-		if err := n.authorize(caller, auth.Write, registry.HostService); err != nil {
-			return err
-		}
-	}
 	for some := range slices.Chunk(ops, api.MaxOperations) { // Only the removal of a large host needs several writes.
 		if err := n.writeAndApply(ctx, caller, some...); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// affectsOtherHost reports whether a change could harm applications that register on another host than the caller's. It then needs the
-// permission for all hosts. The checks of a host apply to its later instances. On a machine, another tenant's instance is harmful too: it
-// takes an ID, and the applications there lack the permission to change their host.
-func (e *Edit) affectsOtherHost(d *draft, own string) bool {
-	i := cmp.Or(d.next, d.old)
-	isMachine := !consulhost.IsNamed(consulhost.Of(i)) || e.Hosts.members.find(consulhost.Of(i)) != nil
-	switch {
-	case consulhost.Of(i) == own:
-		return false
-	case i.Service != registry.HostService:
-		return isMachine && d.old == nil
-	default:
-		none := new(registry.Instance)
-		return isMachine || !slices.EqualFunc(cmp.Or(d.old, none).Checks, cmp.Or(d.next, none).Checks, func(a, b registry.Check) bool {
-			return a.SameDefinition(b) && a.Status == b.Status
-		})
-	}
 }
 
 // writeAndApply writes for a client that knows neither idempotency keys nor indexes.
@@ -127,8 +104,8 @@ func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operatio
 	return err
 }
 
-// operation returns the operation for a draft, and whether it would change anything.
-func (d *draft) operation() (op operation.Operation, changes bool) {
+// operation returns the operation for a draft that was made at an index, or nil, and whether it would change anything.
+func (d *draft) operation(index uint64) (op operation.Operation, changes bool) {
 	condition := operation.Precondition{Absent: true}
 	if d.old != nil {
 		condition = operation.Precondition{Match: d.old.ModifyIndex}
@@ -139,9 +116,12 @@ func (d *draft) operation() (op operation.Operation, changes bool) {
 		}
 		return operation.Deregister{Service: d.old.Service, ID: d.old.ID, If: condition}, true
 	}
-	op = operation.Register{Instance: d.next.Normalize(), If: condition}
-	next, _ := op.Next(d.old, registry.Revision{})
-	return op, next != d.old
+	register := operation.Register{Instance: d.next.Normalize(), If: condition}
+	if consulhost.IsNamed(consulhost.Of(d.next)) {
+		register.HostIndex = index
+	}
+	next, _ := register.Next(d.old, registry.Revision{})
+	return register, next != d.old
 }
 
 // isEmptyRecord reports whether an instance is the record of a host that needs none.
@@ -170,6 +150,9 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	if i = i.Normalize(); i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)
 	}
+	if err := e.Hosts.view.node.authorize(e.Hosts.view.caller, auth.Write, i.Service); err != nil {
+		return err
+	}
 	i.ID = consulhost.InstanceID(i.Consul.ID, i.Consul.Host)
 	checks := i.Checks
 	i.Checks = nil
@@ -180,8 +163,15 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		}
 		e.Deregister(old)
 	}
+	if registry.FoldName(i.Consul.ID) == i.Service { // The default ID is the name of the service, so it matches in any case.
+		for old := range e.Hosts.view.state.OnHost(i.Consul.Host, i.Service) {
+			if registry.FoldName(old.Consul.ID) == i.Service {
+				e.Deregister(old)
+			}
+		}
+	}
 	if host := e.Hosts.withKey(consulhost.Of(&i)); host.Member != nil && consulhost.IsNamed(host.Key) {
-		e.Record(host) // It keeps the address if the member is removed.
+		e.Record(host).Address = host.Address // It keeps the address if the member is removed.
 	}
 	e.draftOf(i.Service, i.ID).next = &i
 	for _, c := range checks {
@@ -219,11 +209,12 @@ func (e *Edit) PutCheck(i *registry.Instance, c registry.Check) {
 			e.removeCheck(other, c.Name)
 		}
 	}
-	next := e.draftOf(i.Service, i.ID).next
-	if same := next.Check(c.Name); same != nil {
+	d := e.draftOf(i.Service, i.ID)
+	d.putChecks = append(d.putChecks, c)
+	if same := d.next.Check(c.Name); same != nil {
 		*same = c
 	} else {
-		next.Checks = append(next.Checks, c)
+		d.next.Checks = append(d.next.Checks, c)
 	}
 }
 
@@ -281,7 +272,7 @@ func (e *Edit) RemoveHost(host Host) {
 func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
 	// Nearly every report finds its check in the state of this node. The others may follow a write that it has not applied yet.
 	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
-	if i, err := hosts.AgentCheck(id); err == nil && i != nil && consulhost.Of(i) == hosts.OfCaller().Key && i.Check(id).TTL > 0 {
+	if i, err := hosts.AgentCheck(id); err == nil && i != nil && i.Check(id).TTL > 0 {
 		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
 			return err
 		}

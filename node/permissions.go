@@ -31,7 +31,7 @@ func (n *Node) allows(c Caller, permission auth.Permission, service string) bool
 	access := n.config.Access
 	return access == nil || c.chain != nil ||
 		c.token != nil && c.token.Permissions.Allows(permission, service) ||
-		permission == auth.Read && access.Public.Match(service)
+		permission == auth.Read && service != registry.HostService && access.Public.Match(service)
 }
 
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never

@@ -177,28 +177,3 @@ func tagsOf(instances []*registry.Instance) []string {
 	}
 	return copies
 }
-
-// Maintenances returns all instances in maintenance, including deregistered ones, sorted by service and ID.
-func (v View) Maintenances() []api.MaintenanceEntry {
-	all := []api.MaintenanceEntry{}
-	for s := range v.Services() {
-		if s.Healthy() == s.Len() {
-			continue
-		}
-		for i := range s.Instances() {
-			if i.Maintenance.Enabled {
-				all = append(all, api.MaintenanceEntry{Service: i.Service, ID: i.ID, Reason: i.Maintenance.Reason, Registered: true})
-			}
-		}
-	}
-	now := registry.TimeOf(time.Now())
-	for _, m := range v.state.Retained() {
-		if now < m.Until && v.mayRead(m.Service) {
-			all = append(all, api.MaintenanceEntry{Service: m.Service, ID: m.ID, Reason: m.Reason, Until: m.Until})
-		}
-	}
-	slices.SortFunc(all, func(a, b api.MaintenanceEntry) int {
-		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.ID, b.ID))
-	})
-	return all
-}

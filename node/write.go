@@ -34,7 +34,8 @@ type WriteRequest struct {
 	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
 	Drain time.Duration
 
-	// fromEdit allows changes to the records of hosts. The node also chooses the key, so it can retry the write after an election.
+	// fromEdit allows changes to the records of hosts, whose permissions were checked before. The node also chooses the key, so it
+	// can retry the write after an election.
 	fromEdit bool
 }
 
@@ -59,7 +60,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if owner := caller.owner(); r.Key != "" && owner != "" {
 		write.Key += " of " + owner // A key has no spaces, so no other caller can send this one.
 	}
-	err := cmp.Or(n.authorizeWrite(caller, write.Operations), r.validate(), write.Validate())
+	err := cmp.Or(n.authorizeWrite(caller, r), r.validate(), write.Validate())
 	if err := cmp.Or(err, n.usable()); err != nil {
 		return WriteResult{}, err
 	}
@@ -82,14 +83,19 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 			len(result.Results), len(r.Operations)))
 	}
 	if r.Drain > 0 {
-		ctx, cancel := n.untilShutdown(ctx)
-		defer cancel()
-		ctx, s := span.Child(ctx, "drain")
-		defer s.End()
 		service, _ := write.Operations[0].Target()
-		result.Drain = new(n.drainer.Drain(ctx, service, result.Index, r.Drain))
+		result.Drain = n.drain(ctx, []string{service}, result.Index, r.Drain)
 	}
 	return result, nil
+}
+
+// drain waits until the acknowledging watches of some services have an index.
+func (n *Node) drain(ctx context.Context, services []string, index uint64, timeout time.Duration) *api.DrainResult {
+	ctx, cancel := n.untilShutdown(ctx)
+	defer cancel()
+	ctx, s := span.Child(ctx, "drain")
+	defer s.End()
+	return new(n.drainer.Drain(ctx, services, index, timeout))
 }
 
 // operationBytes is the memory of an operation in progress, without its strings.
@@ -100,14 +106,15 @@ const operationBytes = 1 << 10
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
 	defer func() { endWrite(s, write, result, err) }()
-	state, bytes := n.state(), 0
+	state, bytes, followers := n.state(), 0, 0
 	for _, op := range write.Operations { // A small operation on a large instance has a large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
+		followers += state.Followers(op)
 	}
 	if err := caller.Reserve(nil, bytes); err != nil {
 		return result, err
 	}
-	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes, func() (err error) {
+	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes+followers*operationBytes, func() (err error) {
 		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, write) })
 		return err
 	})
@@ -125,31 +132,26 @@ func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, er
 	return n.log.Propose(ctx, command)
 }
 
-func (n *Node) authorizeWrite(caller Caller, ops []operation.Operation) error {
-	for position, op := range ops {
-		if err := n.authorizeOperation(caller, op); err != nil {
-			return operation.ErrorAt(position, ops, err)
+func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
+	for position, op := range r.Operations {
+		service, _ := op.Target()
+		if r.fromEdit && service == registry.HostService {
+			continue
+		}
+		register, _ := op.(operation.Register)
+		if err := cmp.Or(n.authorize(caller, auth.Write, service), n.authorizeChecks(caller, register.Instance.Checks)); err != nil {
+			return operation.ErrorAt(position, r.Operations, err)
 		}
 	}
 	return nil
 }
 
-func (n *Node) authorizeOperation(caller Caller, op operation.Operation) (err error) {
-	service, id := op.Target()
-	register, registers := op.(operation.Register)
-	switch {
-	case service != registry.HostService:
-		err = n.authorize(caller, auth.Write, service)
-	case registers:
-		err = n.authorizeHost(caller, &register.Instance)
-	default:
-		record, _ := n.state().Instance(service, id)
-		err = n.authorizeHost(caller, record)
+// authorizeChecks checks the permission for health checks that make the nodes connect to an address.
+func (n *Node) authorizeChecks(caller Caller, checks []registry.Check) error {
+	if slices.ContainsFunc(checks, registry.Check.IsProbe) {
+		return n.authorize(caller, auth.Checks, "")
 	}
-	if err == nil && slices.ContainsFunc(register.Instance.Checks, registry.Check.IsProbe) {
-		err = n.authorize(caller, auth.Checks, "")
-	}
-	return err
+	return nil
 }
 
 // validate checks the limits of a request. [fsm.Write.Validate] checks the operations.

@@ -3,7 +3,9 @@ package registry
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 )
 
 // HostService is a reserved name of a service. A Muster server stores the hosts of Consul's API under it, and no list shows it.
@@ -65,6 +67,8 @@ func (i *Instance) validateConsul() error {
 		return invalid("checks", "belong to Consul's API, but the instance does not")
 	case c == nil:
 		return nil
+	case strings.ContainsFunc(c.Host, func(r rune) bool { return r > unicode.MaxASCII }):
+		return invalid("node", "must consist of ASCII characters, not %+.100q", c.Host)
 	case i.longTextBytes() > maxConsulBytes:
 		return invalid("checks", "and tags have %d bytes of text together; at most %d are allowed", i.longTextBytes(), maxConsulBytes)
 	}

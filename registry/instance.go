@@ -59,6 +59,9 @@ type Instance struct {
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
+	// MaintenanceBy is the client that began the maintenance. A server limits the retained maintenances of each client.
+	MaintenanceBy string `json:"-" bexpr:"-"`
+
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.
 	Superseded []string `json:"-" bexpr:"-"`
 
@@ -97,7 +100,7 @@ func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
 	n.CreateIndex, n.ModifyIndex, n.Incarnation, n.LeaseIndex = 0, 0, 0, 0
-	n.StatusSince, n.Superseded, n.HostFailure = 0, nil, ""
+	n.StatusSince, n.Superseded, n.HostFailure, n.MaintenanceBy = 0, nil, "", ""
 	if n.Lease != nil {
 		n.Lease.ExpiredAt = 0
 	}

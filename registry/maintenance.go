@@ -13,6 +13,9 @@ const maxRetained = 10_000
 type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
+
+	// Host is set by a server if the instance is only in maintenance because this host is. It ends with that of the host.
+	Host string `json:"host,omitempty" bexpr:"host"`
 }
 
 // Validate returns an [InvalidError] unless the reason is a printable string of at most [MaxReasonBytes].

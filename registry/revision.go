@@ -41,7 +41,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 		i.LeaseIndex = r.Index
 	}
 	if old != nil {
-		i.CreateIndex, i.Maintenance = old.CreateIndex, old.Maintenance
+		i.CreateIndex, i.Maintenance, i.MaintenanceBy = old.CreateIndex, old.Maintenance, old.MaintenanceBy
 	}
 	sameEndpoint := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
 	if sameEndpoint {
@@ -138,16 +138,16 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	return &next, nil
 }
 
-// SetMaintenance starts or ends a maintenance. It ignores the reason unless m is enabled.
+// SetMaintenance starts or ends the instance's own maintenance. It ignores the reason unless m is enabled.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
-	if !m.Enabled {
+	if m.Host = ""; !m.Enabled {
 		m.Reason = ""
 	}
-	if old.Maintenance == m {
+	if old.Maintenance == m || !m.Enabled && old.Maintenance.Host != "" {
 		return old
 	}
 	next := *old
-	next.Maintenance = m
+	next.Maintenance, next.MaintenanceBy = m, ""
 	r.MarkModified(old, &next)
 	return &next
 }

@@ -284,7 +284,7 @@ func TestWhereHostsGo(t *testing.T) {
 		"http://payments.eu/":                        "payments.eu:80",
 		"http://unknown/":                            notFound,
 		"http://unknown:8080/":                       notFound,
-		"http://Payments/":                           notFound,
+		"http://Payments/":                           "10.0.0.7:9000",
 		"https://api.example.com/":                   "api.example.com:443",
 		"http://API.example.com:8080/":               "API.example.com:8080",
 		"http://10.1.2.3.example/":                   "10.1.2.3.example:80",

@@ -43,5 +43,8 @@ lease and its checks. With --check, report the status of a check instead. That l
 func showStatus(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
 	status := cmp.Or(statusOf(&i), "neither in maintenance nor registered")
+	if host := i.Maintenance.Host; host != "" {
+		status += " with its host " + host
+	}
 	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Spelling(), i.ID, status, response.Index)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,19 +12,29 @@ import (
 )
 
 func (p *process) maintenance() *cobra.Command {
-	var reason string
+	var reason, host string
+	var drain time.Duration
 	cmd := &cobra.Command{
-		Use:   "maintenance [SERVICE ID on|off]",
-		Short: "Take an instance out of discovery for a while, or list such instances",
+		Use:   "maintenance [SERVICE ID on|off | --host HOST on|off]",
+		Short: "Take an instance or a machine out of discovery for a while, or list them",
 		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without arguments, list
-all instances in maintenance.
+all instances and hosts in maintenance.
 
 A maintenance continues after a restart of the application, if the instance is registered again within 24 hours (see
---maintenance-retention of 'muster server'). It can be ended while the instance is not registered.`,
+--maintenance-retention of 'muster server'). It can be ended while the instance is not registered.
+
+With --host, it covers all instances at an address, also those that register later, and lasts until 'off'. The command
+waits until their callers know, like 'muster deregister --drain'. A token needs '--write _hosts'.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
-  muster maintenance payments payments-1 off`,
+  muster maintenance payments payments-1 off
+  muster maintenance --host 10.0.0.7 on --reason "new kernel"`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 && reason == "" {
+			switch {
+			case host != "":
+				return exactArgs("on|off")(cmd, args)
+			case cmd.Flags().Changed("drain"):
+				return usagef("--drain can only be used with --host")
+			case len(args) == 0 && reason == "":
 				return nil
 			}
 			return exactArgs("SERVICE", "ID", "on|off")(cmd, args)
@@ -33,19 +44,29 @@ A maintenance continues after a restart of the application, if the instance is r
 			if len(args) == 0 {
 				return send(cmd.Context(), p, apiclient.ListMaintenance(), showMaintenance)
 			}
-			state := choice{allowed: []string{"on", "off"}}
-			if err := state.Set(args[2]); err != nil {
-				return usagef("invalid argument %q: %w", args[2], err)
+			state, last := choice{allowed: []string{"on", "off"}}, args[len(args)-1]
+			if err := state.Set(last); err != nil {
+				return usagef("invalid argument %q: %w", last, err)
 			}
-			enabled := args[2] == "on"
+			enabled := last == "on"
 			if reason != "" && !enabled {
 				return usagef("--reason can only be used with 'on'")
 			}
 			m := registry.Maintenance{Enabled: enabled, Reason: reason}
+			if host != "" {
+				p.connection.timeout += drain
+				return send(cmd.Context(), p, apiclient.SetHostMaintenance(host, m, drain),
+					func(r apiclient.Response[api.HostMaintenanceResponse]) string {
+						return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
+							r.Body.Host, last, countOf(r.Body.Instances, "instance"), r.Body.Index, showDrain(r.Body.DrainResult))
+					})
+			}
 			return send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
+	cmd.Flags().StringVar(&host, "host", "", "address of a machine as its instances have registered it, or the name of a node")
+	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second, "with --host, time to wait for clients that acknowledge changes")
 	return cmd
 }
 
@@ -58,5 +79,13 @@ func showMaintenance(response apiclient.Response[api.MaintenanceList]) string {
 		}
 		rows = append(rows, []string{m.Service, m.ID, registered, until, m.Reason})
 	}
-	return table([]string{"SERVICE", "ID", "REGISTERED", "UNTIL", "REASON"}, rows)
+	text := table([]string{"SERVICE", "ID", "REGISTERED", "UNTIL", "REASON"}, rows)
+	var hosts [][]string
+	for _, m := range response.Body.Hosts {
+		hosts = append(hosts, []string{m.Host, m.Reason})
+	}
+	if len(hosts) > 0 {
+		text += "\n" + table([]string{"HOST", "REASON"}, hosts)
+	}
+	return text
 }

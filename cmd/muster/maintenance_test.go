@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -25,4 +26,30 @@ func TestMaintenanceOutlastsDeregistration(t *testing.T) {
 		}
 	}
 	run(t, addr, "maintenance web w2 off").wantError(exitNotFound, "w2")
+}
+
+func TestMaintenanceOfAHostWaitsForTheCallers(t *testing.T) {
+	addr := serveCluster(t)
+	for _, service := range []string{"Web", "db"} {
+		run(t, addr, "register "+service+" --address 127.0.0.7 --port 80").wantSuccess()
+	}
+	for _, query := range []string{"ack=slow&service=WEB", "ack=unrelated&service=other"} { // These never acknowledge.
+		watch, err := http.Get(addr + "/v1/watch?" + query)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer watch.Body.Close()
+	}
+	for _, step := range []struct{ line, want string }{
+		{"maintenance --host 127.0.0.7 on --reason kernel --drain 50ms", "not acknowledged by 1\n  slow\n"},
+		{"register web --id later --address 127.0.0.7 --port 81", "healthy,maintenance"},
+		{"maintenance WEB later off", "maintenance with its host 127.0.0.7"},
+		{"maintenance", "\n127.0.0.7  kernel"},
+		{"maintenance --host 127.0.0.7 off", "is off, for 3 instances"},
+		{"maintenance -o yaml", "instances: []"},
+	} {
+		if got := run(t, addr, step.line).wantSuccess().stdout; !strings.Contains(got, step.want) {
+			t.Fatalf("%s: %q is missing in\n%s", step.line, step.want, got)
+		}
+	}
 }

@@ -175,21 +175,22 @@ time. An entry node:NAME is a node whose clients are unknown, because it could n
 			p.connection.timeout += drain
 			return send(cmd.Context(), p, apiclient.Deregister(args[0], args[1], drain),
 				func(response apiclient.Response[api.DeregisterResponse]) string {
-					var text strings.Builder
-					fmt.Fprintf(&text, "deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index)
-					if result := response.Body.DrainResult; result != nil {
-						fmt.Fprintf(&text, "acknowledged by %d, not acknowledged by %d\n", result.Confirmed, len(result.Unconfirmed))
-						for _, name := range result.Unconfirmed {
-							text.WriteString("  " + name + "\n")
-						}
-					}
-					return text.String()
+					return fmt.Sprintf("deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index) + showDrain(response.Body.DrainResult)
 				})
 		},
 	}
 	cmd.Flags().DurationVar(&drain, "drain", 0, "time to wait for clients that acknowledge changes")
 	annotate(cmd.Flags(), zeroAllowedFlag, "drain") // RunE refuses it with the valid range.
 	return cmd
+}
+
+// showDrain describes the result of a drain, which may be nil.
+func showDrain(result *api.DrainResult) string {
+	if result == nil {
+		return ""
+	}
+	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
+	return strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
 }
 
 // keepUntilSignal keeps an instance registered until ctx ends.

@@ -54,10 +54,8 @@ func agentServices(c *call) (Response, error) {
 
 func agentChecks(c *call) (Response, error) {
 	return serveAgent[wireCheck](c, func(l *list, hosts node.Hosts, host node.Host, own []*registry.Instance) []byte {
-		var checks []wireCheck
-		if hosts.Exists(host) {
-			checks = registeredChecks(host)
-		}
+		host, _ = hosts.Visible(host)
+		checks := registeredChecks(host)
 		for _, i := range own {
 			checks = append(checks, checksOfInstance(i, host)...)
 		}

@@ -57,18 +57,21 @@ func TestOnlyATrustedProxyNamesTheHost(t *testing.T) {
 	})
 }
 
-func TestAnIDMeansAnotherHostOnlyIfItIsUnique(t *testing.T) {
+func TestAnIDMeansTheHostOfTheCallerOnly(t *testing.T) {
 	withCluster(t, func(c cluster) {
-		a, b, person := c.from("10.0.0.1"), c.from("10.0.0.2"), c.from("10.0.0.3")
-		a.register(`{"Name": "web"}`)
-		a.register(`{"Name": "web", "ID": "twice"}`)
-		b.register(`{"Name": "web", "ID": "twice"}`)
-		a.register(`{"Name": "web", "ID": "once", "Check": {"TTL": "1m"}}`)
-		person.want(404, "", "PUT", "agent/service/deregister/web", "")
-		person.want(404, "", "PUT", "agent/service/deregister/twice", "")
-		person.put("agent/check/pass/service:once", "")
-		person.put("agent/service/deregister/once", "")
-		a.wantValues("agent/services", "*", "twice web")
+		a, b := c.from("10.0.0.1"), c.from("10.0.0.2")
+		a.register(`{"Name": "web", "ID": "x", "Check": {"TTL": "1m"}}`)
+		for _, path := range []string{
+			"service/deregister/x", "service/deregister/x%0010.0.0.1", "service/maintenance/x?enable=true",
+			"check/pass/service:x", "check/deregister/service:x",
+		} {
+			b.want(404, "", "PUT", "agent/"+path, "")
+		}
+		b.want(404, "", "PUT", "agent/check/register", `{"Name": "new", "ServiceID": "x", "TTL": "1m"}`)
+		b.want(404, "", "GET", "agent/service/x", "")
+		b.want(404, "", "GET", "agent/health/service/id/x", "")
+		b.put("catalog/deregister", `{"Node": "10.0.0.1", "ServiceID": "x"}`)
+		a.wantValues("agent/services", "*", "")
 	})
 }
 

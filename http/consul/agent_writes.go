@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -110,7 +111,8 @@ func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instanc
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentInstance(id)
 		if err != nil || i == nil {
-			return cmp.Or(err, refuse(http.StatusNotFound, "Unknown service ID %q on the host %s", id, e.Hosts.OfCaller().Name))
+			return cmp.Or(err, refuse(http.StatusNotFound,
+				"Unknown service ID %q on the host %s; for an instance of another host, use the catalog's endpoints", id, e.Hosts.OfCaller().Name))
 		}
 		return change(e, i)
 	})
@@ -150,25 +152,16 @@ func setServiceMaintenance(c *call) (Response, error) {
 	})
 }
 
-// setHostMaintenance starts or ends the maintenance of the caller's host. As in Consul, that is a critical check.
+// hostDrain is how long the maintenance of a host waits for its callers. It is short, because Consul's clients expect no wait.
+const hostDrain = 3 * time.Second
+
+// setHostMaintenance starts or ends the maintenance of the caller's host.
 func setHostMaintenance(c *call) (Response, error) {
 	m, err := c.maintenance()
-	if err != nil {
-		return Response{}, err
+	if err == nil {
+		_, err = c.node.SetHostMaintenance(c.request.Context(), c.caller, "", m, hostDrain)
 	}
-	return c.edit(func(e *node.Edit) error {
-		if host := e.Hosts.OfCaller(); m.Enabled {
-			e.PutCheck(e.Record(host), registry.Check{
-				Name: hostMaintenanceID, Type: registry.CheckTTL, Status: registry.Unhealthy,
-				Consul: &registry.ConsulCheck{
-					Name: "Node Maintenance Mode", Notes: m.Reason, Details: encodeDetails(checkDetails{Type: maintenance}),
-				},
-			})
-		} else {
-			e.RemoveCheck(host, hostMaintenanceID)
-		}
-		return nil
-	})
+	return Response{Status: http.StatusOK}, err
 }
 
 // registerCheck adds a check to an instance, or to the caller's host.

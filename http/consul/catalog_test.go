@@ -288,3 +288,43 @@ func TestQueryWaitsBeforeTheFirstWrite(t *testing.T) {
 		query.wantWoken("web")
 	})
 }
+
+func TestMaintenanceOfAHostCoversItsAddress(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		machine, operator := c.from("10.0.0.1"), c.from("10.0.0.9")
+		native := func(id, address string) {
+			operator.send("PUT", "services/web/instances/"+id, `{"address": "`+address+`", "port": 80}`)
+		}
+		machine.register(`{"Name": "web", "Address": "172.17.0.2"}`)
+		operator.register(`{"Name": "web", "Address": "10.0.0.1"}`)
+		for _, id := range []string{"broken", "repaired", "moves", "restarts"} {
+			native(id, "10.0.0.1")
+		}
+		native("elsewhere", "10.0.0.11")
+		operator.put("services/web/instances/broken/maintenance", `{"enabled": true}`)
+		operator.put("services/web/instances/repaired/maintenance", `{"enabled": true}`)
+
+		operator.want(200, `"instances":6`, "PUT", "hosts/::ffff:10.0.0.1/maintenance", `{"enabled": true, "reason": "kernel"}`)
+		native("later", "10.0.0.1")
+		operator.put("services/web/instances/repaired/maintenance", `{"enabled": false}`)
+		operator.put("services/web/instances/later/maintenance", `{"enabled": false}`)
+		operator.wantHealthy("web", 1)
+		operator.wantValues("maintenance", "hosts.host", "10.0.0.1")
+		operator.want(200, "host 10.0.0.1: kernel", "GET", "services/web/instances/moves/history", "")
+		native("moves", "10.0.0.2")
+		operator.wantHealthy("web", 2)
+		operator.want(200, "", "DELETE", "services/web/instances/restarts", "")
+
+		machine.put("agent/maintenance?enable=false", "")
+		native("restarts", "10.0.0.1")
+		operator.wantValues("maintenance", "instances.id", "broken")
+		operator.wantHealthy("web", 7)
+
+		native("named", "web1.internal")
+		operator.put("hosts/Web1.internal/maintenance", `{"enabled": true}`)
+		operator.wantHealthy("web", 7)
+		operator.put("hosts/web1.internal/maintenance", `{"enabled": false}`)
+		operator.wantHealthy("web", 8)
+		operator.want(404, "", "GET", "services/_hosts", "")
+	})
+}

@@ -93,10 +93,10 @@ var uuid = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // describe creates or updates the host.
 func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, error) {
-	switch {
+	switch _, visible := e.Hosts.Visible(host); {
 	case r.ID != "" && !uuid.MatchString(r.ID):
 		return host, badRequest("Bad node ID: %.100q is not a UUID", r.ID)
-	case r.SkipNodeUpdate && e.Hosts.Exists(host):
+	case r.SkipNodeUpdate && (visible || host.Record != nil):
 		return host, nil
 	case r.Address == "" && !r.SkipNodeUpdate:
 		return host, badRequest("Must provide address if SkipNodeUpdate is not set")

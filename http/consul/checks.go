@@ -2,6 +2,7 @@ package consul
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strings"
 
@@ -16,12 +17,6 @@ const (
 	warning     = "warning"
 	critical    = "critical"
 	maintenance = "maintenance"
-)
-
-// The IDs of the checks that stand for a maintenance. Clients know them.
-const (
-	hostMaintenanceID    = "_node_maintenance"
-	serviceMaintenanceID = "_service_maintenance:"
 )
 
 // wireCheck is a check as Consul shows it.
@@ -96,7 +91,7 @@ func aggregate(checks []wireCheck) string {
 	status := passing
 	for _, c := range checks {
 		switch {
-		case c.CheckID == hostMaintenanceID, strings.HasPrefix(c.CheckID, serviceMaintenanceID):
+		case c.CheckID == consulhost.MaintenanceCheck, strings.HasPrefix(c.CheckID, consulhost.ServiceMaintenanceCheck):
 			return maintenance
 		case c.Status == critical, status == passing:
 			status = c.Status
@@ -128,7 +123,7 @@ func showCheck(shown wireCheck, c *registry.Check) wireCheck {
 func checksOfHost(host node.Host) (checks []wireCheck) {
 	if !isExternal(host) {
 		checks = append(checks, wireCheck{
-			Node: host.Name, CheckID: "serfHealth", Name: "Serf Health Status", Status: passing, Output: "Muster has no agents",
+			Node: host.Name, CheckID: consulhost.AgentCheck, Name: "Serf Health Status", Status: passing, Output: "Muster has no agents",
 			CreateIndex: 1, ModifyIndex: 1,
 		})
 	}
@@ -171,10 +166,10 @@ func checksOfInstance(i *registry.Instance, host node.Host) (checks []wireCheck)
 	for n := range i.Checks {
 		checks = append(checks, showCheck(common, &i.Checks[n]))
 	}
-	if i.Maintenance.Enabled {
+	if m := i.Maintenance; m.Enabled && (i.Consul == nil || m.Host != i.Consul.Host) { // Otherwise its host has the check.
 		c := common
-		c.CheckID, c.Name, c.Type = serviceMaintenanceID+c.ServiceID, "Service Maintenance Mode", maintenance
-		c.Status, c.Notes = critical, i.Maintenance.Reason
+		c.CheckID, c.Name, c.Type = consulhost.ServiceMaintenanceCheck+c.ServiceID, "Service Maintenance Mode", maintenance
+		c.Status, c.Notes = critical, m.Reason
 		checks = append(checks, c)
 	}
 	return checks
@@ -183,6 +178,39 @@ func checksOfInstance(i *registry.Instance, host node.Host) (checks []wireCheck)
 func addChecks(l *list, checks []wireCheck) {
 	for _, c := range checks {
 		l.add(c, strings.ToLower(c.Node), c.CheckID)
+	}
+}
+
+// checksAcrossServices yields the checks of each instance on the selected hosts.
+//
+// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So a native instance
+// is shown as "ID of SERVICE" if it could decide the health of another one: if an instance of Consul's API has its ID, or if another native
+// instance has it and its own checks do not pass.
+func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) bool) iter.Seq[[]wireCheck] {
+	type key struct{ node, id string }
+	uses, ofConsul := map[key]int{}, map[key]bool{}
+	for i := range l.from(hosts.AllInstances()) {
+		if host := hosts.Of(i); selects(host) {
+			k := key{strings.ToLower(host.Name), idOf(i)}
+			uses[k], ofConsul[k] = uses[k]+1, ofConsul[k] || i.Consul != nil
+		}
+	}
+	return func(yield func([]wireCheck) bool) {
+		for i := range l.from(hosts.AllInstances()) {
+			host := hosts.Of(i)
+			if !selects(host) {
+				continue
+			}
+			k, checks := key{strings.ToLower(host.Name), i.ID}, checksOfInstance(i, host)
+			if i.Consul == nil && uses[k] > 1 && (ofConsul[k] || aggregate(checks) != passing) {
+				renamed := *i
+				renamed.ID = i.ID + " of " + i.Service
+				checks = checksOfInstance(&renamed, host)
+			}
+			if !yield(checks) {
+				return
+			}
+		}
 	}
 }
 
@@ -199,10 +227,8 @@ func checksInState(c *call) (Response, error) {
 		for _, host := range c.allHosts(l, hosts) {
 			add(checksOfHost(host))
 		}
-		for i := range l.from(hosts.AllInstances()) {
-			if host := hosts.Of(i); c.hasNodeMeta(host) {
-				add(checksOfInstance(i, host))
-			}
+		for checks := range checksAcrossServices(l, hosts, c.hasNodeMeta) {
+			add(checks)
 		}
 		return l.array()
 	})
@@ -215,13 +241,10 @@ func checksOfNode(c *call) (Response, error) {
 	}
 	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
-		host := hosts.Named(c.argument)
-		exists := hosts.Exists(host)
-		for i := range l.from(hosts.AllInstances()) {
-			if consulhost.Of(i) == host.Key {
-				exists = true
-				addChecks(l, checksOfInstance(i, host))
-			}
+		host, exists := hosts.Visible(hosts.Named(c.argument))
+		for checks := range checksAcrossServices(l, hosts, func(other node.Host) bool { return other.Key == host.Key }) {
+			exists = true
+			addChecks(l, checks)
 		}
 		if exists {
 			addChecks(l, checksOfHost(host))

@@ -94,6 +94,11 @@ func (c client) withToken(permissions auth.Permissions) client {
 	return c.with("X-Consul-Token", string(secret))
 }
 
+// forBothAPIs sends the token in the header that the native API takes too.
+func (c client) forBothAPIs() client {
+	return c.with("Authorization", "Bearer "+c.headers["X-Consul-Token"])
+}
+
 func (c client) send(method, path, body string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequestWithContext(c.Context(), method, "/v1/"+path, strings.NewReader(body)), httptest.NewRecorder()
 	r.RemoteAddr = netip.AddrPortFrom(netip.MustParseAddr(c.address), 40000).String()

@@ -42,7 +42,7 @@ func isExternal(host node.Host) bool {
 
 // nameOf returns the name under which a host is shown.
 func nameOf(host node.Host) string {
-	if isExternal(host) {
+	if isExternal(host) && host.Name == host.Key {
 		return cmp.Or(decodeDetails[nodeDetails](host.Record.Consul.Details).Node, host.Name)
 	}
 	return host.Name
@@ -52,7 +52,7 @@ func (c *call) showNode(host node.Host) wireNode {
 	n := wireNode{Node: host.Name, Address: host.Address, Datacenter: c.node.Datacenter(), CreateIndex: 1, ModifyIndex: 1}
 	if isExternal(host) {
 		details := decodeDetails[nodeDetails](host.Record.Consul.Details)
-		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, cmp.Or(details.Node, host.Name), details.TaggedAddresses, details.Locality
+		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, nameOf(host), details.TaggedAddresses, details.Locality
 		n.Meta, n.CreateIndex, n.ModifyIndex = host.Record.Metadata, host.Record.CreateIndex, host.Record.ModifyIndex
 	} else {
 		n.TaggedAddresses = map[string]string{"lan": host.Address, "wan": host.Address}
@@ -111,7 +111,7 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	}
 	for i := range l.from(hosts.AllInstances()) {
 		if _, ok := all[consulhost.Of(i)]; !ok {
-			host := hosts.Named(strings.Clone(consulhost.Of(i))) // The string is a part of the whole instance.
+			host, _ := hosts.Visible(hosts.Named(strings.Clone(consulhost.Of(i)))) // The string is a part of the whole instance.
 			all[host.Key] = host
 		}
 	}
@@ -140,7 +140,8 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 	}
 	return serveAll[wireService](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
-		host, taken := hosts.Named(c.argument), map[string]bool{}
+		host, exists := hosts.Visible(hosts.Named(c.argument))
+		taken := map[string]bool{}
 		for i := range l.from(hosts.AllInstances()) {
 			if consulhost.Of(i) != host.Key {
 				continue
@@ -153,7 +154,7 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 			taken[key] = true
 			l.add(s, key)
 		}
-		if len(taken) == 0 && !hosts.Exists(host) {
+		if len(taken) == 0 && !exists {
 			return []byte(ifUnknown)
 		}
 		return fmt.Appendf(nil, `{"Node":%s,"Services":%s}`, encode(c.showNode(host)), join(l))

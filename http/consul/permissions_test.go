@@ -1,6 +1,7 @@
 package consul_test
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/musterhq/muster/auth"
@@ -12,7 +13,7 @@ func writes(services ...string) auth.Permissions { return auth.Permissions{Write
 func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		host := c.from("10.0.0.1")
-		owner := host.withToken(writes("db"))
+		owner := host.withToken(writes("db", "_hosts"))
 		other := host.withToken(auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
 		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", "TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
 		owner.register(db)
@@ -41,10 +42,14 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 			{"catalog/deregister", `{"Node": "x1"}`},
 			{"catalog/deregister", `{"Node": "10.0.0.1", "ServiceID": "db1"}`},
 		} {
-			other.want(403, "write on service db", "PUT", call[0], call[1])
+			needs := "write on service db"
+			if regexp.MustCompile(`disk|agent/maintenance|"new", "TTL"`).MatchString(call[0] + call[1]) {
+				needs = "write on service _hosts"
+			}
+			other.want(403, needs, "PUT", call[0], call[1])
 			host.want(403, "send a token", "PUT", call[0], call[1])
 		}
-		other.with("Authorization", "Bearer "+other.headers["X-Consul-Token"]).want(403, "write on service db",
+		other.forBothAPIs().want(403, "write on service _hosts",
 			"PUT", "services/_hosts/instances/host:10.0.0.1/health", `{"check": "disk", "status": "healthy"}`)
 		other.want(403, "checks", "PUT", "agent/service/register", `{"Name": "web", "Check": {"TCP": "localhost:80", "Interval": "1s"}}`)
 		other.want(403, "_hosts", "PUT", "catalog/register", `{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
@@ -58,11 +63,10 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		anonymous := c.from("10.0.0.1")
 		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Permissions{Read: auth.Patterns{"web"}})
-		for _, name := range []string{"web", "WEB", "db", "public"} {
+		for _, name := range []string{"web", "db", "public"} {
 			all.register(`{"Name": "` + name + `", "Check": {"TTL": "1m"}}`)
 		}
 		all.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"}}`)
-		all.wantValues("health/service/web", "Service.Service", "WEB web")
 		for c, want := range map[*client]string{&reader: "public web", &anonymous: "public"} {
 			c.wantValues("catalog/services", "*", want)
 			c.wantValues("agent/services", "*", want)
@@ -73,7 +77,7 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 				"health/service/db", "health/service/none", "health/checks/db?index=1", "catalog/service/consul", "agent/service/db",
 				"agent/health/service/id/db",
 			} {
-				c.want(403, "read on service", "GET", path, "")
+				c.want(403, "read on ", "GET", path, "")
 			}
 		}
 		reader.wantValues("health/service/WEB", "Service.Service", "web")
@@ -89,7 +93,7 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 // No other service is on the hosts yet, so another tenant could only harm those that come later.
 func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 	withCluster(t, func(c cluster) {
-		c.from("10.0.0.1").withToken(writes("db")).put("agent/maintenance?enable=true", "")
+		c.from("10.0.0.1").withToken(writes("_hosts")).put("agent/maintenance?enable=true", "")
 		otherTenant := c.from("10.6.6.6").withToken(writes("web"))
 		unchanged := c.wantNoWrite()
 		for _, call := range [][2]string{
@@ -103,8 +107,7 @@ func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 		}
 		otherTenant.want(500, "reserved", "PUT", "catalog/register",
 			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", "Address": "10.6.6.6"}}`)
-		otherTenant.with("Authorization", "Bearer "+otherTenant.headers["X-Consul-Token"]).
-			want(400, "reserved", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
+		otherTenant.forBothAPIs().want(403, "_hosts", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
 		unchanged()
 	}, secure())
 }

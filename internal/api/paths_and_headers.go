@@ -31,6 +31,7 @@ const (
 	PathMetrics     = "/metrics"
 
 	PathMaintenances = "/v1/maintenance"
+	PathHosts        = "/v1/hosts"
 )
 
 // PathService returns the path of a service. Here and in all other paths, a slash in a name is escaped as %2F.

@@ -40,8 +40,9 @@ type MaintenanceRequest struct {
 
 // MaintenanceList is the response to GET /v1/maintenance.
 type MaintenanceList struct {
-	Index     uint64             `json:"index"`     // of the whole state
-	Instances []MaintenanceEntry `json:"instances"` // ordered by service and id
+	Index     uint64                 `json:"index"`     // of the whole state
+	Instances []MaintenanceEntry     `json:"instances"` // ordered by service and id
+	Hosts     []registry.Maintenance `json:"hosts,omitempty"`
 }
 
 // MaintenanceEntry is an instance in maintenance.
@@ -49,8 +50,18 @@ type MaintenanceEntry struct {
 	Service    string        `json:"service"`
 	ID         string        `json:"id"`
 	Reason     string        `json:"reason,omitempty"`
+	Host       string        `json:"host,omitempty"` // see [registry.Maintenance.Host]
 	Registered bool          `json:"registered"`
 	Until      registry.Time `json:"until,omitempty"` // when the maintenance ends unless the instance is registered again
+}
+
+// HostMaintenanceResponse is the response to PUT /v1/hosts/{host}/maintenance.
+type HostMaintenanceResponse struct {
+	Index     uint64 `json:"index"`
+	Host      string `json:"host"`
+	Instances int    `json:"instances"` // on the host or at its address
+
+	*DrainResult // nil without [ParamDrain]
 }
 
 // DeregisterResponse is the response to DELETE of an instance.
@@ -60,7 +71,7 @@ type DeregisterResponse struct {
 	*DrainResult // nil without [ParamDrain]
 }
 
-// DrainResult tells which watches have acknowledged a deregistration.
+// DrainResult tells which watches have acknowledged a change.
 type DrainResult struct {
 	Confirmed   int      `json:"confirmed"`   // number of watches that have acknowledged it
 	Unconfirmed []string `json:"unconfirmed"` // names of the others, and "node:NAME" for unresponsive nodes; never nil

@@ -166,6 +166,15 @@ func SetMaintenance(service, id string, m registry.Maintenance) Call[registry.In
 	return validated(write(http.MethodPut, api.PathMaintenance(service, id), body), isInstance(service, id))
 }
 
+// SetHostMaintenance starts or ends the maintenance of a host. After a start, the node waits for a drain as for [Deregister].
+func SetHostMaintenance(host string, m registry.Maintenance, drain time.Duration) Call[api.HostMaintenanceResponse] {
+	path := api.PathHosts + "/" + url.PathEscape(host) + "/maintenance"
+	r := writeWithoutKey(http.MethodPut, path, api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason})
+	r.query = queryOf(map[string]string{api.ParamDrain: drain.String()})
+	r.idempotent, r.timeout, r.hedgeDelay = true, r.timeout+drain, r.timeout+drain
+	return validated(r, func(h api.HostMaintenanceResponse) bool { return h.Host != "" })
+}
+
 // ListMaintenance returns all instances in maintenance, including deregistered ones.
 func ListMaintenance() Call[api.MaintenanceList] {
 	return Call[api.MaintenanceList]{Query{}.read(api.PathMaintenances)}

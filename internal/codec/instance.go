@@ -47,6 +47,7 @@ func instanceFields(c *Coder, i *registry.Instance) {
 		String(c, 6, "details", &consul.Details)
 	})
 	String(c, 24, "display_name", &i.DisplayName)
+	String(c, 25, "maintenance_by", &i.MaintenanceBy)
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time of the expiry are not a part
@@ -114,5 +115,6 @@ func maintenance(c *Coder, number protowire.Number, name string, m *registry.Mai
 	message(c, number, name, func() {
 		Bool(c, 1, "enabled", &m.Enabled)
 		String(c, 2, "reason", &m.Reason)
+		String(c, 3, "host", &m.Host)
 	})
 }

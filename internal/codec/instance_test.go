@@ -350,6 +350,8 @@ func TestDigestCoversOnlyTheDocument(t *testing.T) {
 		"Checks[].LeaseIndex",
 		"Lease.ExpiredAt",
 		"HostFailure",
+		"DisplayName",
+		"MaintenanceBy",
 		"Consul", // Only clients of the native API have digests.
 	}
 	for path, i := range oneFieldEach(t) {

@@ -38,6 +38,7 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		Number(c, 4, "match", &o.If.Match)
 		Bool(c, 5, "absent", &o.If.Absent)
 		Bool(c, 14, "again", &o.Again)
+		Number(c, 15, "host_index", &o.HostIndex)
 		return o
 	})
 	kind(c, 2, op, func(o operation.Deregister) operation.Deregister {

@@ -5,10 +5,12 @@
 package consulhost
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,11 +20,21 @@ import (
 // RecordConsulID is the [registry.Consul.ID] of the record of every host.
 const RecordConsulID = "host"
 
+// The IDs of the checks that clients of Consul know. They say something about other instances, so no instance may register them.
+const (
+	AgentCheck              = "serfHealth"
+	MaintenanceCheck        = "_node_maintenance"     // A record has it while its host is in maintenance. Its notes are the reason.
+	ServiceMaintenanceCheck = "_service_maintenance:" // followed by the ID of the instance
+)
+
+// hashSuffix matches the end of an ID with a hash. No other ID may end so, or two hosts could have the same record.
+var hashSuffix = regexp.MustCompile(`-[0-9a-f]{16}$`)
+
 // InstanceID returns the ID of the instance that has one of Consul's IDs on a host, such as "web:10.0.0.7". If that is
 // ambiguous or not a valid name, the ID ends with a hash.
 func InstanceID(id, host string) string {
 	name := id + ":" + host
-	if registry.ValidName(name) && !strings.Contains(host, ":") {
+	if registry.ValidName(name) && !strings.Contains(host, ":") && !hashSuffix.MatchString(host) {
 		return name
 	}
 	name = strings.Map(func(r rune) rune {
@@ -53,32 +65,60 @@ func IsNamed(host string) bool {
 	return err != nil
 }
 
-// ApplyRecord returns the version of an instance after the record of its host has changed. The record is nil if there is none. The
-// version is always new, because Consul's API shows the host as a part of the instance.
-func ApplyRecord(at registry.Revision, old, record *registry.Instance) *registry.Instance {
-	next := *old
+// MaintenanceOf returns the maintenance that a record, which may be nil, gives to the instances of its host.
+func MaintenanceOf(record *registry.Instance) (m registry.Maintenance) {
+	if record == nil {
+		return m
+	}
+	if c := record.Check(MaintenanceCheck); c != nil && c.Consul != nil {
+		if m = (registry.Maintenance{Enabled: true, Reason: c.Consul.Notes, Host: Of(record)}); m.Validate() != nil {
+			m.Reason = "" // A client of the catalog can register this check with any notes.
+		}
+	}
+	return m
+}
+
+// Records returns the record of a host, or nil.
+type Records func(host string) *registry.Instance
+
+// Apply returns a new version of an instance that follows the records of hosts. An instance of Consul's API gets the address, the
+// status and the maintenance of its host. Every instance gets the maintenance of the host at its address. Its own maintenance stays.
+func Apply(at registry.Revision, old *registry.Instance, records Records) *registry.Instance {
+	next, record := *old, records(Of(old))
 	next.HostFailure = ""
-	if record != nil {
+	if record != nil && old.Consul != nil {
 		if old.Consul.Address == "" {
 			next.Address = record.Address
 		}
-		fails := func(c registry.Check) bool { return c.Status == registry.Unhealthy || c.Status == registry.Unknown }
+		fails := func(c registry.Check) bool {
+			return c.Name != MaintenanceCheck && (c.Status == registry.Unhealthy || c.Status == registry.Unknown)
+		}
 		if n := slices.IndexFunc(record.Checks, fails); n >= 0 {
 			name := record.Checks[n].Name
 			next.HostFailure = "the check " + strings.ToValidUTF8(name[:min(len(name), 64)], "") + " of the host does not pass"
 		}
 	}
+	if !old.Maintenance.Enabled || old.Maintenance.Host != "" {
+		next.Maintenance = cmp.Or(MaintenanceOf(record), MaintenanceOf(records(next.Address)))
+	}
 	at.MarkModified(old, &next)
 	return &next
 }
 
-// ValidateID returns a [registry.InvalidError] if the service or the ID of an instance of Consul's API does not fit its host.
+// ValidateID returns a [registry.InvalidError] if the service or an ID in an instance of Consul's API does not fit its host.
 func ValidateID(i *registry.Instance) error {
 	switch c := i.Consul; {
 	case c != nil && i.Service == registry.HostService && c.ID != RecordConsulID:
 		return &registry.InvalidError{Field: "service", Reason: fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)}
 	case c != nil && i.ID != InstanceID(c.ID, c.Host):
 		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", InstanceID(c.ID, c.Host), i.ID)}
+	case c != nil && i.Service != registry.HostService:
+		for _, check := range i.Checks {
+			id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)
+			if check.Name == AgentCheck || check.Name == MaintenanceCheck || isMaintenance && id != c.ID {
+				return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("must not have the reserved ID %.100q", check.Name)}
+			}
+		}
 	}
 	return nil
 }

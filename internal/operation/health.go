@@ -73,7 +73,7 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 // the catalog applies it together with the change of the record.
 type FollowHost struct {
 	Service, ID string
-	Record      *registry.Instance // nil if it was removed
+	Records     consulhost.Records
 }
 
 // Target returns the instance on the host.
@@ -84,5 +84,5 @@ func (f FollowHost) Validate() error { return invalid("operation", "follows from
 
 // Next implements [Operation].
 func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
-	return consulhost.ApplyRecord(at, old, f.Record), nil
+	return consulhost.Apply(at, old, f.Records), nil
 }

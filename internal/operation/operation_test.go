@@ -34,7 +34,7 @@ func TestValidName(t *testing.T) {
 			for field, other := range map[string]string{"service": "id", "id": "service"} {
 				names := map[string]string{field: name, other: "fine"}
 				i := sample.Instance()
-				i.Service, i.ID = names["service"], names["id"]
+				i.Service, i.ID = registry.FoldName(names["service"]), names["id"]
 				report := registry.Report{Status: registry.Healthy}
 				if valid {
 					field = ""

@@ -17,6 +17,10 @@ type Register struct {
 	// Again means that the process has registered the instance before. So it is not a new process, and the operation fails
 	// with [registry.ErrSuperseded] if the instance has another registration ID.
 	Again bool
+
+	// HostIndex is the index of the state in which the permissions for a named host of Consul's API were checked, or 0. If its record
+	// has changed since, a new instance is refused. If it has gained an instance since, a change of its record is refused.
+	HostIndex uint64
 }
 
 // Target returns the instance to register.

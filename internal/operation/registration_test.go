@@ -80,7 +80,7 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 	full.Superseded = []string{"old"}
 	setByRegistry := map[string]bool{
 		"status": true, "reported.status": true, "reported.output": true,
-		"maintenance.enabled": true, "maintenance.reason": true,
+		"maintenance.enabled": true, "maintenance.reason": true, "maintenance.host": true, "display_name": true,
 		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "host_failure": true, "-": true, "-[0]": true,
 		"checks[0].status": true, "checks[0].output": true, "checks[0].preserved": true, "checks[0].-": true, "lease.-": true,
 	}

@@ -63,10 +63,10 @@ func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Cont
 func (d *Drainer) HandleCalls(s rpc.Server) { callProgress.Handle(s, d.progress) }
 
 type progressRequest struct {
-	Service string        `json:"service"`
-	Index   uint64        `json:"index"`
-	Wait    time.Duration `json:"wait"`
-	Names   []string      `json:"names,omitempty"` // of watches that other nodes have lost
+	Services []string      `json:"services"`
+	Index    uint64        `json:"index"`
+	Wait     time.Duration `json:"wait"`
+	Names    []string      `json:"names,omitempty"` // of watches that other nodes have lost
 }
 
 // nodeStatus is what a drain knows about one node.
@@ -78,9 +78,9 @@ type nodeStatus struct {
 
 func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
 
-// Drain waits until all acknowledging watches of a service, on all nodes, have acknowledged an index. It returns the result
+// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. It returns the result
 // after the timeout or when ctx ends, too.
-func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeout time.Duration) api.DrainResult {
+func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, timeout time.Duration) api.DrainResult {
 	deadline := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(responseTimeout))
 	defer cancel()
@@ -93,7 +93,7 @@ func (d *Drainer) Drain(ctx context.Context, service string, index uint64, timeo
 	pauses := backoff.New(minPause, maxPause).WithJitter(0)
 	for {
 		left := max(0, time.Until(deadline))
-		d.askAll(ctx, nodes, progressRequest{Service: service, Index: index, Wait: min(left, maxWait), Names: missing})
+		d.askAll(ctx, nodes, progressRequest{Services: services, Index: index, Wait: min(left, maxWait), Names: missing})
 		missing = nil
 		complete := true
 		for _, s := range nodes {
@@ -147,7 +147,7 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (Progress, er
 	if err := d.waitForIndex(ctx, r.Index); err != nil {
 		return Progress{}, fmt.Errorf("index %d is not applied yet: %w", r.Index, err)
 	}
-	p := d.watchers.Progress(ctx, r.Service, r.Index, r.Names)
+	p := d.watchers.Progress(ctx, r.Services, r.Index, r.Names)
 	if d.cluster.FormedCluster() {
 		p.JustStarted = false // There were no watches before this process started.
 	}

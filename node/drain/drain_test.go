@@ -118,7 +118,7 @@ func (c *testCluster) wantDrainedAt(
 ) {
 	c.Helper()
 	start := time.Now()
-	got := c.drainers["R1"].Drain(ctx, "payments", index, timeout)
+	got := c.drainers["R1"].Drain(ctx, []string{"payments"}, index, timeout)
 	want := api.DrainResult{Confirmed: confirmed, Unconfirmed: append([]string{}, unconfirmed...)}
 	if diff := cmp.Diff(want, got); diff != "" {
 		c.Errorf("(-want +got)\n%s", diff)
@@ -173,7 +173,7 @@ func TestDrainFindsClientsThatMovedToAnotherNode(t *testing.T) {
 		c.wantDrained(5*time.Second, 5*time.Second, 2, "late")
 		time.AfterFunc(time.Second, func() { acknowledge(t, c.add("R1", "late"), 7) })
 		start := time.Now()
-		c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
+		c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, 5*time.Second)
 		if took := time.Since(start); took < time.Second || took > time.Second+2*maxPause {
 			t.Errorf("the drain took %s; want 1s to %s", took, time.Second+2*maxPause)
 		}
@@ -185,7 +185,7 @@ func TestDrainForgetsLostWatches(t *testing.T) {
 		c.add("R2", "lost").Close()
 		time.Sleep(Retention - time.Second)
 		start := time.Now()
-		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
+		drained := c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, 5*time.Second)
 		took := time.Since(start)
 		if len(drained.Unconfirmed) > 0 || took < time.Second-2*latency || took > time.Second+2*maxPause {
 			t.Errorf("after %s: %+v; want all confirmed after about 1s", took, drained)
@@ -203,7 +203,7 @@ func TestDrainWithUnreachableNode(t *testing.T) {
 
 		time.AfterFunc(2*time.Second, func() { c.set(func() { c.unreachable["R2"] = false }) })
 		start := time.Now()
-		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, 5*time.Second)
+		drained := c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, 5*time.Second)
 		took := time.Since(start)
 		if drained.Confirmed != 2 || len(drained.Unconfirmed) > 0 || took > 2*time.Second+maxWait+responseTimeout {
 			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained, 2*time.Second+maxWait+responseTimeout)
@@ -241,7 +241,7 @@ func TestDrainListsNodesThatJustStarted(t *testing.T) {
 		acknowledge(t, c.add("R3", "on n3"), 7)
 		c.wantDrained(10*time.Second, 10*time.Second, 1, "node:n3")
 		start := time.Now()
-		drained := c.drainers["R1"].Drain(c.Context(), "payments", 7, time.Minute)
+		drained := c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, time.Minute)
 		if took := time.Since(start); len(drained.Unconfirmed) > 0 || took < 19*time.Second || took > 21*time.Second {
 			t.Errorf("after %s: %+v; want all confirmed after about 20s", took, drained)
 		}

@@ -251,7 +251,7 @@ func (w *Watch) signal() {
 	}
 }
 
-// Progress tells which watches of a service have acknowledged an index, on one node. Names are sorted and unique.
+// Progress tells which watches of some services have acknowledged an index, on one node. Names are sorted and unique.
 type Progress struct {
 	Acknowledged int      `json:"acknowledged"`      // number of watches that have acknowledged the index
 	Pending      []string `json:"pending,omitempty"` // names of the other open watches
@@ -264,27 +264,29 @@ type Progress struct {
 
 func (p Progress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
 
-// Progress waits until all open watches of a service have acknowledged an index or have ended, or until ctx ends. Then it
+// Progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends. Then it
 // returns the progress. The node must have applied the index. The names are those of watches that were lost on other nodes.
-func (ws *Watchers) Progress(ctx context.Context, service string, index uint64, names []string) Progress {
-	for _, w := range ws.request(service, index) {
+func (ws *Watchers) Progress(ctx context.Context, services []string, index uint64, names []string) Progress {
+	for _, w := range ws.request(services, index) {
 		w.wait(ctx, index)
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	p := Progress{JustStarted: time.Since(ws.started) < Retention}
 	acknowledged, pending, lost := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for _, of := range ws.watching(service) {
-		for w := range of.open {
-			if w.acknowledged >= index {
-				p.Acknowledged++
-				acknowledged[w.name] = true
-			} else {
-				pending[w.name] = true
-			}
+	open := map[*Watch]struct{}{} // A watch of several services counts once.
+	for _, of := range ws.watching(services) {
+		maps.Copy(open, of.open)
+	}
+	for w := range open {
+		if w.acknowledged >= index {
+			p.Acknowledged++
+			acknowledged[w.name] = true
+		} else {
+			pending[w.name] = true
 		}
 	}
-	for _, of := range ws.watching(service) {
+	for _, of := range ws.watching(services) {
 		for name, l := range of.lost {
 			switch {
 			case l.expired() || acknowledged[name]:
@@ -306,18 +308,22 @@ func (ws *Watchers) Progress(ctx context.Context, service string, index uint64, 
 	return p
 }
 
-// watching returns the watches of a service and those of all services.
-func (ws *Watchers) watching(service string) []*serviceWatches {
-	both := []*serviceWatches{ws.services[service], ws.services[allServices]}
-	return slices.DeleteFunc(both, func(of *serviceWatches) bool { return of == nil })
+// watching returns the watches of some services and those of all services.
+func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
+	for _, service := range append([]string{allServices}, services...) {
+		if of := ws.services[service]; of != nil {
+			found = append(found, of)
+		}
+	}
+	return found
 }
 
-// request asks the open watches of a service to send an index to their clients, and returns those that have not acknowledged
+// request asks the open watches of some services to send an index to their clients, and returns those that have not acknowledged
 // it. Later watches start from a state that includes the index.
-func (ws *Watchers) request(service string, index uint64) (pending []*Watch) {
+func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	for _, of := range ws.watching(service) {
+	for _, of := range ws.watching(services) {
 		for w := range of.open {
 			if w.acknowledged >= index {
 				continue

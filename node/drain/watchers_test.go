@@ -41,7 +41,7 @@ func wantProgress(t *testing.T, ws *Watchers, index uint64, want Progress, names
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if diff := cmp.Diff(want, ws.Progress(ctx, "payments", index, names)); diff != "" {
+	if diff := cmp.Diff(want, ws.Progress(ctx, []string{"payments"}, index, names)); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 }
@@ -53,7 +53,7 @@ func startProgress(ctx context.Context, ws *Watchers, index uint64) func() (Prog
 	var took time.Duration
 	var running sync.WaitGroup
 	running.Go(func() {
-		p = ws.Progress(ctx, "payments", index, nil)
+		p = ws.Progress(ctx, []string{"payments"}, index, nil)
 		took = time.Since(start)
 	})
 	synctest.Wait()
@@ -278,7 +278,7 @@ func TestConcurrentAcknowledgements(t *testing.T) {
 	var drains, clients sync.WaitGroup
 	for index := range uint64(20) {
 		drains.Go(func() {
-			if p := ws.Progress(t.Context(), "payments", index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
+			if p := ws.Progress(t.Context(), []string{"payments"}, index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
 				t.Errorf("index %d: %+v; want a complete progress with %d acknowledgements", index+1, p, len(watches))
 			}
 		})

@@ -1,8 +1,11 @@
 package catalog
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/operation"
@@ -11,6 +14,7 @@ import (
 
 // The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that
 // watchers would see changes them at the same index. So all APIs show the same status, and the index of a service covers its hosts.
+// The maintenance of a host also changes all other instances at its address.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
@@ -44,9 +48,11 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 	}
 	for _, c := range changes {
 		i, conflict := c.Instance(), false
-		_, registers := c.Op.(operation.Register)
+		register, registers := c.Op.(operation.Register)
 		switch {
 		case i == nil || i.Consul == nil:
+		case register.HostIndex != 0 && t.hostChangedSince(register.HostIndex, c):
+			conflict = true
 		case i.Service == registry.HostService:
 			conflict = c.New == nil && consulhost.IsNamed(consulhost.Of(i)) && othersRemain(i, byHost, consulhost.Of(i))
 		case registers:
@@ -60,14 +66,34 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 	return nil
 }
 
-// onItsHost returns the new version of a visible change. A registration gets the status and the address of its host.
+// hostChangedSince implements [operation.Register.HostIndex].
+func (t *Txn) hostChangedSince(index uint64, c operation.Change) bool {
+	host := consulhost.Of(c.New)
+	if c.New.Service != registry.HostService {
+		record := t.hostRecord(host)
+		return c.Old == nil && record != nil && record.ModifyIndex > index
+	}
+	for key := range find(t.next.lookups, byHost, host) {
+		if t.Instance(key[2], key[3]).CreateIndex > index {
+			return true
+		}
+	}
+	return false
+}
+
+// hostRecord implements [consulhost.Records].
+func (t *Txn) hostRecord(host string) *registry.Instance {
+	return t.Instance(registry.HostService, consulhost.RecordID(host))
+}
+
+// onItsHost returns the new version of a visible change, with what it gets from the records of hosts.
 func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Instance {
-	if _, registers := c.Op.(operation.Register); !registers || c.New.Consul == nil || c.New.Service == registry.HostService {
+	if c.New == nil || c.New.Service == registry.HostService || t.current(registry.HostService) == nil {
 		return c.New
 	}
-	next := consulhost.ApplyRecord(at, c.New, t.Instance(registry.HostService, consulhost.RecordID(c.New.Consul.Host)))
-	if old := c.Old; old != nil && old.Status == next.Status {
-		next.StatusSince = old.StatusSince // The registration alone may have had another status.
+	next := consulhost.Apply(at, c.New, t.hostRecord)
+	if old := c.Old; old != nil && old.Status == next.Status && old.Maintenance.Enabled == next.Maintenance.Enabled {
+		next.StatusSince = old.StatusSince // The operation alone may have given it another status.
 	}
 	return next
 }
@@ -84,10 +110,58 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 		}
 		return
 	}
-	for _, key := range slices.Collect(find(t.next.lookups, byHost, record.Consul.Host)) {
-		op := operation.FollowHost{Service: key[2], ID: key[3], Record: c.New}
-		old := t.Instance(op.Target())
+	host := record.Consul.Host
+	records := func(of string) *registry.Instance {
+		if of == host {
+			return c.New // Do not decode it for each instance.
+		}
+		return t.hostRecord(of)
+	}
+	for _, old := range t.OfHost(host, consulhost.MaintenanceOf(c.Old) != consulhost.MaintenanceOf(c.New)) {
+		op := operation.FollowHost{Service: old.Service, ID: old.ID, Records: records}
 		next, _ := op.Next(old, at) // can't fail
 		t.applyChange(operation.Change{Old: old, New: next, Op: op}, at.Index)
 	}
+}
+
+// OfHost returns the instances of Consul's API on a host. With atAddress, it adds all others that have the host as their address.
+// That searches the whole registry: a maintenance is rare, and a lookup by address would cost memory for each instance.
+func (t *Txn) OfHost(host string, atAddress bool) (instances []*registry.Instance) {
+	if !atAddress {
+		for key := range find(t.next.lookups, byHost, host) {
+			instances = append(instances, t.Instance(key[2], key[3]))
+		}
+		return instances
+	}
+	names := slices.AppendSeq(t.base.services.Keys(), maps.Keys(t.services))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		for r := range values(t.current(name).instances) {
+			if name == registry.HostService || !strings.Contains(string(r), host) { // The encoding contains every string as it is.
+				continue
+			}
+			if i := r.decode(); i.Address == host || consulhost.Of(i) == host {
+				instances = append(instances, i)
+			}
+		}
+	}
+	return instances
+}
+
+// Followers returns how many other instances an operation may change, because it changes the record of their host. For a
+// maintenance, all instances count, because all are searched.
+func (s *State) Followers(op operation.Operation) (count int) {
+	service, id := op.Target()
+	if service != registry.HostService {
+		return 0
+	}
+	old, _ := s.Instance(service, id)
+	if next, err := op.Next(old, registry.Revision{}); err == nil && consulhost.MaintenanceOf(old) != consulhost.MaintenanceOf(next) {
+		return s.Len()
+	} else if record := cmp.Or(old, next); record != nil {
+		for range find(s.lookups, byHost, consulhost.Of(record)) {
+			count++
+		}
+	}
+	return count
 }

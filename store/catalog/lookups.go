@@ -62,6 +62,9 @@ func (t *Txn) updateLookups(c operation.Change) {
 func find(l lookups, parts ...string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		prefix := lookupKey(parts...)
+		if strings.Count(prefix, "\x00") != len(parts) {
+			return // A client has sent a zero byte.
+		}
 		l.Ascend(prefix, func(key string, _ struct{}) bool {
 			return strings.HasPrefix(key, prefix) && yield(strings.Split(key[:len(key)-1], "\x00"))
 		})
@@ -79,26 +82,17 @@ func (s *State) instancesAt(parts ...string) iter.Seq[*registry.Instance] {
 	}
 }
 
-// OnHost yields the instances of Consul's API on a host, without the record of the host.
-func (s *State) OnHost(host string) iter.Seq[*registry.Instance] { return s.instancesAt(byHost, host) }
+// OnHost yields the instances of Consul's API on a host, without the record of the host. It can be limited to one service.
+func (s *State) OnHost(host string, service ...string) iter.Seq[*registry.Instance] {
+	return s.instancesAt(append([]string{byHost, host}, service...)...)
+}
 
-// WithConsulID yields the instances that have one of Consul's IDs on a host, or on any host if that is "".
+// WithConsulID yields the instance that has one of Consul's IDs on a host.
 func (s *State) WithConsulID(id, host string) iter.Seq[*registry.Instance] {
-	return s.withID(byConsulID, id, host)
+	return s.instancesAt(byConsulID, id, host)
 }
 
 // WithCheck is like [State.WithConsulID] for the ID of a check. It also yields the records of hosts.
 func (s *State) WithCheck(id, host string) iter.Seq[*registry.Instance] {
-	return s.withID(byCheckID, id, host)
-}
-
-func (s *State) withID(kind, id, host string) iter.Seq[*registry.Instance] {
-	switch {
-	case strings.Contains(id+host, "\x00"):
-		return slices.Values([]*registry.Instance(nil))
-	case host == "":
-		return s.instancesAt(kind, id)
-	default:
-		return s.instancesAt(kind, id, host)
-	}
+	return s.instancesAt(byCheckID, id, host)
 }

@@ -20,10 +20,13 @@ type RetainedMaintenance struct {
 	Service, ID string
 	Reason      string
 	Until       registry.Time
+	By          string // see [registry.Instance.MaintenanceBy]
 }
 
 // size estimates the memory of the maintenance; see package memlimit.
-func (m *RetainedMaintenance) size() int { return 96 + len(m.Service) + len(m.ID) + len(m.Reason) }
+func (m *RetainedMaintenance) size() int {
+	return 96 + len(m.Service) + len(m.ID) + len(m.Reason) + len(m.By)
+}
 
 // Compare orders retained maintenances by service and ID.
 func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
@@ -37,6 +40,9 @@ func (s *State) Retained() []*RetainedMaintenance { return s.retained }
 // SetMaintenanceRetention sets how long the following deregistrations retain a maintenance. 0 means
 // [registry.DefaultMaintenanceRetention].
 func (t *Txn) SetMaintenanceRetention(d time.Duration) { t.retention = d }
+
+// SetClient sets the client of the following operations, for [registry.Instance.MaintenanceBy].
+func (t *Txn) SetClient(client string) { t.client = client }
 
 // RestoreRetained sets the retained maintenances of a snapshot or checkpoint. They must be sorted.
 func (t *Txn) RestoreRetained(all []*RetainedMaintenance) {
@@ -54,18 +60,27 @@ func (t *Txn) findRetained(op operation.Operation) (position int, found bool) {
 	})
 }
 
-// retainedFor returns the retained maintenance of the target of an operation. It is disabled if there is none.
-func (t *Txn) retainedFor(op operation.Operation) registry.Maintenance {
+// retainedFor returns the retained maintenance of the target of an operation, or nil.
+func (t *Txn) retainedFor(op operation.Operation) *RetainedMaintenance {
 	if n, found := t.findRetained(op); found && t.now < t.next.retained[n].Until {
-		return registry.Maintenance{Enabled: true, Reason: t.next.retained[n].Reason}
+		return t.next.retained[n]
 	}
-	return registry.Maintenance{}
+	return nil
+}
+
+// completeMaintenance notes who begins a maintenance, and gives a new instance the one that was retained for it.
+func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.Instance) {
+	if set, _ := op.(operation.SetMaintenance); set.Maintenance.Enabled && next != old {
+		next.MaintenanceBy = t.client
+	} else if m := t.retainedFor(op); m != nil && old == nil && next != nil {
+		next.Maintenance, next.MaintenanceBy = registry.Maintenance{Enabled: true, Reason: m.Reason}, m.By
+	}
 }
 
 // endsRetained reports whether an operation ends the maintenance of an instance that is not registered.
 func (t *Txn) endsRetained(op operation.Operation) bool {
 	set, ok := op.(operation.SetMaintenance)
-	return ok && !set.Maintenance.Enabled && t.retainedFor(op).Enabled
+	return ok && !set.Maintenance.Enabled && t.retainedFor(op) != nil
 }
 
 // updateRetained retains the maintenance of a removed instance, and releases that of a created one.
@@ -73,28 +88,39 @@ func (t *Txn) updateRetained(c operation.Change) {
 	switch {
 	case c.Old == nil:
 		t.release(c.Op)
-	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Consul == nil:
+	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Maintenance.Host == "" && c.Old.Consul == nil:
 		m := &RetainedMaintenance{ // The strings may be parts of a whole registration.
 			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
 			Until: t.now + registry.Time(cmp.Or(t.retention, registry.DefaultMaintenanceRetention).Milliseconds()),
+			By:    strings.Clone(c.Old.MaintenanceBy),
 		}
-		t.makeRoomFor(m)
 		n, _ := t.findRetained(c.Op)
 		t.ownRetained()
 		t.next.retained = slices.Insert(t.next.retained, n, m)
 		t.next.hashes.maintenances.AddAll(m.hash())
+		t.limitRetained()
 	}
 }
 
-// makeRoomFor removes the retained maintenances that end first, until one more fits into the size limit. Those that have ended stay
-// until then. If the time decided, a leader whose clock is ahead would remove them all permanently.
-func (t *Txn) makeRoomFor(added *RetainedMaintenance) {
-	size := added.size()
+// limitRetained removes retained maintenances until they fit into the size limit: first those that have ended, and then the oldest
+// of the client that holds most. Below the limit, those that have ended stay. If the time alone decided, a leader whose clock is
+// ahead would remove them all permanently.
+func (t *Txn) limitRetained() {
+	size := 0
 	for _, m := range t.next.retained {
 		size += m.size()
 	}
-	for size > memlimit.Maintenances.Bytes(t.Len()) && len(t.next.retained) > 0 {
+	for size > memlimit.Maintenances.Bytes(t.Len()) {
 		first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
+		if t.now < first.Until {
+			held := map[string]int{}
+			for _, m := range t.next.retained {
+				held[m.By] += m.size()
+			}
+			first = slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int {
+				return cmp.Or(cmp.Compare(held[b.By], held[a.By]), cmp.Compare(a.Until, b.Until))
+			})
+		}
 		t.removeRetained(first)
 		size -= first.size()
 	}
@@ -126,6 +152,7 @@ func (m *RetainedMaintenance) fields(c *codec.Coder) {
 	codec.String(c, 2, "id", &m.ID)
 	codec.String(c, 3, "reason", &m.Reason)
 	codec.Number(c, 4, "until", &m.Until)
+	codec.String(c, 5, "by", &m.By)
 }
 
 func (m *RetainedMaintenance) hash() codec.Hash {

@@ -24,6 +24,7 @@ type Txn struct {
 	now      registry.Time
 
 	retention    time.Duration
+	client       string
 	ownsRetained bool // next.retained is a copy
 	ownsLookups  bool // next.lookups is a copy
 }
@@ -51,9 +52,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		if err != nil {
 			return nil, operation.ErrorAt(n, ops, err)
 		}
-		if old == nil && next != nil {
-			next.Maintenance = t.retainedFor(op)
-		}
+		t.completeMaintenance(op, old, next)
 		changes[n] = operation.Change{Old: old, New: next, Op: op}
 	}
 	if err := t.checkHosts(changes); err != nil {
@@ -125,14 +124,14 @@ func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
 func (t *Txn) Instance(service, id string) *registry.Instance {
-	if s := t.services[service]; s != nil {
-		return s.Get(id)
-	}
-	if s := t.base.Service(service); s != nil {
+	if s := t.current(service); s != nil {
 		return s.Get(id)
 	}
 	return nil
 }
+
+// current returns the current version of a service in the transaction, or nil.
+func (t *Txn) current(name string) *Service { return cmp.Or(t.services[name], t.base.Service(name)) }
 
 // Len returns the current number of instances in the transaction.
 func (t *Txn) Len() int { return t.next.instances }
@@ -167,7 +166,7 @@ func (t *Txn) restoreService(s *Service, index uint64) {
 // RestoreServiceIndex sets the index of a service that has instances, unless the index is lower. It can be higher than
 // that of all instances, because the last change may have removed one.
 func (t *Txn) RestoreServiceIndex(service string, index uint64) {
-	if t.services[service] != nil || t.base.Service(service) != nil {
+	if t.current(service) != nil {
 		t.restoreService(t.service(service), index)
 	}
 }

@@ -61,6 +61,10 @@ func Explain(change operation.Change) (cause Cause) {
 		cause.Rule, cause.Check, cause.Cause = RuleLeaseReaped, op.Check, op.Cause
 	case operation.FollowHost:
 		cause.Rule, cause.Evidence = RuleHost, change.New.HostFailure
+		if m := change.New.Maintenance; m != change.Old.Maintenance {
+			host := cmp.Or(m.Host, change.Old.Maintenance.Host)
+			cause.Rule, cause.Evidence = RuleMaintenance, strings.TrimSuffix("host "+host+": "+m.Reason, ": ")
+		}
 	case operation.UpdateCheck:
 		cause.Rule, cause.Check, cause.Cause = RuleCheckPassed, op.Check, op.Cause
 		if op.Report.Status == registry.Unhealthy {

@@ -107,7 +107,9 @@ func (c client) tryUpdates() {
 	c.call(201, "PUT "+instances+"/gone", minimal)
 	c.call(200, "PUT "+instances+"/gone/maintenance", `{"enabled": true, "reason": "bad disk"}`)
 	c.call(200, "DELETE "+instances+"/gone", "")
+	c.call(200, "PUT /v1/hosts/127.0.0.1/maintenance?drain=10ms", `{"enabled": true, "reason": "kernel"}`)
 	c.call(200, "GET /v1/maintenance", "")
+	c.call(200, "PUT /v1/hosts/127.0.0.1/maintenance", `{"enabled": false}`)
 	c.call(200, "PUT "+instances+"/gone/maintenance", `{"enabled": false}`)
 }
 

@@ -206,6 +206,7 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
 }
 
 function evidence({maintenance, expired, host_failure: hostFailure, lease, reported, checks = []}) {
+  if (maintenance.host) return `with its host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
   const outputOf = check => check.preserved ? 'no response, but kept available' : check.output ?? check.status;
@@ -300,7 +301,7 @@ function maintenanceSwitch(view, instance) {
   return button(h('i'), toggle, {
     class: 'switch', role: 'switch', 'aria-checked': String(instance.maintenance.enabled),
     'aria-label': `Maintenance of ${instance.id}`,
-    disabled: hasNoLeader() || nodeIsDown() || !may('write', instance.service),
+    disabled: hasNoLeader() || nodeIsDown() || !may('write', instance.service) || Boolean(instance.maintenance.host),
   });
 }
 
