@@ -166,6 +166,9 @@ func (n *testNode) changeInstances(service string) {
 	n.request(200, "PUT "+path+"gone/maintenance", `{"enabled": true, "reason": "retained"}`)
 	n.request(200, "DELETE "+path+"gone?registration_id=third", "", "If-Match", version("gone"))
 
+	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered", `{"address": "127.0.0.20", "port": 20}`)
+	n.request(200, "PUT /v1/hosts/127.0.0.20/maintenance", `{"enabled": true, "reason": "`+service+`"}`)
+
 	n.request(404, "POST /v1/batch", `{"operations": [{"register": {"service": "refused", "address": "127.0.0.5", "port": 6}},
 		{"deregister": {"service": "refused", "id": "unknown"}}]}`, "Idempotency-Key", "refused-"+service)
 }

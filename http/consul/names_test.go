@@ -1,12 +1,14 @@
 package consul_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/consulhost"
+	"github.com/musterhq/muster/node"
 )
 
 func TestServiceNameMatchesInAnyCase(t *testing.T) {
@@ -46,19 +48,30 @@ func TestServiceNameMatchesInAnyCase(t *testing.T) {
 	}, secure())
 }
 
+// ownMachines gives each member an address of its own.
+type ownMachines struct{ node.Admin }
+
+func (a ownMachines) Nodes() []api.Node {
+	nodes := a.Admin.Nodes()
+	for n := range nodes {
+		nodes[n].Gossip = fmt.Sprintf("10.2.0.%d:7302", n+1)
+	}
+	return nodes
+}
+
 func TestHostHasOneRecord(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
 		a.want(500, "ASCII", "PUT", "catalog/register", `{"Node": "x\u0130", "Address": "10.6.6.6"}`)
 		likeTheID := strings.TrimPrefix(consulhost.RecordID("x y"), "host:")
-		for _, name := range []string{"X1.", "x1", "N1.", "a1", "x y", likeTheID} {
+		for _, name := range []string{"X1.", "x1", "N1.", "n4", "x y", likeTheID} {
 			a.put("catalog/register", `{"Node": "`+name+`", "Address": "10.6.6.6"}`)
 		}
-		c.log.Join("a1", "")
+		c.log.Join("n4", "")
 		sleep(time.Second)
-		a.wantValues(`catalog/nodes?filter=Address=="10.6.6.6"`, "Node", "a1. x y x1 "+likeTheID)
-		a.want(200, "consul-version", "GET", "catalog/node/a1", "")
-		a.put("catalog/deregister", `{"Node": "a1."}`)
+		a.wantValues(`catalog/nodes?filter=Address=="10.6.6.6"`, "Node", "n4. x y x1 "+likeTheID)
+		a.want(200, "consul-version", "GET", "catalog/node/n4", "")
+		a.put("catalog/deregister", `{"Node": "n4."}`)
 		a.wantValues(`catalog/nodes?filter=Address=="10.6.6.6"`, "Node", "x y x1 "+likeTheID)
-	})
+	}, func(c *node.Config) { c.Admin = ownMachines{c.Admin} })
 }

@@ -1,7 +1,6 @@
 package consul_test
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node"
 )
 
@@ -230,14 +228,6 @@ func TestFloodOfMaintenancesEndsOnlyThoseOfItsClient(t *testing.T) {
 		db.want(201, `"enabled":true`, "PUT", "services/db/instances/a", instance)
 		shop.want(201, `"enabled":false`, "PUT", "services/shop0/instances/a", instance)
 	}, secure())
-}
-
-// slowLog needs a second for each write.
-type slowLog struct{ node.Log }
-
-func (l slowLog) Propose(ctx context.Context, command fsm.Command) (fsm.Result, error) {
-	time.Sleep(time.Second)
-	return l.Log.Propose(ctx, command)
 }
 
 func slowWrites(c *node.Config) { c.Log = slowLog{c.Log} }
