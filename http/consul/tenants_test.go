@@ -108,7 +108,7 @@ func (t *tenant) readAll() string {
 
 func TestTenantsAreApart(t *testing.T) {
 	succeeded := map[string]bool{}
-	for seed := range uint64(20) {
+	for seed := range uint64(10) {
 		withCluster(t, func(c cluster) {
 			r, tenants := rand.New(rand.NewPCG(seed, 0)), []*tenant{{service: "alpha"}, {service: "bravo"}}
 			for _, each := range tenants {

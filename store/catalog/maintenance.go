@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"crypto/sha256"
+	"maps"
 	"slices"
 	"sort"
 	"strings"
@@ -113,17 +114,27 @@ func (t *Txn) limitRetained() {
 	for size > memlimit.Maintenances.Bytes(t.Len()) {
 		first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
 		if t.now < first.Until {
-			held := map[string]int{}
-			for _, m := range t.next.retained {
-				held[m.By] += m.size()
-			}
-			first = slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int {
-				return cmp.Or(cmp.Compare(held[b.By], held[a.By]), cmp.Compare(a.Until, b.Until))
-			})
+			first = oldestOfLargestClient(t.next.retained)
 		}
 		t.removeRetained(first)
 		size -= first.size()
 	}
+}
+
+// oldestOfLargestClient returns the maintenance that ends first among those of the client with the most bytes.
+func oldestOfLargestClient(all []*RetainedMaintenance) (oldest *RetainedMaintenance) {
+	held := map[string]int{}
+	for _, m := range all {
+		held[m.By] += m.size()
+	}
+	clients := slices.Sorted(maps.Keys(held)) // All nodes must choose the same one.
+	largest := slices.MaxFunc(clients, func(a, b string) int { return cmp.Compare(held[a], held[b]) })
+	for _, m := range all {
+		if m.By == largest && (oldest == nil || m.Until < oldest.Until) {
+			oldest = m
+		}
+	}
+	return oldest
 }
 
 // release removes the retained maintenance of the target of an operation.

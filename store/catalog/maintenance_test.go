@@ -76,3 +76,19 @@ func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
 			len(got), got[0], got[1], len(full))
 	}
 }
+
+// The maintenance of a host searches all instances, and other writes wait for it.
+func BenchmarkSearchForAHostAmong100000(b *testing.B) {
+	txn := catalog.NewState().Txn()
+	for n := range 100_000 {
+		i := sample.Named(fmt.Sprint("service", n/100), fmt.Sprint(n))
+		i.Address = fmt.Sprintf("10.0.%d.%d", n%10_000/100, n%100)
+		txn.Restore(&i)
+	}
+	s := txn.Commit()
+	for b.Loop() {
+		if found := s.Txn().OfHost("10.0.0.7", true); len(found) != 10 {
+			b.Fatalf("found %d instances, want 10", len(found))
+		}
+	}
+}
