@@ -14,11 +14,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/registry"
 )
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
@@ -321,4 +323,19 @@ func TestDashboardWritesThroughAProxyThatReplacesHost(t *testing.T) {
 	// Pages of other sites could send the header if a preflight succeeded.
 	preflight := f.call("OPTIONS", instance1, "", origin, "Access-Control-Request-Method: DELETE")
 	preflight.wantStatus(405).wantHeader("Access-Control-Allow-Origin", "")
+}
+
+func TestErrorsHaveNoControlCharacters(t *testing.T) {
+	f := newFixture(t)
+	for _, text := range []string{
+		f.get("/v1/agent/service/a%1b%0a").Body.String(),
+		f.call("PUT", instance1, `{"a\u001b\n": 1}`).problem().Detail,
+		api.ParseProblem(502, []byte("\x1b")).Error(),
+		registry.NoHealthyInstances("web", 1, &registry.Instance{Reported: registry.Report{Status: registry.Unhealthy, Output: "\x1b\n"}}).Error(),
+		registry.NoHealthyInstances("web", 1, &registry.Instance{HostFailure: "\x1b\n"}).Error(),
+	} {
+		if !strings.Contains(text, "1b") || strings.ContainsFunc(text, unicode.IsControl) {
+			t.Errorf("got %q, want escapes in place of the control characters", text)
+		}
+	}
 }

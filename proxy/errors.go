@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -116,7 +117,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 		maps.Copy(w.Header(), grpcStatus(err))
 		return
 	}
-	body := "muster proxy: " + err.Error() + "\n"
+	body := "muster proxy: " + escape.Line(err.Error()) + "\n"
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body))) // so that the response is complete before the handler returns

@@ -71,7 +71,7 @@ func ExampleRegistry_ReportHealth() {
 		fmt.Println(len(instances), err)
 	}
 	// Output:
-	// 0 no healthy instances: service "payments", 1 registered, for example "p1": reported unhealthy: no database
+	// 0 no healthy instances: service "payments", 1 registered, for example "p1": reported unhealthy: "no database"
 	// 1 <nil>
 }
 

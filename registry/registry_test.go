@@ -79,12 +79,12 @@ func TestDiscoverReturnsHealthyInstances(t *testing.T) {
 
 func TestNoHealthyInstancesNamesReason(t *testing.T) {
 	for want, i := range map[string]registry.Instance{
-		`"p1": unknown`:                  {Status: registry.Unknown},
-		`"p1": in maintenance: new disk`: {Status: registry.Healthy, Maintenance: registry.Maintenance{Enabled: true, Reason: "new disk"}},
-		`"p1": its lease has expired`:    {Status: registry.Unhealthy, Expired: true},
-		`"p1": reported unhealthy: no database`: {Status: registry.Unhealthy,
+		`"p1": unknown`:                    {Status: registry.Unknown},
+		`"p1": in maintenance: "new disk"`: {Status: registry.Healthy, Maintenance: registry.Maintenance{Enabled: true, Reason: "new disk"}},
+		`"p1": its lease has expired`:      {Status: registry.Unhealthy, Expired: true},
+		`"p1": reported unhealthy: "no database"`: {Status: registry.Unhealthy,
 			Reported: registry.Report{Status: registry.Unhealthy, Output: "no database"}},
-		`"p1": check "http" fails: status 503`: {Status: registry.Unhealthy, Checks: []registry.Check{
+		`"p1": check "http" fails: "status 503"`: {Status: registry.Unhealthy, Checks: []registry.Check{
 			{Name: "tcp", Status: registry.Healthy}, {Name: "http", Status: registry.Unhealthy, Output: "status 503"}}},
 	} {
 		i.ID = "p1"

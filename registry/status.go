@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -59,7 +60,7 @@ func (i *Instance) problem() string {
 		if output == "" {
 			return problem
 		}
-		return problem + ": " + output
+		return fmt.Sprintf("%s: %q", problem, output)
 	}
 	switch {
 	case i.Maintenance.Enabled:
@@ -67,7 +68,7 @@ func (i *Instance) problem() string {
 	case i.Expired:
 		return "its lease has expired"
 	case i.HostFailure != "":
-		return i.HostFailure
+		return strconv.Quote(i.HostFailure)
 	case i.Reported.Status == Unhealthy:
 		return withOutput("reported unhealthy", i.Reported.Output)
 	}

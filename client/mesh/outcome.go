@@ -9,13 +9,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/lb"
 )
 
 // statusError is the error that circuit breakers report for a response.
 type statusError string
 
-func (e statusError) Error() string { return "response with status " + string(e) }
+func (e statusError) Error() string { return "response with status " + escape.Line(string(e)) }
 
 // isUnavailable reports whether a status says that the instance can't handle a request now. Another instance may.
 func isUnavailable(status int) bool {

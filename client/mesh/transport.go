@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -40,7 +41,7 @@ func (e *TryError) Error() string {
 	if e.Tries > 1 {
 		tries = fmt.Sprintf("%d tries", e.Tries)
 	}
-	return fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v", e.Service, e.Instance, e.Address, tries, e.Err)
+	return escape.Line(fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v", e.Service, e.Instance, e.Address, tries, e.Err))
 }
 
 // Unwrap returns the error of the last try.

@@ -15,6 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,6 +45,7 @@ func (p *process) hintf(format string, args ...any) {
 
 // encode prints v as JSON or YAML, with the fields that the API documents.
 func encode(w io.Writer, format string, v any) error {
+	w = escape.Writer{Writer: w}
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
@@ -66,7 +68,7 @@ func (p *process) encodeItem(v any) error {
 		}
 		return encode(p.stdout, formatYAML, v)
 	}
-	encoder := json.NewEncoder(p.stdout)
+	encoder := json.NewEncoder(escape.Writer{Writer: p.stdout})
 	encoder.SetEscapeHTML(false)
 	return encoder.Encode(v)
 }
@@ -126,7 +128,7 @@ func table(header []string, rows [][]string) string {
 func alignColumns(widths []int, rows [][]string) string {
 	for _, row := range rows {
 		for n, cell := range row {
-			row[n] = cmp.Or(cell, "-")
+			row[n] = cmp.Or(escape.Line(cell), "-")
 			widths[n] = max(widths[n], utf8.RuneCountInString(row[n]))
 		}
 	}

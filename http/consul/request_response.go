@@ -15,6 +15,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/node"
 )
 
@@ -79,7 +80,7 @@ func ResponseFor(p *api.Problem) Response {
 // finish turns a refusal into a response, and indents JSON if the request asks for it.
 func (c *call) finish(response Response, err error) (Response, error) {
 	if r, ok := errors.AsType[*refusal](err); ok {
-		return textResponse(r.status, r.text), nil
+		return textResponse(r.status, escape.Line(r.text)), nil
 	}
 	if err != nil || response.ContentType != api.TypeJSON || !c.params.Has("pretty") {
 		return response, err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
@@ -162,9 +163,9 @@ type Problem struct {
 	Needs    string  `json:"needs,omitempty"`    // the permission that the caller lacks, such as "read on service payments"
 }
 
-// NewProblem returns a problem with a code and details.
+// NewProblem returns a problem with a code and details. It escapes the details, because they can repeat parts of a request.
 func NewProblem(code Code, detail string) *Problem {
-	return &Problem{Type: "about:blank", Title: code.Title(), Status: code.Status(), Code: code, Detail: detail}
+	return &Problem{Type: "about:blank", Title: code.Title(), Status: code.Status(), Code: code, Detail: escape.Line(detail)}
 }
 
 // ProblemFromError converts an error into a problem. If err wraps a problem, for example from the leader, the result
@@ -208,7 +209,7 @@ func ParseProblem(status int, body []byte) *Problem {
 	}
 	return &Problem{
 		Type: "about:blank", Title: http.StatusText(status), Status: status,
-		Detail: excerpt(body), Outcome: OutcomeUnknown,
+		Detail: escape.Line(excerpt(body)), Outcome: OutcomeUnknown,
 	}
 }
 

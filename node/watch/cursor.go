@@ -336,7 +336,7 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 	for i := range s.Instances() {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
-				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %s",
+				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %q",
 					s.Preserved(), s.Healthy(), i.ID, c.Output)}
 			}
 		}

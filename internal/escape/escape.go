@@ -1,0 +1,36 @@
+// Package escape keeps text from clients from controlling a terminal or forging a line of a log. It is for whole messages, parts of which
+// may come from a library. Quote a single value with %q instead.
+package escape
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+)
+
+// Line replaces line breaks and other unprintable characters with escapes of JSON, such as \u001b. Invalid UTF-8 becomes U+FFFD.
+func Line(text string) string { return strings.ReplaceAll(lines(text), "\n", `\n`) }
+
+func lines(text string) string {
+	var escaped strings.Builder
+	for _, r := range text {
+		if r == '\n' || unicode.IsGraphic(r) {
+			escaped.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&escaped, `\u%04x`, unit)
+		}
+	}
+	return escaped.String()
+}
+
+// Writer escapes the unprintable characters that encoders of JSON and YAML leave, such as U+202E. Each write must have whole characters.
+type Writer struct{ io.Writer }
+
+func (w Writer) Write(text []byte) (int, error) {
+	_, err := io.WriteString(w.Writer, lines(string(text)))
+	return len(text), err
+}
