@@ -106,7 +106,7 @@ func (m *Member) describe(e peer.Entry) api.Node {
 	info := m.infoOf(e.RaftID)
 	node := api.Node{
 		RaftID: e.RaftID, ID: cmp.Or(info.Name, e.Name), Role: "nonvoter", State: api.StateUnknown, GossipState: "dead",
-		HTTP: info.URL(), Peer: m.Locate(e.Member).PeerAddr, Gossip: info.GossipAddr,
+		HTTP: info.URL(), Peer: m.Locate(e.Member).PeerAddr, Gossip: info.GossipAddr, DNS: info.DNSAddr,
 		Zone: info.Zone, Datacenter: info.Datacenter, Version: info.Version, Meta: info.Meta,
 	}
 	if e.Voter {

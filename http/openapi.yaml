@@ -533,7 +533,9 @@ paths:
       operationId: getHistory
       tags: [activity]
       summary: List the transitions of an instance
-      description: 'The [history](api-concepts.md#history) stays for some time after a deregistration. Permission: `read` on the service.'
+      description: >-
+        The [history](api-concepts.md#history) stays for some time after a deregistration. `--public` does not open it.
+        Permission: `read` on the service.
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -557,7 +559,7 @@ paths:
       summary: List the transitions of all instances
       description: >-
         The [history](api-concepts.md#history) of the services that the caller may read, including instances and services that are gone.
-        With `index`, it waits for a later transition that matches. Permission: any token.
+        With `index`, it waits for a later transition that matches. `--public` does not open the transitions. Permission: any token.
       parameters:
         - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
         - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
@@ -1839,6 +1841,7 @@ components:
         http: {type: string, description: The base URL of its API.}
         peer: {type: string}
         gossip: {type: string}
+        dns: {type: string, description: The address on which it listens for DNS queries.}
         zone: {type: string}
         datacenter: {type: string}
         meta: {type: object, additionalProperties: {type: string}}

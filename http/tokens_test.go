@@ -143,9 +143,8 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 		switch name {
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
 		case "call_series":
-			f.call(method, path+"?service=payments", "").wantStatus(200)
-		case "healthz", "readyz", "services", "discover", "watchers", "calls", "instance", "maintenance", "history", "transitions",
-			"prometheus_targets", "openapi":
+			f.call(method, path+"?service=payments", "").wantProblem(api.CodeUnauthorized)
+		case "healthz", "readyz", "services", "discover", "instance", "maintenance", "prometheus_targets", "openapi":
 			f.call(method, path, "").wantStatus(200)
 		default:
 			f.call(method, path, "").wantProblem(api.CodeUnauthorized)
@@ -157,6 +156,49 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 	f.get("/v1/services/orders").wantProblem(api.CodeUnauthorized, "read on service orders")
 	f.get("/v1/services/payments", f.token("orders", reads("orders")).header).wantStatus(200)
 	f.get("/v1/services/payments", "Authorization: Bearer wrong").wantProblem(api.CodeUnauthorized)
+}
+
+func TestPublicOpensOnlyTheInstances(t *testing.T) {
+	testNetwork(t, func(t *testing.T, n *network) {
+		owner, other := n.token("owner", writes("payments")).header, n.token("other", reads("orders")).header
+		n.register("payments", "payments-1", "pay-hidden")
+		n.call("PUT", api.PathMaintenance("payments", "pay-hidden"), `{"enabled": true}`, owner).wantStatus(200)
+		n.deregister("payments", "pay-hidden")
+		const report = `{"calls": [{"from": "pay-hidden", "to": "payments", "period": "1m", "count": 1}]}`
+		n.call("POST", api.PathHeartbeats, report, owner).wantStatus(200)
+		defer n.watch("service=payments&caller=pay-hidden", owner).close()
+
+		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers"} {
+			for _, header := range []string{owner, other, "Accept: */*"} {
+				if body := n.get(path, header).Body.String(); strings.Contains(body, "pay-hidden") != (header == owner) {
+					t.Errorf("%s has %s, want pay-hidden only for the owner", path, body)
+				}
+			}
+		}
+		n.get(instance1+"/history", other).wantProblem(api.CodeForbidden, "read on service payments")
+
+		time.AfterFunc(time.Second, func() { n.register("payments", "new") })
+		time.AfterFunc(2*time.Second, n.node.Node.BeginShutdown) // ends the watch
+		events := n.get(api.PathWatch + "?all=true&transitions=true").Body.String()
+		if !strings.Contains(events, `"new"`) || strings.Contains(events, "transitions") {
+			t.Errorf("the watch has sent %s, want the new instance and no transitions", events)
+		}
+	}, secure("pay*"))
+}
+
+func TestChangesOfOperatorsAreAlwaysLogged(t *testing.T) {
+	var log bytes.Buffer
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
+	f := newFixture(t, secure(), func(c *node.Config) { c.Logger = logger })
+	admin := f.token("admin", operator)
+	for range 40 {
+		created := decode[api.CreatedToken](f.call("POST", api.PathTokens, `{"name": "new", "rights": {"metrics": true}}`, admin.header))
+		f.call("DELETE", api.PathTokens+"/"+created.ID, "", admin.header).wantStatus(200)
+		f.call("DELETE", api.PathNodes+"/n2", "", admin.header).wantStatus(200)
+	}
+	if got := strings.Count(log.String(), `by="token admin (`+admin.id); got != 120 {
+		t.Errorf("got %d lines with the operator, want 120:\n%s", got, &log)
+	}
 }
 
 func TestListsShowOnlyReadableServices(t *testing.T) {

@@ -3,6 +3,8 @@ package node
 import (
 	"cmp"
 	"context"
+	"net"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -87,6 +89,25 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 	return addresses, nil
 }
 
+// NameServers returns the IP addresses at which this node and the other live nodes serve DNS. It needs no permission, because
+// resolvers have no token.
+func (n *Node) NameServers() (addresses []string) {
+	for _, m := range n.members().all {
+		listener, err := netip.ParseAddrPort(m.DNS)
+		ip := listener.Addr()
+		onlyForItsMachine := ip.IsLoopback() && !net.ParseIP(m.Address).IsLoopback()
+		switch {
+		case err != nil, m.RaftID != n.peers.RaftID() && (!m.Alive || onlyForItsMachine):
+		case ip.IsUnspecified():
+			addresses = append(addresses, m.Address)
+		default:
+			addresses = append(addresses, ip.String())
+		}
+	}
+	slices.Sort(addresses)
+	return slices.Compact(addresses)
+}
+
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
 // open, and the limit 0 means all events. They are those that this node has seen since its start.
 func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
@@ -121,7 +142,9 @@ func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.
 		return api.InitClusterResponse{}, err
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.InitClusterResponse, error) {
-		return n.config.Admin.InitCluster(ctx, force)
+		response, err := n.config.Admin.InitCluster(ctx, force)
+		n.logChange(caller, err, "an operator has formed a cluster", "forced", force)
+		return response, err
 	})
 }
 
@@ -131,7 +154,9 @@ func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string)
 	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
 		return "", err
 	}
-	return withWriteTimeout(ctx, func(ctx context.Context) (string, error) { return n.config.Admin.TransferLeadership(ctx, to) })
+	leader, err = withWriteTimeout(ctx, func(ctx context.Context) (string, error) { return n.config.Admin.TransferLeadership(ctx, to) })
+	n.logChange(caller, err, "an operator has transferred the leadership", "to", cmp.Or(leader, to))
+	return leader, err
 }
 
 // RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if the
@@ -141,6 +166,8 @@ func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force
 		return api.RemoveNodeResponse{}, err
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {
-		return n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.client().String())
+		response, err := n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.client().String())
+		n.logChange(caller, err, "an operator has removed a node", "node", node, "forced", force)
+		return response, err
 	})
 }

@@ -69,11 +69,11 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	restored, err := fsm.Restore(ctx, n.propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
+	n.logChange(caller, err, "the snapshot was restored", "index", restored.Index) // It can bring back tokens.
 	if err != nil {
 		log.WarnContext(ctx, "the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err
 	}
-	log.InfoContext(ctx, "the snapshot was restored", "index", restored.Index)
 	return api.RestoreResponse{Index: restored.Index, Instances: summary.Instances, Services: len(summary.Services)}, nil
 }
 

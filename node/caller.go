@@ -34,6 +34,8 @@ type Caller struct {
 	operator string              // the name in the certificate
 	chain    []*x509.Certificate // of an operator
 
+	ignorePublic bool // see [Caller.withoutPublic]
+
 	memory        *quota.Reservation // nil until [Node.Admit]
 	requestMemory int                // bytes of the decoded headers and body
 	heartbeats    bool

@@ -30,7 +30,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	}
 	// The caller may retry a failed request, so its reports must not count.
 	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool { return !n.mayReport(caller, report) })
-	n.traffic.Report(reports, n.state().Len())
+	n.traffic.Report(cmp.Or(caller.owner(), caller.Address), reports, n.state().Len()) // A token gains nothing from many addresses.
 	if len(r.Calls) > 0 {
 		response.NextReport = registry.Duration(n.traffic.NextReport(n.state().Len()))
 	}
@@ -48,7 +48,7 @@ func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) er
 }
 
 // mayReport reports whether a caller may read the service that was called, and does not report in the name of another service. Other
-// reports are dropped, like those that exceed the memory: a refusal would also cost the leases and the other reports of the request.
+// reports are dropped: a refusal would also cost the leases and the other reports of the request.
 func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 	return n.allows(caller, auth.Read, r.To) && (n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil)
 }
@@ -138,18 +138,18 @@ func validateHeartbeat(h api.Heartbeat) error {
 }
 
 // Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
-// the name is empty. It shows a call only if the caller may read both sides. It needs neither a leader nor the state.
+// the name is empty. It shows only those that [Node.maySeeCall] allows. It needs neither a leader nor the state.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
-	if err := cmp.Or(n.authorizeFilter(caller, service), caller.Reserve(nil, reportMemory)); err != nil {
+	if err := cmp.Or(n.authorizeFilter(caller, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
 	}
-	list, mayRead := n.traffic.Calls(ctx, service), n.readable(caller)
-	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !mayRead(c.From) || !mayRead(c.To) })
+	list := n.traffic.Calls(ctx, service)
+	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !n.maySeeCall(caller, c.From, c.To) })
 	return list, nil
 }
 
 // CallSeries returns the calls to each of 1 to [traffic.MaxSeries] services over time. Like [Node.Calls], it counts a call only
-// if the caller may read both sides, and needs neither a leader nor the state.
+// if the caller may see it, and needs neither a leader nor the state.
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > traffic.MaxSeries {
 		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", traffic.MaxSeries, len(services))
@@ -162,10 +162,10 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 			return api.CallSeries{}, err
 		}
 	}
-	if err := caller.Reserve(nil, reportMemory); err != nil {
+	if err := cmp.Or(n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallSeries{}, err
 	}
-	return n.traffic.Series(ctx, services, n.readable(caller))
+	return n.traffic.Series(ctx, services, func(from, to string) bool { return n.maySeeCall(caller, from, to) })
 }
 
 // leaseCluster implements [lease.Cluster].

@@ -17,6 +17,7 @@ const defaultTransitions = 1_000
 // History returns the transitions of an instance, the newest first. They are kept for some time after the instance was removed.
 // After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
 func (v View) History(service, id string) ([]api.Transition, error) {
+	v.caller = v.caller.withoutPublic()
 	if err := v.authorize(service); err != nil {
 		return nil, err
 	}
@@ -29,7 +30,8 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 
 // Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
-	if err := v.node.authorizeFilter(v.caller, q.Service); err != nil {
+	v.caller = v.caller.withoutPublic()
+	if err := cmp.Or(v.node.authorizeFilter(v.caller, q.Service), v.node.authorizeAny(v.caller)); err != nil {
 		return api.TransitionList{}, err
 	}
 	q.UpTo, q.Limit, q.Visible = v.Index(), cmp.Or(q.Limit, defaultTransitions), v.mayRead

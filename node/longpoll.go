@@ -29,6 +29,7 @@ type Poll struct {
 func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (View, error) {
 	service := p.Service
 	if p.Transitions != nil {
+		caller = caller.withoutPublic()
 		query := *p.Transitions
 		service, query.Visible, p.Transitions = query.Service, n.readable(caller), &query
 	}

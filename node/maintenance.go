@@ -84,7 +84,7 @@ func (v View) Maintenances() api.MaintenanceList {
 	}
 	now := registry.TimeOf(time.Now())
 	for _, m := range v.state.Retained() {
-		if now < m.Until && v.mayRead(m.Service) {
+		if now < m.Until && v.node.mayList(v.caller.withoutPublic(), m.Service) {
 			all = append(all, api.MaintenanceEntry{Service: m.Service, ID: m.ID, Reason: m.Reason, Until: m.Until})
 		}
 	}

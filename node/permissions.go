@@ -6,17 +6,19 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/audit"
 	"github.com/musterhq/muster/registry"
 )
 
 // Access makes a node secure: callers need a token or the certificate of an operator.
 type Access struct {
-	// Public selects the services that every caller may read, also an anonymous one.
+	// Public selects the services whose instances every caller may read, also an anonymous one.
 	Public auth.Patterns
 
 	// Identify is [auth.NodeDir.Identify].
@@ -31,7 +33,21 @@ func (n *Node) allows(c Caller, permission auth.Permission, service string) bool
 	access := n.config.Access
 	return access == nil || c.chain != nil ||
 		c.token != nil && c.token.Permissions.Allows(permission, service) ||
-		permission == auth.Read && service != registry.HostService && access.Public.Match(service)
+		permission == auth.Read && !c.ignorePublic && service != registry.HostService && access.Public.Match(service)
+}
+
+// withoutPublic returns the caller with only its own permissions. [Access.Public] opens the instances of a service, but not its history,
+// callers and watchers, which have the names and addresses of other clients.
+func (c Caller) withoutPublic() Caller {
+	c.ignorePublic = true
+	return c
+}
+
+// maySeeCall reports whether a caller may know that an application calls or watches a service. It must be able to read both, and one of
+// them with its own permissions.
+func (n *Node) maySeeCall(c Caller, from, to string) bool {
+	own := c.withoutPublic()
+	return n.mayList(own, from) && n.mayList(c, to) || n.mayList(c, from) && n.mayList(own, to)
 }
 
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
@@ -117,6 +133,12 @@ func (n *Node) refuse(c Caller, err error) error {
 			"call", c.Call, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address, "reason", err)
 	}
 	return err
+}
+
+// logChange logs a change that an operator has requested; see [audit.Log].
+func (n *Node) logChange(c Caller, err error, message string, args ...any) {
+	args = append(args, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address)
+	audit.Log(n.config.Logger, slog.LevelInfo, err, message, args...)
 }
 
 // Me tells a caller its name and what it may do, including what other permissions imply. In an insecure cluster, every caller may do

@@ -38,10 +38,11 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	case lifetime > 0:
 		token.ExpiresAt = now.Add(lifetime).UnixNano()
 	}
-	if err := n.changeTokens(ctx, fsm.CreateToken(token)); err != nil {
+	err := n.changeTokens(ctx, fsm.CreateToken(token))
+	n.logChange(caller, err, "a token was created", "name", token.Name, "id", token.ID())
+	if err != nil {
 		return api.CreatedToken{}, err
 	}
-	n.operatorLog.InfoContext(ctx, "a token was created", "name", token.Name, "id", token.ID(), "by", caller.identity())
 	return api.CreatedToken{Token: apiToken(token), Secret: string(secret)}, nil
 }
 
@@ -58,10 +59,11 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	if token == nil {
 		return api.Token{}, fmt.Errorf("%w: no token has the id %s; it may have been revoked already", api.ErrTokenNotFound, id)
 	}
-	if err := n.changeTokens(ctx, revoke); err != nil {
+	err := n.changeTokens(ctx, revoke)
+	n.logChange(caller, err, "a token was revoked", "name", token.Name, "id", id)
+	if err != nil {
 		return api.Token{}, err
 	}
-	n.operatorLog.InfoContext(ctx, "a token was revoked", "name", token.Name, "id", id, "by", caller.identity())
 	return apiToken(token), nil
 }
 

@@ -302,7 +302,7 @@ func (w *Watch) nextEvents(
 // that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
 	list := w.node.machine.Transitions(history.Query{
-		Services: w.request.Services, Visible: w.request.Visible, After: after, UpTo: upTo, Limit: defaultTransitions,
+		Services: w.request.Services, Visible: w.node.readable(w.caller.withoutPublic()), After: after, UpTo: upTo, Limit: defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {
 		return events, nil
@@ -362,12 +362,12 @@ func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, 
 }
 
 // Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is usually named after
-// its service, so the list has only names that the caller may read.
+// its service, so the list has only names that [Node.maySeeCall] allows.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	if err := cmp.Or(n.authorize(caller, auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {
+	if err := cmp.Or(n.authorize(caller, auth.Read, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.WatcherList{}, err
 	}
 	list := n.traffic.Watchers(ctx, service)
-	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool { return !n.allows(caller, auth.Read, w.Name) })
+	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool { return !n.maySeeCall(caller, w.Name, service) })
 	return list, nil
 }

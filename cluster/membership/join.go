@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/audit"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/registry"
@@ -63,11 +65,9 @@ func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID s
 	if err := m.checkJoin(node); err != nil {
 		return "", fmt.Errorf("the cluster refuses this node: %w", err)
 	}
-	if err := m.raft.ChangeMember(ctx, raft.AddNonvoter, node); err != nil {
-		return "", err
-	}
-	m.log.Info("a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr)
-	return m.JoinedCluster(), nil
+	err = m.raft.ChangeMember(ctx, raft.AddNonvoter, node)
+	audit.Log(m.log, slog.LevelInfo, err, "a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr, "by", "itself")
+	return m.JoinedCluster(), err
 }
 
 // checkJoin returns why a node can't join, or nil.

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/audit"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/rpc"
@@ -57,11 +59,10 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 		return none, cmp.Or(err, fault.ErrNotLeader) // The caller then asks the new leader.
 	}
 	name := m.peers.NameOf(member.RaftID)
-	if err := m.raft.ChangeMember(ctx, raft.RemoveServer, member); err != nil {
-		return none, err
-	}
-	m.log.Info("a node was removed by request", "node", name, "raft_id", member.RaftID, "forced", request.Force, "reason", request.Reason)
-	return none, nil
+	err = m.raft.ChangeMember(ctx, raft.RemoveServer, member)
+	audit.Log(m.log, slog.LevelInfo, err, "a node was removed by request",
+		"node", name, "raft_id", member.RaftID, "forced", request.Force, "reason", request.Reason)
+	return none, err
 }
 
 // checkQuorumWithout returns an error if the cluster would lose its quorum without a voter.

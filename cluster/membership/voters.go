@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -10,6 +11,8 @@ import (
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/audit"
+	"github.com/musterhq/muster/internal/fault"
 )
 
 const (
@@ -53,19 +56,19 @@ func (m *Manager) leaderView() peer.View {
 }
 
 func (m *Manager) logChange(c change, err error) {
-	log := m.log.With("node", c.member.Name, "raft_id", c.member.RaftID)
+	log := m.log.With("node", c.member.Name, "raft_id", c.member.RaftID, "by", "leader")
 	switch {
-	case err != nil:
+	case err != nil && !fault.IsUnknown(err):
 		log.Debug("the members could not be changed yet", "change", c.command, "error", err)
 	case c.command == raft.AddVoter:
-		log.Info("a node became a voter")
+		audit.Log(log, slog.LevelInfo, err, "a node became a voter")
 	case c.command == raft.DemoteVoter:
-		log.Warn("an unreachable node has lost its vote, and gets it back when it returns; " +
+		audit.Log(log, slog.LevelWarn, err, "an unreachable node has lost its vote, and gets it back when it returns; "+
 			"if it will not return, remove it with 'muster cluster remove'")
 	case c.command == raft.RemoveServer:
-		log.Info("an unreachable node without a vote was removed, because another node has its name")
+		audit.Log(log, slog.LevelInfo, err, "an unreachable node without a vote was removed, because another node has its name")
 	default:
-		log.Info("a node has a new address, name or command version", "is", c.member.RaftAddress())
+		audit.Log(log, slog.LevelInfo, err, "a node has a new address, name or command version", "is", c.member.RaftAddress())
 	}
 }
 

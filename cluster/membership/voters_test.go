@@ -1,10 +1,15 @@
 package membership
 
 import (
+	"bytes"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/api"
@@ -104,4 +109,15 @@ func TestPlannerWaitsUntilTheReasonForAChangeHasLasted(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestChangesOfTheLeaderAreLoggedAtEveryLevel(t *testing.T) {
+	var log bytes.Buffer
+	m := Manager{Identity: &Identity{log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))}}
+	for _, command := range []raft.ConfigurationChangeCommand{raft.AddVoter, raft.DemoteVoter, raft.RemoveServer, raft.AddNonvoter} {
+		m.logChange(change{command: command}, nil)
+	}
+	if got := strings.Count(log.String(), "by=leader"); got != 4 {
+		t.Errorf("got %d lines, want 4:\n%s", got, &log)
+	}
 }

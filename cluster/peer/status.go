@@ -21,6 +21,7 @@ type Info struct {
 	HTTPS      bool   `json:"s,omitempty"`
 	PeerAddr   string `json:"p"`
 	GossipAddr string `json:"g,omitempty"` // "" until gossip has started
+	DNSAddr    string `json:"n,omitempty"` // on which it listens; "" without DNS
 
 	Zone       string            `json:"z,omitempty"`
 	Datacenter string            `json:"d,omitempty"`

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/musterhq/muster/internal/audit"
 )
 
 const (
@@ -63,8 +65,12 @@ type nonblockingWriter struct {
 
 // Write returns no errors.
 func (d *nonblockingWriter) Write(text []byte) (int, error) {
+	limit := maxPendingOutput
+	if audit.IsLine(text) {
+		limit *= 8 // A flood of other lines must leave room for these.
+	}
 	d.mu.Lock()
-	if len(d.pending)+len(text) > maxPendingOutput {
+	if len(d.pending)+len(text) > limit {
 		d.lost += lineCount(text)
 		d.mu.Unlock()
 		return len(text), nil

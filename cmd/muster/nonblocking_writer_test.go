@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/audit"
+	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/server"
 )
 
@@ -127,4 +130,18 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		close(output.resume)
 	}
 	waitForInstance(t, addr, "payments", "p1", false)
+}
+
+func TestFullOutputStillTakesAuditLines(t *testing.T) {
+	for _, format := range []string{"text", "json"} {
+		w := &nonblockingWriter{pending: make([]byte, maxPendingOutput), done: make(chan struct{})}
+		flags := logFlags{format: choice{value: format}}
+		log := slog.New(flags.newHandler(w))
+		log.Info("dropped", "path", " audit=true")
+		audit.Log(log, slog.LevelInfo, fault.ErrNoLeader, "failed")
+		audit.Log(log, slog.LevelInfo, fault.Unknown(fault.ErrTimeout), "kept")
+		if got := w.pending[maxPendingOutput:]; lineCount(got) != 1 || !bytes.Contains(got, []byte("kept")) {
+			t.Errorf("got %q, want only the change with an unknown outcome", got)
+		}
+	}
 }

@@ -47,6 +47,7 @@ type Node struct {
 	HTTP         string             `json:"http,omitempty"`
 	Peer         string             `json:"peer"`
 	Gossip       string             `json:"gossip,omitempty"`
+	DNS          string             `json:"dns,omitempty"`
 	Zone         string             `json:"zone,omitempty"`
 	Datacenter   string             `json:"datacenter,omitempty"`
 	Meta         map[string]string  `json:"meta,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -30,7 +31,7 @@ const (
 
 	// The memory of a slot, and of a pair without its names and slots; see package memlimit.
 	slotBytes = 400
-	pairBytes = 192
+	pairBytes = 288
 
 	// MaxReports is how many reports a request may have.
 	MaxReports = 1_000
@@ -204,6 +205,10 @@ type callStore struct {
 }
 
 type pairSlots struct {
+	pair
+	client  string // has reported the pair first, and is charged for it
+	created time.Time
+
 	length time.Duration // Each slot lies between two multiples of it.
 	slots  []*slot       // never empty
 
@@ -212,8 +217,8 @@ type pairSlots struct {
 	overdue time.Time
 }
 
-// add stores valid reports, and drops what exceeds the size limit for a registry with a number of instances.
-func (c *callStore) add(reports []api.CallReport, instances int) {
+// add stores valid reports of a client, within the size limit for a registry with a number of instances.
+func (c *callStore) add(client string, reports []api.CallReport, instances int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clean()
@@ -226,35 +231,50 @@ func (c *callStore) add(reports []api.CallReport, instances int) {
 		}
 		p := c.pairs[key]
 		if p == nil {
-			p = &pairSlots{length: longSlot}
+			p = &pairSlots{pair: key, client: client, created: time.Now(), length: longSlot}
 			if len(c.pairs) < maxShortSlotPairs {
 				p.length = shortSlot
 			}
+			c.pairs[key] = p
+			c.bytes += key.size()
 		}
 		if period >= p.period || now.After(p.overdue) {
 			p.period, p.overdue = period, now.Add(period+reportDelay)
 		}
 		for start, part := range report.parts(p.length) {
-			c.addPart(key, p, start, part, memlimit.CallReports.Bytes(instances))
+			c.addPart(p, start, part)
+		}
+		if limit := memlimit.CallReports.Bytes(instances); c.bytes > limit {
+			c.evict(limit - limit/8) // It frees more than is needed, because it has to sort all pairs.
 		}
 	}
 }
 
-func (c *callStore) addPart(key pair, p *pairSlots, start time.Time, part *slot, maxBytes int) {
+func (c *callStore) addPart(p *pairSlots, start time.Time, part *slot) {
 	for _, s := range slices.Backward(p.slots) {
 		if !s.Begin.Before(start) && s.Begin.Sub(start) < p.length {
 			s.merge(part)
 			return
 		}
 	}
-	size := slotBytes
-	if len(p.slots) == 0 {
-		size += key.size()
+	c.bytes += slotBytes
+	p.slots = append(p.slots, new(*part))
+}
+
+// evict removes the newest pair of the client that holds most, until at most maxBytes are left.
+func (c *callStore) evict(maxBytes int) {
+	size := func(p *pairSlots) int { return p.size() + slotBytes*len(p.slots) }
+	pairs := slices.SortedFunc(maps.Values(c.pairs), func(a, b *pairSlots) int { return a.created.Compare(b.created) })
+	byClient := map[string]int{}
+	held := map[*pairSlots]int{} // the bytes of a pair and of the older pairs of its client
+	for _, p := range pairs {
+		byClient[p.client] += size(p)
+		held[p] = byClient[p.client]
 	}
-	if c.bytes+size <= maxBytes {
-		c.bytes += size
-		p.slots = append(p.slots, new(*part))
-		c.pairs[key] = p
+	slices.SortFunc(pairs, func(a, b *pairSlots) int { return cmp.Compare(held[b], held[a]) })
+	for n := 0; c.bytes > maxBytes; n++ {
+		c.bytes -= size(pairs[n])
+		delete(c.pairs, pairs[n].pair)
 	}
 }
 

@@ -58,10 +58,10 @@ func NewMonitor(cluster Cluster) *Monitor {
 	}
 }
 
-// Report stores reports that have passed [Validate]. The number of registered instances determines how many are kept.
-func (m *Monitor) Report(reports []api.CallReport, instances int) {
+// Report stores reports of a client that have passed [Validate]. The number of registered instances determines how many are kept.
+func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
-		m.calls.add(reports, instances)
+		m.calls.add(client, reports, instances)
 	}
 }
 

@@ -63,7 +63,7 @@ func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
 // the calls between names for which include returns true.
 //
 // Queries run one at a time, because one can need far more memory than its client has reserved. The error is that of ctx.
-func (m *Monitor) Series(ctx context.Context, services []string, include func(name string) bool) (api.CallSeries, error) {
+func (m *Monitor) Series(ctx context.Context, services []string, include func(from, to string) bool) (api.CallSeries, error) {
 	if err := m.seriesQueue.Acquire(ctx, 1); err != nil {
 		return api.CallSeries{}, err
 	}
@@ -73,7 +73,7 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(na
 	byService := map[string][]pairSeries{}
 	for _, response := range responses {
 		for _, p := range response {
-			if include(p.From) && include(p.To) {
+			if include(p.From, p.To) {
 				byService[p.To] = append(byService[p.To], p)
 			}
 		}

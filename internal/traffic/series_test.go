@@ -18,9 +18,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-func everyName(string) bool { return true }
+func everyName(_, _ string) bool { return true }
 
-func mustSeries(t testing.TB, m *Monitor, include func(string) bool, services ...string) api.CallSeries {
+func mustSeries(t testing.TB, m *Monitor, include func(from, to string) bool, services ...string) api.CallSeries {
 	t.Helper()
 	series, err := m.Series(t.Context(), services, include)
 	if err != nil {
@@ -41,9 +41,9 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 				m, start := NewMonitor(singleNode{}), time.Now()
 				for time.Since(start) < 2*Window {
 					for n := range otherPairs {
-						m.Report(reportOf(fmt.Sprint("other-", n), 1), 0)
+						m.Report("client", reportOf(fmt.Sprint("other-", n), 1), 0)
 					}
-					m.Report([]api.CallReport{
+					m.Report("client", []api.CallReport{
 						{From: "web", To: "payments", Period: registry.Duration(interval), Count: uint64(interval.Seconds())},
 					}, 0)
 					time.Sleep(interval / clients)
@@ -82,7 +82,7 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 		other, start := NewMonitor(singleNode{}), time.Now().UTC()
 		m := NewMonitor(twoNodes{other: other})
 		report := func(to *Monitor, from string, period registry.Duration, count, failed uint64, latency time.Duration) {
-			to.Report([]api.CallReport{{
+			to.Report("client", []api.CallReport{{
 				From: from, To: "payments", Period: period, Count: count, Failed: failed,
 				Latencies: []api.LatencyBucket{{UpTo: registry.Duration(latency), Count: count}},
 			}}, 0)
@@ -91,12 +91,12 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 		report(m, "web", 10*second, 90, 0, time.Millisecond)
 		report(other, "shop", 10*second, 10, 5, time.Second)
 		report(other, "secret", 10*second, 1000, 1000, time.Minute)
-		other.Report(reportOf("ledger", 1), 0)
+		other.Report("client", reportOf("ledger", 1), 0)
 		time.Sleep(3 * Step)
 		report(m, "web", 15*second, 30, 0, time.Millisecond)
 		time.Sleep(2 * Step)
 
-		got := mustSeries(t, m, func(name string) bool { return name != "secret" }, "payments", "idle")
+		got := mustSeries(t, m, func(from, _ string) bool { return from != "secret" }, "payments", "idle")
 		want := api.CallSeries{Step: 10 * second, MissingNodes: []string{}, Services: map[string][]api.CallPoint{
 			"idle": {},
 			"payments": {
@@ -117,7 +117,7 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 
 func TestSeriesNamesOlderNode(t *testing.T) {
 	m := NewMonitor(twoNodes{})
-	m.Report([]api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
+	m.Report("client", []api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
 	got := mustSeries(t, m, everyName, "payments")
 	if len(got.Services["payments"]) == 0 || !slices.Equal(got.MissingNodes, []string{"n2"}) {
 		t.Errorf("got %+v, want the points of n1, and n2 missing", got)
@@ -127,7 +127,8 @@ func TestSeriesNamesOlderNode(t *testing.T) {
 func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
 	m := NewMonitor(singleNode{})
 	for n := range maxSeriesSlots / 4 {
-		m.Report([]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(Window), Count: 1}}, 100_000)
+		m.Report("client",
+			[]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(Window), Count: 1}}, 100_000)
 	}
 	if got := mustSeries(t, m, everyName, "payments"); len(got.Services["payments"]) > 0 || len(got.MissingNodes) != 1 {
 		t.Errorf("got %+v, want no points, and the node missing", got)
@@ -163,7 +164,7 @@ func BenchmarkSeries(b *testing.B) {
 	for n := range 2000 {
 		names = append(names, fmt.Sprint("service-", n))
 		for caller := range 5 {
-			other.Report([]api.CallReport{
+			other.Report("client", []api.CallReport{
 				{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(Window), Count: 1},
 			}, 100_000)
 		}

@@ -26,7 +26,7 @@ func TestRateOfClientsThatReportAlternately(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewMonitor(singleNode{})
 			for n := range 10 * clients {
-				m.Report(reportOf("payments", 60), 0)
+				m.Report("client", reportOf("payments", 60), 0)
 				got, want := m.Calls(t.Context(), "").Calls[0].Rate, float64(clients)
 				if (clients == 1 || n >= 5*clients) && math.Abs(got-want) > want/10 {
 					t.Errorf("after report %d: the rate is %f, want %f", n, got, want)
@@ -43,15 +43,15 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
 			want := memlimit.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
-			for n := range want + 1 {
-				m.Report([]api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
+			for n := range want {
+				m.Report("client", []api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
 			}
 			if got := len(m.Calls(t.Context(), "").Calls); got != want {
 				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
 			}
 		}
 		time.Sleep(Window)
-		m.Report(reportOf("new", 1), 0)
+		m.Report("client", reportOf("new", 1), 0)
 		if got := len(m.Calls(t.Context(), "").Calls); got != 1 {
 			t.Errorf("got %d pairs, want only the new one", got)
 		}
@@ -62,6 +62,38 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 	})
 }
 
+func TestFullStoreEvictsFromTheClientThatHoldsMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewMonitor(singleNode{})
+		m.Report("flood", reportOf("before", 1), 0)
+		for n := range 10_000 {
+			time.Sleep(time.Microsecond)
+			m.Report("flood", []api.CallReport{{From: fmt.Sprint("x", n), To: "shop", Period: second, Count: 1}}, 0)
+			if n%100 == 0 {
+				m.Report("web", reportOf(fmt.Sprint("s", n), 1), 0)
+			}
+			if limit := memlimit.CallReports.Bytes(0); m.calls.bytes > limit {
+				t.Fatalf("the reports take %d bytes, want at most %d", m.calls.bytes, limit)
+			}
+		}
+		if got := len(m.Calls(t.Context(), "web").Calls); got != 101 {
+			t.Errorf("got %d pairs, want the 100 of the other client and the one from before the flood", got)
+		}
+		time.Sleep(Window)
+		if m.Calls(t.Context(), ""); m.calls.bytes != 0 {
+			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
+		}
+	})
+}
+
+// BenchmarkFloodOfReports measures a report of a new pair in the largest store, with its part of the evictions.
+func BenchmarkFloodOfReports(b *testing.B) {
+	m := NewMonitor(singleNode{})
+	for n := 0; b.Loop(); n++ {
+		m.Report("flood", reportOf(fmt.Sprint("s", n), 1), memlimit.MaxInstances)
+	}
+}
+
 // docs/reference/api-concepts.md promises this number.
 func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -69,7 +101,7 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 		for range 2 * Window / MinReportInterval {
 			time.Sleep(MinReportInterval)
 			for n := range 750 {
-				m.Report([]api.CallReport{{From: fmt.Sprint("caller-", n), To: "payments", Period: 5 * second, Count: 5}}, 0)
+				m.Report("client", []api.CallReport{{From: fmt.Sprint("caller-", n), To: "payments", Period: 5 * second, Count: 5}}, 0)
 			}
 			if limit := memlimit.CallReports.Bytes(0); m.calls.bytes+slotBytes > limit {
 				t.Fatalf("the reports take %d of %d bytes, want room for more", m.calls.bytes, limit)
@@ -113,7 +145,7 @@ func (singleNode) NodeNames() map[string]string { return map[string]string{"r1":
 func TestQueryNamesUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
-		m.Report(reportOf("payments", 1), 0)
+		m.Report("client", reportOf("payments", 1), 0)
 		got := m.Calls(t.Context(), "")
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {
 			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), responseTimeout)

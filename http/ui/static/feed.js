@@ -80,7 +80,8 @@ export const feedEntry = (when, condition, title, ...lines) =>
 export function serviceFeed(view, history) {
   const keyOf = ({to, cause}) => [to, cause.rule, cause.evidence, cause.by?.identity, cause.by?.address, cause.by?.user_agent].join();
   const groups = group(history.transitions, keyOf);
-  const empty = history.loaded && !groups.length && h('p', {class: 'count'}, 'No changes are recorded.');
+  const note = history.forbidden ? 'The history needs a token with --read for this service.' : 'No changes are recorded.';
+  const empty = (history.loaded || history.forbidden) && !groups.length && h('p', {class: 'count'}, note);
   return feed(view, 'What happened', empty, groups, transitions => {
     const [latest] = transitions;
     const {by, evidence} = latest.cause;

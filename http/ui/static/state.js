@@ -41,7 +41,7 @@ async function refresh(entry, path, interval, onData) {
     entry.error = error;
     if (error.status === 401) me.due = 0;
   }
-  entry.due = performance.now() + (entry.error ? SECOND : interval);
+  entry.due = performance.now() + (entry.error && entry.error.status !== 403 ? SECOND : interval);
   redraw();
 }
 
@@ -155,6 +155,11 @@ class History {
       this.#set([...this.transitions.filter(t => t.index > response.index), ...response.transitions.map(parseTime)]);
     });
     return this;
+  }
+
+  /** Whether the token may read the service only because it is public. */
+  get forbidden() {
+    return this.#request.error?.status === 403;
   }
 
   reload() {
