@@ -14,6 +14,8 @@ x-node: &node
     MUSTER_JOIN: muster1:7302,muster2:7302,muster3:7302
     MUSTER_BOOTSTRAP_EXPECT: 3
     MUSTER_INSECURE: "true"
+    # Published ports do not arrive on the loopback interface. With this list, the nodes refuse other domain names there too.
+    MUSTER_ALLOWED_HOST: host.docker.internal
     # Without Jaeger, the nodes would log failed exports. The flag --profile does not set this variable.
     OTEL_EXPORTER_OTLP_ENDPOINT: ${COMPOSE_PROFILES:+http://jaeger:4318}
   healthcheck:

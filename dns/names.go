@@ -8,11 +8,12 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The kinds of names. The first three are also the label that marks a name.
+// The kinds of names. The first four are also the label that marks a name.
 const (
 	kindService = "service" // [tag.]name.service, or _name._tag.service
 	kindHost    = "node"    // name.node
 	kindAddress = "addr"    // 7f000001.addr, the target of an SRV record
+	kindServers = "ns"      // all name servers; the SOA record has this name
 	kindParent  = "parent"  // has no records, but names below it do
 	kindUnknown = "unknown" // does not exist
 	kindForeign = "foreign" // belongs to another domain
@@ -21,22 +22,28 @@ const (
 // name is a name in a question, in lower case.
 type name struct {
 	kind    string
-	zone    string // "muster." or "consul."
+	zone    string // such as "muster."
 	subject string // the name of the service or host, or the address
 	tag     string // of a service; "" means any
 }
 
-// parseName parses a name. The label of the data center may stand before the zone.
-func parseName(text, datacenter string) name {
-	labels := dns.SplitDomainName(strings.ToLower(text))
-	zone, labels := cutLast(labels)
-	if zone != "muster" && zone != "consul" {
+// parseName parses a name in the longest of the zones that contains it. The label of the data center may stand before the zone.
+func parseName(text, datacenter string, zones []string) name {
+	zone := ""
+	for _, z := range zones {
+		if len(z) > len(zone) && dns.IsSubDomain(z, text) {
+			zone = z
+		}
+	}
+	if zone == "" {
 		return name{kind: kindForeign}
 	}
+	labels := dns.SplitDomainName(strings.ToLower(text))
+	labels = labels[:len(labels)-dns.CountLabel(zone)]
 	if last, rest := cutLast(labels); strings.EqualFold(last, datacenter) {
 		labels = rest
 	}
-	n := name{kind: kindUnknown, zone: zone + "."}
+	n := name{kind: kindUnknown, zone: zone}
 	kind, before := cutLast(labels)
 	if strings.HasPrefix(kind, "_") { // The form of RFC 2782 may omit the label.
 		kind, before = kindService, labels
@@ -45,6 +52,8 @@ func parseName(text, datacenter string) name {
 	switch {
 	case len(labels) == 0, isKind && len(before) == 0:
 		n.kind = kindParent
+	case kind == kindServers && len(before) == 0:
+		n.kind = kindServers
 	case kind != kindService && isKind:
 		n.kind, n.subject = kind, strings.Join(before, ".")
 	case kind != kindService:

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 
@@ -16,20 +17,25 @@ import (
 // minRecordBytes is the size of the smallest record in a message: an A record with a compressed name.
 const minRecordBytes = 16
 
+// maxNames limits the names that one query looks up: its own, and the targets of aliases and SRV records. Each may be a large service.
+const maxNames = 16
+
 // lookup is the state of one query.
 type lookup struct {
-	dns.Question
-	name  name
-	ttl   uint32
-	reply *dns.Msg
-	limit int // one more record than the answer has room for
+	dns.Question // has the name that is being looked up, which may be a target
+	name         name
+	server       *Server
+	reply        *dns.Msg
+	limit        int      // one more record than the answer has room for
+	names        int      // how many were looked up
+	targets      []string // of the SRV records of instances with a host name
 }
 
 // answer fills the reply to a query. It may add more records than fit into a size.
 func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg, size int) {
 	q := reply.Question[0]
-	l := lookup{Question: q, name: parseName(q.Name, s.node.Datacenter()), ttl: s.ttl, reply: reply, limit: size/minRecordBytes + 1}
-	if l.name.kind == kindForeign || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	l := lookup{Question: q, server: s, reply: reply, limit: size/minRecordBytes + 1}
+	if !l.setName(q.Name) || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		reply.Rcode = dns.RcodeRefused
 		return
 	}
@@ -38,20 +44,65 @@ func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg,
 		reply.Rcode = dns.RcodeServerFailure
 		return
 	}
-	reply.Rcode = l.find(view)
-	if reply.Authoritative = reply.Rcode != dns.RcodeRefused; reply.Authoritative && len(reply.Answer) == 0 {
-		reply.Ns = []dns.RR{l.soa()} // It tells resolvers how long a negative answer is valid; see RFC 2308.
+	reply.Rcode = l.resolve(view)
+	reply.Authoritative = reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError
+	l.addTargets(view)
+}
+
+// setName sets the name to look up, and reports whether it is in a zone of this server.
+func (l *lookup) setName(text string) bool {
+	l.Name, l.name = text, parseName(text, l.server.node.Datacenter(), l.server.zones)
+	return l.name.kind != kindForeign
+}
+
+// resolve adds the records of the name, and follows aliases within the zones of this server (RFC 1034, section 4.3.2). It returns the
+// response code of the last name (RFC 6604).
+func (l *lookup) resolve(view node.View) int {
+	isAnswered := func(r dns.RR) bool { return strings.EqualFold(r.Header().Name, l.Name) }
+	for l.names < maxNames && !slices.ContainsFunc(l.reply.Answer, isAnswered) {
+		l.names++
+		aliases := len(l.reply.Answer)
+		switch code := l.find(view); {
+		case code == dns.RcodeRefused && aliases > 0:
+			return dns.RcodeSuccess // The alias is public, but its target is not.
+		case code == dns.RcodeRefused:
+			return code
+		case len(l.reply.Answer) == aliases:
+			l.reply.Ns = []dns.RR{l.soa()} // It tells resolvers how long a negative answer is valid; see RFC 2308.
+			return code
+		}
+		if alias, ok := l.reply.Answer[aliases].(*dns.CNAME); !ok || l.Qtype == dns.TypeCNAME || !l.setName(alias.Target) {
+			return dns.RcodeSuccess
+		}
 	}
+	l.reply.Answer = nil // The aliases form a loop, or are too many.
+	return dns.RcodeServerFailure
+}
+
+// addTargets adds the addresses of the SRV targets that are services or hosts of this server, as additional records.
+func (l *lookup) addTargets(view node.View) {
+	target := lookup{Question: dns.Question{Qtype: dns.TypeANY}, server: l.server, limit: l.limit, names: l.names}
+	var records []dns.RR
+	for _, name := range l.targets {
+		if target.reply = new(dns.Msg); target.setName(name) && target.resolve(view) == dns.RcodeSuccess {
+			records = append(records, target.reply.Answer...)
+		}
+	}
+	l.reply.Extra = append(l.reply.Extra, dns.Dedup(records, nil)...)
 }
 
 // find adds the records of the name, and returns the response code.
 func (l *lookup) find(view node.View) int {
-	exists := false
+	exists := true
 	switch hosts := view.Hosts(); l.name.kind {
+	case kindUnknown:
+		exists = false
 	case kindParent:
-		if exists = true; l.Qtype == dns.TypeSOA && dns.CountLabel(l.Name) == 1 {
-			l.reply.Answer = []dns.RR{l.soa()}
+		if strings.EqualFold(l.Name, l.name.zone) {
+			l.addZone()
 		}
+	case kindServers:
+		l.addAddresses(l.server.node.NameServers()...)
 	case kindAddress:
 		var ip netip.Addr
 		if ip, exists = parseAddress(l.name.subject); exists {
@@ -72,6 +123,20 @@ func (l *lookup) find(view node.View) int {
 		return dns.RcodeNameError
 	}
 	return dns.RcodeSuccess
+}
+
+// addZone adds the records of the zone itself. A name server is named after its address, so that every caller can resolve it.
+func (l *lookup) addZone() {
+	if l.Qtype == dns.TypeSOA || l.Qtype == dns.TypeANY {
+		l.reply.Answer = append(l.reply.Answer, l.soa())
+	}
+	for _, address := range l.server.node.NameServers() {
+		if ip, err := netip.ParseAddr(address); err == nil && (l.Qtype == dns.TypeNS || l.Qtype == dns.TypeANY) {
+			target := addressName(ip, l.name.zone)
+			l.reply.Answer = append(l.reply.Answer, &dns.NS{Hdr: l.header(l.Name, dns.TypeNS), Ns: target})
+			l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
+		}
+	}
 }
 
 // addService adds the records of the instances that a discovery returns, in a random order. It returns false if there are none.
@@ -114,7 +179,7 @@ func (l *lookup) addAddresses(addresses ...string) {
 		}
 	}
 	if len(seen) == 0 && alias != "" && slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypeANY}, l.Qtype) {
-		l.reply.Answer = []dns.RR{&dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(alias)}}
+		l.reply.Answer = append(l.reply.Answer, &dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(alias)})
 	}
 }
 
@@ -130,6 +195,8 @@ func (l *lookup) addSRV(hosts node.Hosts, instances []*registry.Instance) {
 			if target = addressName(ip, l.name.zone); ports[i.Address] == nil {
 				l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
 			}
+		} else if ports[i.Address] == nil {
+			l.targets = append(l.targets, target)
 		}
 		ports[i.Address] = append(ports[i.Address], i.Port)
 		l.reply.Answer = append(l.reply.Answer, &dns.SRV{
@@ -148,15 +215,15 @@ func (l *lookup) addressRecord(owner string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: l.header(owner, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-// soa returns the start of the zone. No other server copies the zone, so only the last field has an effect.
+// soa returns the start of the zone. A stub zone of BIND asks for the name servers again after Refresh seconds.
 func (l *lookup) soa() dns.RR {
 	zone := l.name.zone
 	return &dns.SOA{
 		Hdr: l.header(zone, dns.TypeSOA), Ns: "ns." + zone, Mbox: "hostmaster." + zone,
-		Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: l.ttl,
+		Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: l.server.ttl,
 	}
 }
 
 func (l *lookup) header(owner string, recordType uint16) dns.RR_Header {
-	return dns.RR_Header{Name: owner, Rrtype: recordType, Class: dns.ClassINET, Ttl: l.ttl}
+	return dns.RR_Header{Name: owner, Rrtype: recordType, Class: dns.ClassINET, Ttl: l.server.ttl}
 }

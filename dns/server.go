@@ -76,13 +76,18 @@ func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
 // It has its own loops, because the server of miekg/dns starts a goroutine for each packet without a limit.
 type Server struct {
 	node    *node.Node
-	ttl     uint32 // seconds
+	zones   []string // in lower case, with a final dot
+	ttl     uint32   // seconds
 	log     *slog.Logger
 	queries *prometheus.CounterVec
 }
 
-// New returns a server. The TTL applies to all records and to negative answers, in whole seconds.
-func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
+// New returns a server for muster., consul. and further domains. The TTL applies to all records and to negative answers, in whole seconds.
+func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *Server {
+	zones := []string{"muster.", "consul."}
+	for _, domain := range domains {
+		zones = append(zones, dns.CanonicalName(domain))
+	}
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
 		Help: "DNS queries by response code.",
@@ -90,7 +95,7 @@ func New(n *node.Node, ttl time.Duration, log *slog.Logger) *Server {
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
 		queries.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first query only if it has seen the 0.
 	}
-	return &Server{node: n, ttl: uint32(ttl / time.Second), log: ratelog.New(log), queries: queries}
+	return &Server{node: n, zones: zones, ttl: uint32(ttl / time.Second), log: ratelog.New(log), queries: queries}
 }
 
 // Metrics returns the metrics of the server.

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
@@ -36,7 +37,8 @@ func newFixture(t testing.TB, options ...func(*node.Config)) fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.server, f.address = New(f.member.Node, 5*time.Second, slog.New(slog.NewTextHandler(failingWriter{}, nil))), ports.Addr()
+	domains := []string{"SD.example.com", "c1.consul"}
+	f.server, f.address = New(f.member.Node, domains, 5*time.Second, slog.New(slog.NewTextHandler(failingWriter{}, nil))), ports.Addr()
 	t.Cleanup(concurrent.Start(context.Background(), func(ctx context.Context) { f.server.Serve(ctx, ports) }))
 	return f
 }
@@ -122,6 +124,77 @@ func TestNames(t *testing.T) {
 		"example.com. A":                                    "REFUSED",
 		". NS":                                              "REFUSED",
 		"muster. AXFR":                                      "REFUSED",
+	} {
+		f.want(query, want)
+	}
+}
+
+func TestFurtherDomains(t *testing.T) {
+	f := newFixture(t)
+	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 80})
+	for query, want := range map[string]string{
+		"web.service.dc1.sd.Example.com. SRV": "NOERROR, 1 100 80 0a000001.addr.sd.example.com., 10.0.0.1",
+		"none.service.sd.example.com. A":      "NXDOMAIN, SOA sd.example.com. 5",
+		"web.service.c1.consul. A":            "NOERROR, 10.0.0.1",
+		"web.service.dc1.consul. A":           "NOERROR, 10.0.0.1",
+		"web.service.xsd.example.com. A":      "REFUSED",
+		`web.service\.sd.example.com. A`:      "REFUSED",
+		"example.com. NS":                     "REFUSED",
+	} {
+		f.want(query, want)
+	}
+}
+
+// largerCluster adds nodes with different addresses for DNS.
+type largerCluster struct{ node.Admin }
+
+func (c largerCluster) Nodes() []api.Node {
+	self := c.Admin.Nodes()[0]
+	self.DNS = "10.0.0.1:53"
+	return []api.Node{
+		self,
+		{ID: "same-machine", Gossip: "10.0.0.1:7312", DNS: "10.0.0.1:54", Health: api.NodeHealthy},
+		{ID: "all-interfaces", Gossip: "10.0.0.2:7302", DNS: "[::]:53", Health: api.NodeHealthy},
+		{ID: "loopback", Gossip: "10.0.0.3:7302", DNS: "127.0.0.1:53", Health: api.NodeHealthy},
+		{ID: "no-dns", Gossip: "10.0.0.4:7302", Health: api.NodeHealthy},
+		{ID: "dead", Gossip: "10.0.0.5:7302", DNS: "10.0.0.5:53", Health: api.NodeUnreachable},
+	}
+}
+
+func TestZoneHasNameServers(t *testing.T) {
+	for _, access := range []*node.Access{nil, {}} {
+		f := newFixture(t, func(c *node.Config) { c.Access, c.Admin = access, largerCluster{c.Admin} })
+		f.want("Muster. NS", "NOERROR, 0a000001.addr.muster., 0a000002.addr.muster., 10.0.0.1, 10.0.0.2")
+		f.want("c1.consul. NS", "NOERROR, 0a000001.addr.c1.consul., 0a000002.addr.c1.consul., 10.0.0.1, 10.0.0.2")
+		f.want("0a000002.addr.muster. A", "NOERROR, 10.0.0.2")
+		f.want("ns.muster. A", "NOERROR, 10.0.0.1, 10.0.0.2")
+		f.want("service.muster. NS", "NOERROR, SOA muster. 5")
+	}
+}
+
+func TestOwnAliasesAreFollowed(t *testing.T) {
+	f := newFixture(t, func(c *node.Config) { c.Access = &node.Access{Public: []string{"p*"}} })
+	addresses := map[string]string{
+		"p": "10.0.0.1", "p1": "p.service.muster", "p2": "p1.service.consul", "p-loop": "p-loop.service.muster",
+		"p-gone": "p-none.service.muster", "p-secret": "secret.service.muster", "secret": "10.0.0.2",
+	}
+	for n := 3; n <= maxNames; n++ {
+		addresses[fmt.Sprint("p", n)] = fmt.Sprintf("p%d.service.muster", n-1)
+	}
+	for service, address := range addresses {
+		f.register(registry.Instance{Service: service, Address: address, Port: 80})
+	}
+	for query, want := range map[string]string{
+		"p2.service.muster. A":         "NOERROR, 10.0.0.1, p.service.muster., p1.service.consul.",
+		"p2.service.muster. CNAME":     "NOERROR, p1.service.consul.",
+		"p1.service.muster. AAAA":      "NOERROR, SOA muster. 5, p.service.muster.",
+		"p1.service.muster. SRV":       "NOERROR, 1 100 80 p.service.muster., 10.0.0.1",
+		"p16.service.muster. A":        "SERVFAIL",
+		"p-loop.service.muster. A":     "SERVFAIL",
+		"p-loop.service.muster. SRV":   "NOERROR, 1 100 80 p-loop.service.muster.",
+		"p-gone.service.muster. A":     "NXDOMAIN, SOA muster. 5, p-none.service.muster.",
+		"p-secret.service.muster. A":   "NOERROR, secret.service.muster.",
+		"p-secret.service.muster. SRV": "NOERROR, 1 100 80 secret.service.muster.",
 	} {
 		f.want(query, want)
 	}

@@ -3,7 +3,9 @@ package http
 import (
 	"fmt"
 	nethttp "net/http"
+	"strings"
 
+	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/internal/api"
 )
 
@@ -31,12 +33,14 @@ func (h *handler) checkOrigin(r *nethttp.Request) error {
 	}
 }
 
-// refuseHealthCheck responds to a request that a health check has sent, and reports whether it did. Clients choose the address, method
+// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. Clients choose the address, method
 // and path of a check, and a node can't know all addresses that lead to the API.
-func (h *handler) refuseHealthCheck(w *response, r *nethttp.Request) bool {
-	if r.Header[api.HeaderCheck] == nil {
-		return false
+func (h *handler) checkSender(r *nethttp.Request) error {
+	if r.Header[api.HeaderCheck] != nil {
+		return api.NewProblem(api.CodeForbidden, "health checks must not call the API of Muster; use a check of type tcp")
 	}
-	h.writeError(w, r, api.NewProblem(api.CodeForbidden, "health checks must not call the API of Muster; use a check of type tcp"))
-	return true
+	if err := allowedhost.Check(r, h.config.AllowedHosts); err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {
+		return api.NewProblem(api.CodeForbidden, err.Error())
+	}
+	return nil
 }

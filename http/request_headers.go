@@ -72,12 +72,12 @@ func idempotencyKey(r *nethttp.Request) (string, error) {
 // last address that is no trusted proxy is the first one that a client can't choose.
 func (h *handler) sourceAddress(r *nethttp.Request) string {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	if len(h.proxies) == 0 {
+	if len(h.config.TrustedProxies) == 0 {
 		return address
 	}
 	source, _ := netip.ParseAddr(address)
 	for _, text := range slices.Backward(strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")) {
-		trusted := slices.ContainsFunc(h.proxies, func(p netip.Prefix) bool { return p.Contains(source) })
+		trusted := slices.ContainsFunc(h.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(source) })
 		client, ok := parseForwarded(strings.TrimSpace(text))
 		if !trusted || !ok || client.IsLoopback() && !source.IsLoopback() { // That client runs on the machine of the proxy.
 			break

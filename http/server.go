@@ -37,6 +37,10 @@ type Config struct {
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
 	TrustedProxies []netip.Prefix
 
+	// AllowedHosts are the domain names of the API; see [allowedhost.Check]. The host:port in Advertised is allowed too.
+	AllowedHosts []string
+	Advertised   string
+
 	// DNSAddr is where the node serves DNS, or "". Consul's API tells it to clients.
 	DNSAddr string
 
@@ -71,7 +75,7 @@ func New(c Config) (*Server, error) {
 		origins: nethttp.NewCrossOriginProtection(),
 		metrics: metrics,
 		consul:  consul.New(c.Node, c.DNSAddr, c.Logger),
-		proxies: c.TrustedProxies,
+		config:  c,
 		// If one metric fails, show the others.
 		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
 	}
@@ -128,7 +132,7 @@ type handler struct {
 	log            *slog.Logger
 	router         *mux.Router
 	consul         *consul.API
-	proxies        []netip.Prefix
+	config         Config
 	origins        *nethttp.CrossOriginProtection
 	metrics        *metrics
 	metricsHandler nethttp.Handler
@@ -142,7 +146,8 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	defer h.observe(w, r)
 	defer h.handlePanic(w, r)
 	h.setCommonHeaders(w)
-	if h.refuseHealthCheck(w, r) {
+	if err := h.checkSender(r); err != nil {
+		h.writeError(w, r, err)
 		return
 	}
 	if headerTooLarge(r) {

@@ -53,3 +53,15 @@ func TestOpenCircuitBreakerIsCounted(t *testing.T) {
 	})
 	f.wantMetrics(`muster_proxy_retries_total{service="payments"}`)
 }
+
+func TestMetricsRefuseAForeignHost(t *testing.T) {
+	port := listen(t, "127.0.0.1:0")
+	f := newFixture(t, func(c *Config) { c.Metrics, c.AllowedHosts = port, []string{"own.example"} })
+	for host, want := range map[string]int{"own.example": http.StatusOK, "page.example": http.StatusForbidden} {
+		r := f.request(http.MethodGet, "http://"+port.Addr().String()+"/metrics", nil)
+		r.Host = host
+		if got := f.read(f.openWith(new(http.Transport), r)).StatusCode; got != want {
+			t.Errorf("%s: got %d, want %d", host, got, want)
+		}
+	}
+}

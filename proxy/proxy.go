@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/lb"
@@ -45,6 +46,9 @@ type Config struct {
 
 	// Metrics serves /metrics, unless it is nil.
 	Metrics *net.TCPListener
+
+	// AllowedHosts are the domain names under which the metrics are served; see [allowedhost.Check].
+	AllowedHosts []string
 
 	// Strategy is one of [lb.Strategies], for HTTP requests. If it is empty, the default of the mesh applies.
 	Strategy string
@@ -98,6 +102,7 @@ func Start(c Config) (*Proxy, error) {
 		p.addresses = append(p.addresses, listener.Addr().(*net.TCPAddr))
 	}
 	p.metrics = newMetrics(p.connections.count, p.services.cacheAge)
+	p.metrics.handler = allowedhost.Handler(p.metrics.handler, c.AllowedHosts)
 	if err := p.openMesh(c); err != nil {
 		abort()
 		return nil, err

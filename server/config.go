@@ -42,6 +42,9 @@ type Config struct {
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
 	TrustedProxies []netip.Prefix
 
+	AllowedHosts []string // further names that the API accepts in the header Host; see package allowedhost
+	DNSDomains   []string // further domains, besides muster and consul
+
 	// DNSTTL is how long resolvers may keep a DNS answer, in whole seconds.
 	DNSTTL time.Duration
 

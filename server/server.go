@@ -150,8 +150,9 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	}
 	s.http, err = http.New(http.Config{
 		Node: s.node, TrustedProxies: s.config.TrustedProxies, DNSAddr: s.DNSAddr(), Logger: s.config.Logger, Metrics: s.config.Metrics,
+		AllowedHosts: s.config.AllowedHosts, Advertised: s.HTTPAddr(),
 	})
-	dnsServer := dns.New(s.node, s.config.DNSTTL, s.config.Logger)
+	dnsServer := dns.New(s.node, s.config.DNSDomains, s.config.DNSTTL, s.config.Logger)
 	if err := cmp.Or(err, s.config.Metrics.Register(dnsServer.Metrics())); err != nil {
 		return err
 	}
@@ -323,6 +324,7 @@ func (s *Server) clusterConfig(rejoin membership.Rejoin, transport memberlist.Tr
 		Self: peer.Info{
 			Name: c.ID, HTTPAddr: s.HTTPAddr(), PeerAddr: c.AdvertisePeer, BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
 			Zone: c.Zone, Datacenter: c.Datacenter, Version: c.Version, Meta: c.Meta, CommandVersion: fsm.CommandVersion,
+			DNSAddr: s.DNSAddr(),
 		},
 		Gossip:     gossip.Config{Listen: c.GossipAddr, Advertise: c.AdvertiseGossip, Join: c.Join, Transport: transport},
 		Membership: membership.Config{BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin, DeadAfter: c.DeadAfter},

@@ -34,6 +34,7 @@ const (
 
 func (p *process) demo() *cobra.Command {
 	var port int
+	var allowedHosts domainNames
 	script := choice{allowed: []string{scriptLeaderKill, scriptTrace}}
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -59,7 +60,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 			if script.value == "" && p.connection.format.value != formatTable {
 				return usagef("--format %s needs --script %s", p.connection.format.value, scriptLeaderKill)
 			}
-			nodes, err := p.chooseDemoPorts(cmd.Context(), port)
+			nodes, err := p.chooseDemoPorts(cmd.Context(), port, allowedHosts)
 			if err != nil {
 				return err
 			}
@@ -81,6 +82,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 	}
 	cmd.Flags().IntVar(&port, "http-port", 0,
 		"HTTP port of the first node (default 7300, or 7400, 7500 and so on if ports are in use)")
+	cmd.Flags().Var(&allowedHosts, "allowed-host", allowedHostHelp)
 	cmd.Flags().Var(&script, "script", "run this script instead of reading keys")
 	cmd.GroupID = groupServer
 	p.disableConnectionFlags(cmd, "format")
@@ -88,7 +90,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 }
 
 // chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
-func (p *process) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.Node, err error) {
+func (p *process) chooseDemoPorts(ctx context.Context, port int, allowedHosts []string) (nodes []*demo.Node, err error) {
 	const first, last, step = 7300, 9900, 100
 	d := devCommand{nodes: demoNodes, httpPort: port}
 	if port == 0 {
@@ -104,7 +106,7 @@ func (p *process) chooseDemoPorts(ctx context.Context, port int) (nodes []*demo.
 		return nil, err
 	}
 	for i := range d.nodes {
-		n := &demo.Node{Name: nodeName(i)}
+		n := &demo.Node{Name: nodeName(i), AllowedHosts: allowedHosts}
 		n.HTTP, n.Peer, n.Gossip, n.DNS = d.addresses(i)
 		nodes = append(nodes, n)
 	}

@@ -47,6 +47,8 @@ type devCommand struct {
 	secure   bool
 	log      logFlags
 
+	allowedHosts, dnsDomains []string
+
 	tls devTLSDir // "" unless secure is set
 
 	memory   memlimit.Node     // of each node
@@ -79,8 +81,10 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
 	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster, with TLS and tokens")
+	flags.Var((*domainNames)(&d.allowedHosts), "allowed-host", allowedHostHelp)
+	flags.Var((*domainNames)(&d.dnsDomains), "dns-domain", dnsDomainHelp)
 	d.log.addTo(flags, "error")
-	return withPprof(cmd)
+	return withPprof(cmd, &d.allowedHosts)
 }
 
 func (d *devCommand) validate() error {
@@ -213,6 +217,8 @@ func (p *process) startDevNodes(ctx context.Context, d *devCommand, dir string, 
 			BootstrapExpect: d.nodes,
 			RaftMultiplier:  1,
 			MemoryLimit:     d.memory,
+			AllowedHosts:    d.allowedHosts,
+			DNSDomains:      d.dnsDomains,
 			Datacenter:      "dc1",
 			Version:         currentBuild().Version,
 			TracerProvider:  d.exporter.Provider(cmp.Or(os.Getenv("OTEL_SERVICE_NAME"), "muster"), nodeName(i)),

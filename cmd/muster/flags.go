@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/big"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -155,6 +156,32 @@ func (kv keyValues) String() string {
 	}
 	return strings.Join(list, ",")
 }
+
+// domainNames is a flag for a list of domain names. It keeps them in lower case, without a final dot.
+type domainNames []string
+
+// maxDomainBytes leaves room for the names that DNS forms below a domain.
+const maxDomainBytes = 200
+
+var validDomain = regexp.MustCompile(`^[\w-]{1,63}(\.[\w-]{1,63})*\.?$`)
+
+func (d *domainNames) Set(text string) error {
+	if len(text) > maxDomainBytes || !validDomain.MatchString(text) {
+		return fmt.Errorf("must be a name such as muster.example.com, without a port or *, and at most %d bytes long", maxDomainBytes)
+	}
+	*d = append(*d, strings.ToLower(strings.TrimSuffix(text, ".")))
+	return nil
+}
+
+func (d *domainNames) Type() string { return "stringSlice" }
+
+func (d *domainNames) String() string { return strings.Join(*d, ",") }
+
+// The help of flags that several commands have.
+const (
+	allowedHostHelp = "domain `name` that requests without TLS may have in the header Host; can be repeated"
+	dnsDomainHelp   = "further `domain` that DNS answers for, besides muster and consul; can be repeated"
+)
 
 // networks is a flag for a list of networks. An address stands for a network with only this address.
 type networks []netip.Prefix

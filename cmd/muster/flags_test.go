@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -91,5 +92,16 @@ func TestOneTagIsOneTag(t *testing.T) {
 				t.Errorf("%s with a %s: got %s%s, want %s", line, source, r.stdout, r.stderr, want)
 			}
 		}
+	}
+}
+
+func TestDomainNames(t *testing.T) {
+	c, _ := serverConfig(t, []string{"MUSTER_DNS_DOMAIN=SD.example.com.,corp"}, "--data-dir d")
+	if want := []string{"sd.example.com", "corp"}; !slices.Equal(c.DNSDomains, want) {
+		t.Errorf("got %q, want %q", c.DNSDomains, want)
+	}
+	for _, name := range []string{".", "a..b", "*.example", "a.example:80", "http://a.example", strings.Repeat("a.", 101)} {
+		_, r := serverConfig(t, nil, "--data-dir d --allowed-host "+name)
+		r.wantError(exitUsage, "--allowed-host", "must be a name")
 	}
 }

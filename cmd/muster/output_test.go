@@ -1,8 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -87,5 +90,23 @@ func TestYAMLMeansTheSameInVersion11(t *testing.T) {
 		if err := writeYAML(&got, []byte(text)); err != nil || got.String() != want+"\n" {
 			t.Errorf("%s: got %q and %v, want %s", text, got.String(), err, want)
 		}
+	}
+}
+
+func TestOutputHasNoControlCharacters(t *testing.T) {
+	const text = "\x1b\x7f\u009b\u202e\U000e0001"
+	var output bytes.Buffer
+	var decoded string
+	if err := errors.Join(encode(&output, formatJSON, text), json.Unmarshal(output.Bytes(), &decoded)); err != nil || decoded != text {
+		t.Errorf("got %q, %v from JSON, want %q", decoded, err, text)
+	}
+	output.Reset()
+	if err := errors.Join(encode(&output, formatYAML, text), yaml.Unmarshal(output.Bytes(), &decoded)); err != nil || decoded != text {
+		t.Errorf("got %q, %v from YAML, want %q", decoded, err, text)
+	}
+	log := logFlags{format: choice{value: "json"}}
+	slog.New(log.newHandler(&output)).Info("call", "output", text)
+	if all := output.String() + table([]string{text}, nil); strings.ContainsAny(all, text) {
+		t.Errorf("got %q, want only escapes", all)
 	}
 }

@@ -10,18 +10,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/server"
 )
 
 // withPprof adds the flag --pprof-addr to a command, and returns the command. If the flag is set, the process serves Go's profiles
 // while the command runs.
-func withPprof(cmd *cobra.Command) *cobra.Command {
+func withPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	address := cmd.Flags().String("pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *address != "" {
-			stop, err := servePprof(cmd.Context(), *address)
+			stop, err := servePprof(cmd.Context(), *address, *allowedHosts)
 			if err != nil {
 				return err
 			}
@@ -36,7 +37,7 @@ func withPprof(cmd *cobra.Command) *cobra.Command {
 //
 // Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
 // --insecure.
-func servePprof(ctx context.Context, address string) (stop func(), err error) {
+func servePprof(ctx context.Context, address string, allowedHosts []string) (stop func(), err error) {
 	if !server.IsLoopback(address) {
 		return nil, usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
 			"authentication; from another machine, use ssh -L or kubectl port-forward", address)
@@ -54,7 +55,7 @@ func servePprof(ctx context.Context, address string) (stop func(), err error) {
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	profiles := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	profiles := &http.Server{Handler: allowedhost.Handler(mux, allowedHosts), ReadHeaderTimeout: 10 * time.Second}
 	wait := concurrent.Start(ctx, func(context.Context) { _ = profiles.Serve(listener) })
 	return func() {
 		_ = profiles.Close()

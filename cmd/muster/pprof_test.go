@@ -11,8 +11,17 @@ func TestPprofIsServedWhileTheCommandRuns(t *testing.T) {
 	url := unusedAddress(t)
 	startNode, configs := startStubs(newStubServer())
 	command := startCLI(t, process{environ: os.Environ, startNode: startNode}, serverLine(t),
-		"--pprof-addr", strings.TrimPrefix(url, "http://"))
+		"--pprof-addr", strings.TrimPrefix(url, "http://"), "--allowed-host", "Own.Example.")
 	<-configs
+	for host, want := range map[string]int{"own.example": http.StatusOK, "page.example": http.StatusForbidden} {
+		r, _ := http.NewRequest(http.MethodGet, url+"/debug/pprof/", nil)
+		r.Host = host
+		response, err := http.DefaultClient.Do(r)
+		if err != nil || response.StatusCode != want {
+			t.Fatalf("%s: got %v, %v, want %d", host, response, err, want)
+		}
+		_ = response.Body.Close()
+	}
 	for path, want := range map[string]int{"": http.StatusOK, "heap": http.StatusOK, "cmdline": http.StatusNotFound} {
 		if got, err := getStatus(url + "/debug/pprof/" + path); got != want {
 			t.Errorf("/debug/pprof/%s: got %d, %v, want %d", path, got, err, want)

@@ -31,7 +31,7 @@ type proxyFlags struct {
 	prefix string // of their names
 
 	listen, metricsAddr string
-	tcp                 []string
+	tcp, allowedHosts   []string
 	strategy            choice
 	zone, cacheFile     string
 	tryTimeout          time.Duration
@@ -43,6 +43,8 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	flags.StringSliceVar(&f.tcp, prefix+"tcp", nil,
 		"listen on a port, and pass each TCP connection to an instance: `[HOST:]PORT=SERVICE`; can be repeated")
 	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "", "further listen address that serves only /metrics of the proxy")
+	flags.Var((*domainNames)(&f.allowedHosts), "allowed-host", // without the prefix, because errors name this flag
+		"domain `name` that requests for the metrics of the proxy may have in the header Host; can be repeated")
 	f.strategy = choice{value: lb.Strategies()[0], allowed: lb.Strategies()}
 	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+joinOr(lb.Strategies()))
 	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
@@ -114,12 +116,12 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	annotate(cmd.Flags(), zeroAllowedFlag, "stop-timeout")
 	log.addTo(cmd.Flags(), "info")
 	p.disableConnectionFlags(cmd, "addr", "token-file", "ca-file", "tls-dir")
-	return withPprof(cmd)
+	return withPprof(cmd, &flags.allowedHosts)
 }
 
 // open returns the configuration of the flags, with open ports. Call it before this process sends a request; see [unsetOwnProxy].
 func (f *proxyFlags) open(ctx context.Context) (proxy.Config, error) {
-	c := proxy.Config{Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout}
+	c := proxy.Config{Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout, AllowedHosts: f.allowedHosts}
 	if f.tryTimeout < 0 {
 		return c, usagef("--%stry-timeout must not be negative", f.prefix)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registry"
@@ -153,7 +154,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 	}
 	addServerFlags(cmd.Flags(), &c)
 	log.addTo(cmd.Flags(), "info")
-	return withPprof(cmd)
+	return withPprof(cmd, &c.AllowedHosts)
 }
 
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
@@ -164,6 +165,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:7301", "listen address for Raft and requests of other nodes")
 	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:7302", "listen address for gossip, TCP and UDP")
 	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS, TCP and UDP (default no DNS)")
+	flags.Var((*domainNames)(&c.DNSDomains), "dns-domain", dnsDomainHelp)
 	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may keep a DNS answer; 0 means not at all")
 	annotate(flags, zeroAllowedFlag, "dns-ttl")
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
@@ -172,9 +174,10 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.TLSDir, "tls-dir", "", "enable TLS and tokens, with the certificates and gossip keys in this directory")
 	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
-		"`service` that callers without a token may read, or a prefix with *; can be repeated")
+		"`service` whose instances callers without a token may read, or a prefix with *; can be repeated")
 	flags.Var((*networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose header X-Forwarded-For names the client; can be repeated")
+	flags.Var((*domainNames)(&c.AllowedHosts), "allowed-host", allowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that responds there")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster when this many voters have found each other (default 1 without --join)")
@@ -259,7 +262,7 @@ func (l *logFlags) newLogger(w io.Writer) *slog.Logger {
 func (l *logFlags) newHandler(w io.Writer) slog.Handler {
 	options := &slog.HandlerOptions{Level: &l.minLevel}
 	if l.format.value == "json" {
-		return slog.NewJSONHandler(w, options)
+		return slog.NewJSONHandler(escape.Writer{Writer: w}, options)
 	}
 	return slog.NewTextHandler(w, options)
 }

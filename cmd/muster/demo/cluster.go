@@ -26,6 +26,7 @@ const askTimeout = time.Second
 type Node struct {
 	Name                    string
 	HTTP, Peer, Gossip, DNS string
+	AllowedHosts            []string
 
 	client  *apiclient.Client
 	process *os.Process
@@ -142,6 +143,9 @@ func (c *Cluster) StartNode(n *Node) error {
 		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))
 	for _, other := range c.Nodes {
 		command.Args = append(command.Args, "--join", other.Gossip)
+	}
+	for _, name := range n.AllowedHosts {
+		command.Args = append(command.Args, "--allowed-host", name)
 	}
 	// Settings for the user's own nodes must not apply.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
