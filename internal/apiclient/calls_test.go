@@ -28,9 +28,10 @@ var (
 		"StatusSince",
 		"ChangedAt",
 		"HostFailure",
+		"MaintenanceBy",
 		"Consul",
 	}
-	inThePath = []string{"Service", "ID"}
+	inThePath = []string{"Service", "ID", "DisplayName"}
 )
 
 func TestRegistrationContainsAllFieldsOfClients(t *testing.T) {
