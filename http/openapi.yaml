@@ -266,7 +266,7 @@ paths:
       - name: host
         in: path
         required: true
-        description: An IP address or a host name, as the instances have registered it, or the name of a node. Names are not resolved.
+        description: An IP address or a host name, as the instances have registered it, or the name of a cluster member.
         schema: {type: string}
     put:
       operationId: setHostMaintenance

@@ -19,8 +19,8 @@ func (v View) authorizeFound(permission auth.Permission, service string) error {
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
 	}
-	return v.node.refuse(v.caller, fmt.Errorf("%w: the call needs the permission %s on another service, which uses the same ID or host",
-		api.ErrForbidden, permission))
+	detail := fmt.Sprintf("the call needs %s on another service, which uses this ID or host; choose another ID or name", permission)
+	return v.node.refuse(v.caller, api.NewProblem(api.CodeForbidden, detail))
 }
 
 // authorize checks the permissions for a draft.
@@ -62,7 +62,8 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 }
 
 // authorizeNewInstance checks a new instance on another host than the caller's. On a machine, it would take an ID from the applications
-// there. It also makes its host visible, so the caller must see the host already, or have sent all that there is to see.
+// there. It also makes its host visible, which must reveal nothing: the caller sees the host already, or the call itself sets
+// the host's address and metadata, and the host has no checks.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.isMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
@@ -153,7 +154,7 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	if err := e.Hosts.view.node.authorize(e.Hosts.view.caller, auth.Write, i.Service); err != nil {
 		return err
 	}
-	i.ID = consulhost.InstanceID(i.Consul.ID, i.Consul.Host)
+	i.ID = consulhost.IDOf(&i)
 	checks := i.Checks
 	i.Checks = nil
 	for old := range e.Hosts.view.state.WithConsulID(i.Consul.ID, i.Consul.Host) {
@@ -163,12 +164,9 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		}
 		e.Deregister(old)
 	}
-	if registry.FoldName(i.Consul.ID) == i.Service { // The default ID is the name of the service, so it matches in any case.
-		for old := range e.Hosts.view.state.OnHost(i.Consul.Host, i.Service) {
-			if registry.FoldName(old.Consul.ID) == i.Service {
-				e.Deregister(old)
-			}
-		}
+	if old := e.draftOf(i.Service, i.ID).next; old != nil && old.Consul != nil && keepChecks {
+		// Its ID has another spelling. The client will not report to the checks that are named after it.
+		i.Checks = slices.DeleteFunc(old.Checks, func(c registry.Check) bool { return strings.HasPrefix(c.Name, "service:"+old.Consul.ID) })
 	}
 	if host := e.Hosts.withKey(consulhost.Of(&i)); host.Member != nil && consulhost.IsNamed(host.Key) {
 		e.Record(host).Address = host.Address // It keeps the address if the member is removed.

@@ -217,7 +217,7 @@ func (s filterScope) checkMatch(e *grammar.MatchExpression) error {
 		}
 		canonical := map[string]string{"address": canonicalAddress(e.Value.Raw), "service": FoldName(e.Value.Raw)}
 		if stored, ok := canonical[strings.Join(e.Selector.Path, ".")]; ok && stored != e.Value.Raw {
-			return fmt.Errorf("the %s %q is registered as %q; use this spelling", e.Selector, e.Value.Raw, stored)
+			return fmt.Errorf("the %s %q is stored as %q; use this spelling", e.Selector, e.Value.Raw, stored)
 		}
 	case grammar.MatchIn, grammar.MatchNotIn, grammar.MatchContains, grammar.MatchNotContains:
 		kinds = []reflect.Kind{reflect.String, reflect.Map}

@@ -59,7 +59,7 @@ type Instance struct {
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// MaintenanceBy is the client that began the maintenance. A server limits the retained maintenances of each client.
+	// MaintenanceBy is the client that began the maintenance. If a server retains too many, the client with most loses one.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,7 @@ A maintenance continues after a restart of the application, if the instance is r
 --maintenance-retention of 'muster server'). It can be ended while the instance is not registered.
 
 With --host, it covers all instances at an address, also those that register later, and lasts until 'off'. The command
-waits until their callers know, like 'muster deregister --drain'. A token needs '--write _hosts'.`,
+waits until their callers know, like 'muster deregister --drain'. A token needs the permission to write _hosts.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off
   muster maintenance --host 10.0.0.7 on --reason "new kernel"`,
@@ -55,7 +56,7 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 			m := registry.Maintenance{Enabled: enabled, Reason: reason}
 			if host != "" {
 				p.connection.timeout += drain
-				return send(cmd.Context(), p, apiclient.SetHostMaintenance(host, m, drain),
+				return send(cmd.Context(), p, apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain),
 					func(r apiclient.Response[api.HostMaintenanceResponse]) string {
 						return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
 							r.Body.Host, last, countOf(r.Body.Instances, "instance"), r.Body.Index, showDrain(r.Body.DrainResult))
@@ -65,7 +66,7 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
-	cmd.Flags().StringVar(&host, "host", "", "address of a machine as its instances have registered it, or the name of a node")
+	cmd.Flags().StringVar(&host, "host", "", "address of a machine as its instances have registered it, or the name of a cluster member")
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second, "with --host, time to wait for clients that acknowledge changes")
 	return cmd
 }

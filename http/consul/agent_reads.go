@@ -57,7 +57,7 @@ func agentChecks(c *call) (Response, error) {
 		host, _ = hosts.Visible(host)
 		checks := registeredChecks(host)
 		for _, i := range own {
-			checks = append(checks, checksOfInstance(i, host)...)
+			checks = append(checks, checksOfInstance(i, idOf(i), host)...)
 		}
 		for _, check := range checks {
 			l.add(check, check.CheckID)
@@ -99,7 +99,7 @@ type agentHealth struct {
 }
 
 func (c *call) showHealth(i *registry.Instance, host node.Host) agentHealth {
-	checks := slices.Concat(registeredChecks(host), checksOfInstance(i, host))
+	checks := slices.Concat(registeredChecks(host), checksOfInstance(i, idOf(i), host))
 	return agentHealth{aggregate(checks), c.showOnAgent(i), checks}
 }
 

@@ -141,10 +141,10 @@ func registeredChecks(host node.Host) (checks []wireCheck) {
 	return checks
 }
 
-// checksOfInstance returns the checks of an instance. Its maintenance, its lease and the reports about it are shown as checks too.
-func checksOfInstance(i *registry.Instance, host node.Host) (checks []wireCheck) {
+// checksOfInstance returns the checks of an instance under an ID. Its maintenance, its lease and its reports are shown as checks too.
+func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks []wireCheck) {
 	common := wireCheck{
-		Node: nameOf(host), ServiceID: idOf(i), ServiceName: serviceName(i.Spelling()), ServiceTags: i.Tags,
+		Node: nameOf(host), ServiceID: id, ServiceName: serviceName(i.Spelling()), ServiceTags: i.Tags,
 		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
 	}
 	// An instance of the native API always has this check, because fabio and a watching Traefik only see instances with one.
@@ -183,35 +183,44 @@ func addChecks(l *list, checks []wireCheck) {
 
 // checksAcrossServices yields the checks of each instance on the selected hosts.
 //
-// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So a native instance
-// is shown as "ID of SERVICE" if it could decide the health of another one: if an instance of Consul's API has its ID, or if another native
-// instance has it and its own checks do not pass.
+// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So an ID belongs
+// to the instance that the host itself has registered, or else to the oldest one. Others are shown as "ID of SERVICE". Native instances
+// share an ID while both are in discovery, because one process often registers several services with the default ID.
 func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) bool) iter.Seq[[]wireCheck] {
 	type key struct{ node, id string }
-	uses, ofConsul := map[key]int{}, map[key]bool{}
+	owners := map[key]idClaim{}
 	for i := range l.from(hosts.AllInstances()) {
-		if host := hosts.Of(i); selects(host) {
-			k := key{strings.ToLower(host.Name), idOf(i)}
-			uses[k], ofConsul[k] = uses[k]+1, ofConsul[k] || i.Consul != nil
+		host := hosts.Of(i)
+		k := key{strings.ToLower(host.Name), idOf(i)}
+		if owner, taken := owners[k]; selects(host) && (!taken || claimOf(i).since < owner.since) {
+			owners[k] = claimOf(i)
 		}
 	}
 	return func(yield func([]wireCheck) bool) {
 		for i := range l.from(hosts.AllInstances()) {
-			host := hosts.Of(i)
-			if !selects(host) {
-				continue
+			host, id := hosts.Of(i), idOf(i)
+			if owner := owners[key{strings.ToLower(host.Name), id}]; owner.service != i.Service && (!owner.shares || !claimOf(i).shares) {
+				id += " of " + i.Service
 			}
-			k, checks := key{strings.ToLower(host.Name), i.ID}, checksOfInstance(i, host)
-			if i.Consul == nil && uses[k] > 1 && (ofConsul[k] || aggregate(checks) != passing) {
-				renamed := *i
-				renamed.ID = i.ID + " of " + i.Service
-				checks = checksOfInstance(&renamed, host)
-			}
-			if !yield(checks) {
+			if selects(host) && !yield(checksOfInstance(i, id, host)) {
 				return
 			}
 		}
 	}
+}
+
+// idClaim decides which instance keeps an ID in [checksAcrossServices].
+type idClaim struct {
+	service string
+	since   uint64 // the lowest one wins
+	shares  bool
+}
+
+func claimOf(i *registry.Instance) idClaim {
+	if i.Consul != nil && i.Consul.Agent {
+		return idClaim{service: i.Service}
+	}
+	return idClaim{service: i.Service, since: i.CreateIndex, shares: i.Consul == nil && i.Discoverable()}
 }
 
 // checksInState responds with all checks that have the status in the path.

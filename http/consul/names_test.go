@@ -22,9 +22,12 @@ func TestServiceNameMatchesInAnyCase(t *testing.T) {
 		if first.Header().Get(api.HeaderDigest) != again.Header().Get(api.HeaderDigest) {
 			c.Error("the digest depends on the spelling")
 		}
-		a.register(`{"Name": "orderapi"}`)
+		a.register(`{"Name": "orderapi", "Checks": [{"TTL": "1m"}, {"CheckID": "disk", "TTL": "1m", "Status": "passing"}]}`)
 		watch.wantWoken("orderapi")
+		a.put("agent/service/maintenance/orderapi?enable=true", "")
 		a.register(`{"Name": "Orderapi"}`)
+		a.wantValues("agent/checks", "*", "_service_maintenance:Orderapi disk")
+		a.put("agent/service/maintenance/Orderapi?enable=false", "")
 		a.wantHealthy("ORDERapi", 2)
 		a.wantValues("services", "services.name", "OrderApi")
 		a.wantValues("catalog/services?filter=ServiceName==ORDERAPI", "*", "OrderApi")

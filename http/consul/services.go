@@ -150,7 +150,7 @@ func healthOfService(c *call) (Response, error) {
 		return Response{}, err
 	}
 	return serveService[healthEntry](c, func(l *list, i *registry.Instance, host node.Host) {
-		checks := slices.Concat(checksOfHost(host), checksOfInstance(i, host))
+		checks := slices.Concat(checksOfHost(host), checksOfInstance(i, idOf(i), host))
 		if !onlyPassing || aggregate(checks) == passing {
 			l.add(healthEntry{c.showNode(host), showService(i), checks}, strings.ToLower(host.Name), idOf(i))
 		}
@@ -160,7 +160,7 @@ func healthOfService(c *call) (Response, error) {
 func checksOfService(c *call) (Response, error) {
 	c.params.Del("tag") // Consul ignores it here.
 	return serveService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
-		addChecks(l, checksOfInstance(i, host))
+		addChecks(l, checksOfInstance(i, idOf(i), host))
 	})
 }
 

@@ -196,11 +196,16 @@ func TestHostIsVisibleOnlyThroughAnInstanceOrThePermission(t *testing.T) {
 func TestChecksDoNotAppearUnderAnotherInstance(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
-		a.register(`{"Name": "db", "ID": "x", "Check": {"TTL": "1m"}}`)
-		for _, path := range []string{"shop/instances/x", "shop/instances/y", "web/instances/y"} {
+		for _, path := range []string{"shop/instances/x", "web/instances/y", "shop/instances/y"} {
 			a.want(201, "", "PUT", "services/"+path, `{"address": "10.0.0.1", "port": 80}`)
 		}
+		a.register(`{"Name": "db", "ID": "x", "Check": {"TTL": "1m"}}`)
+		a.put("catalog/register",
+			`{"Node": "10.0.0.1", "SkipNodeUpdate": true, "Service": {"Service": "late", "ID": "y"}, "Check": {"Name": "c", "ServiceID": "y"}}`)
 		a.wantValues("health/state/any?filter=ServiceID==y", "ServiceName", "shop web") // Both pass, so both get calls.
+		a.put("services/web/instances/y/health", `{"status": "unhealthy"}`)
+		a.wantValues("health/state/any?filter=ServiceID==y", "ServiceName", "web")
+		a.put("services/web/instances/y/health", `{"status": "healthy"}`)
 		a.put("services/shop/instances/y/maintenance", `{"enabled": true}`)
 		for _, path := range []string{"health/state/any", "health/node/10.0.0.1"} {
 			a.wantValues(path+"?filter=ServiceID==x", "ServiceName", "db")

@@ -48,6 +48,15 @@ func InstanceID(id, host string) string {
 	return name[:min(len(name), registry.MaxNameBytes-len(suffix))] + suffix
 }
 
+// IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is the name of the service, so all
+// spellings of it give the same instance.
+func IDOf(i *registry.Instance) string {
+	if registry.FoldName(i.Consul.ID) == i.Service {
+		return InstanceID(i.Service, i.Consul.Host)
+	}
+	return InstanceID(i.Consul.ID, i.Consul.Host)
+}
+
 // RecordID returns the instance ID of the record of a host.
 func RecordID(host string) string { return InstanceID(RecordConsulID, host) }
 
@@ -110,8 +119,8 @@ func ValidateID(i *registry.Instance) error {
 	switch c := i.Consul; {
 	case c != nil && i.Service == registry.HostService && c.ID != RecordConsulID:
 		return &registry.InvalidError{Field: "service", Reason: fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)}
-	case c != nil && i.ID != InstanceID(c.ID, c.Host):
-		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", InstanceID(c.ID, c.Host), i.ID)}
+	case c != nil && i.ID != IDOf(i):
+		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", IDOf(i), i.ID)}
 	case c != nil && i.Service != registry.HostService:
 		for _, check := range i.Checks {
 			id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)

@@ -18,8 +18,9 @@ type Register struct {
 	// with [registry.ErrSuperseded] if the instance has another registration ID.
 	Again bool
 
-	// HostIndex is the index of the state in which the permissions for a named host of Consul's API were checked, or 0. If its record
-	// has changed since, a new instance is refused. If it has gained an instance since, a change of its record is refused.
+	// HostIndex keeps one tenant from moving a named host of Consul's API while another one adds an instance to it. It is the index at
+	// which the host was read, or 0. A new instance is refused if the record has changed since. A change of the record is refused if
+	// the host has gained an instance since.
 	HostIndex uint64
 }
 

@@ -82,10 +82,8 @@ func (s *State) instancesAt(parts ...string) iter.Seq[*registry.Instance] {
 	}
 }
 
-// OnHost yields the instances of Consul's API on a host, without the record of the host. It can be limited to one service.
-func (s *State) OnHost(host string, service ...string) iter.Seq[*registry.Instance] {
-	return s.instancesAt(append([]string{byHost, host}, service...)...)
-}
+// OnHost yields the instances of Consul's API on a host, without the record of the host.
+func (s *State) OnHost(host string) iter.Seq[*registry.Instance] { return s.instancesAt(byHost, host) }
 
 // WithConsulID yields the instance that has one of Consul's IDs on a host.
 func (s *State) WithConsulID(id, host string) iter.Seq[*registry.Instance] {
