@@ -22,6 +22,8 @@ func TestCurl(t *testing.T) {
 			"/payments?consistency=linearizable&meta.a=b&status=any&tag=v2'",
 		"register payments --address 10.0.0.7 --port 8080 --id p1 --tag v2 --check-http /health": "curl -X PUT " +
 			instance + jsonBody + `'{"address":"10.0.0.7","port":8080,"tags":["v2"],"checks":[{"type":"http","path":"/health"}]}'`,
+		"register payments --address a --port 1 --id p1 --check-https /up --check-tls-skip-verify": "curl -X PUT " + instance + jsonBody +
+			`'{"address":"a","port":1,"checks":[{"name":"https","type":"http","path":"/up","tls":true,"tls_skip_verify":true}]}'`,
 		"register a/b --address ::1 --port 80": "curl -X POST " + services + "/a%2Fb/instances" + jsonBody +
 			`'{"address":"::1","port":80}'`,
 		"deregister payments p1":            "curl -X DELETE " + instance,

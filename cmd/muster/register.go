@@ -25,9 +25,10 @@ type registrationFlags struct {
 
 	ttl, deregisterAfter time.Duration
 
-	checkHTTP           string
-	checkTCP, checkGRPC bool
-	interval            time.Duration
+	checkHTTP, checkHTTPS string
+	skipVerify            bool
+	checkTCP, checkGRPC   bool
+	interval              time.Duration
 }
 
 func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
@@ -44,6 +45,8 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
 		"deregister the instance this long after its lease has expired (default never)")
 	flags.StringVar(&r.checkHTTP, "check-http", "", "health check with an HTTP request for this path, for example /health")
+	flags.StringVar(&r.checkHTTPS, "check-https", "", "health check with an HTTPS request for this path, for example /health")
+	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "accept any certificate in the HTTPS check")
 	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
 	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
 	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
@@ -59,6 +62,11 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	interval := registry.Duration(r.interval)
 	if r.checkHTTP != "" {
 		i.Checks = append(i.Checks, registry.Check{Type: registry.CheckHTTP, Path: r.checkHTTP, Interval: interval})
+	}
+	if r.checkHTTPS != "" {
+		i.Checks = append(i.Checks, registry.Check{
+			Name: "https", Type: registry.CheckHTTP, Path: r.checkHTTPS, Interval: interval, TLS: true, TLSSkipVerify: r.skipVerify,
+		})
 	}
 	if r.checkTCP {
 		i.Checks = append(i.Checks, registry.Check{Type: registry.CheckTCP, Interval: interval})
@@ -76,8 +84,10 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 		return i, usagef("--port is missing: the port for clients")
 	case i.ID != "" && !registry.ValidName(i.ID):
 		return i, invalidName("--id", i.ID)
+	case r.skipVerify && r.checkHTTPS == "":
+		return i, usagef("--check-tls-skip-verify requires --check-https")
 	case len(i.Checks) == 0 && r.interval != 0:
-		return i, usagef("--interval requires --check-http, --check-tcp or --check-grpc")
+		return i, usagef("--interval requires --check-http, --check-https, --check-tcp or --check-grpc")
 	}
 	complete := i
 	complete.Address = cmp.Or(i.Address, "localhost") // only to validate the other flags
